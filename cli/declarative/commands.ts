@@ -1,13 +1,18 @@
 /** `tidemark diff`, `apply` and `export`: manage resources with a YAML file. */
 import type { Command } from 'commander'
 import { ApplyError } from '../../client/admin/declarative/errors.ts'
-import type { AppliedChange, PlannedChange } from '../../client/index.ts'
+import type { AppliedChange, ConfigurationExtra, ConfigurationPlan, PlannedChange } from '../../client/index.ts'
 import { printable } from '../../protocol/printable.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { plural } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printRows, write } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
+import type { ConfigurationFile } from './configuration-file.ts'
+
+interface PlanFlags {
+  readonly prune?: boolean
+}
 
 interface ExportFlags {
   readonly partial?: boolean
@@ -15,14 +20,16 @@ interface ExportFlags {
 }
 
 const FILE = 'a YAML file, or - for standard input'
-const NO_CHANGES = 'no changes: the cluster matches the file'
+const PRUNE = 'also remove the settings and ACLs that the file omits for the resources and users that it names; deletes no topic'
+const SIGNS = { create: '+', update: '~', delete: '-' }
 
 export function addDiff(program: Command): void {
   program
     .command('diff')
     .description(`show the changes that \`apply\` would make; exits with status ${EXIT.differences} if there are any`)
     .argument('<file>', FILE)
-    .action((path: string, _flags: object, command: Command) => diff(path, command.optsWithGlobals()))
+    .option('--prune', PRUNE)
+    .action((path: string, flags: PlanFlags, command: Command) => diff(path, flags, command.optsWithGlobals()))
 }
 
 export function addApply(program: Command): void {
@@ -30,7 +37,8 @@ export function addApply(program: Command): void {
     .command('apply')
     .description('create and update the topics, ACLs, quotas, schedules, webhooks and routes in a file')
     .argument('<file>', FILE)
-    .action((path: string, _flags: object, command: Command) => apply(path, command.optsWithGlobals()))
+    .option('--prune', PRUNE)
+    .action((path: string, flags: PlanFlags, command: Command) => apply(path, flags, command.optsWithGlobals()))
 }
 
 export function addExport(program: Command): void {
@@ -42,18 +50,20 @@ export function addExport(program: Command): void {
     .action((flags: ExportFlags, command: Command) => exportFile(flags, command.optsWithGlobals()))
 }
 
-async function diff(path: string, options: GlobalOptions): Promise<void> {
+async function diff(path: string, { prune = false }: PlanFlags, options: GlobalOptions): Promise<void> {
   const { withConfigurationFile } = await import('./configuration-file.ts')
   await withConfigurationFile(path, options, async (admin, file) => {
-    const { changes, unauthorized } = await admin.diff(file.configuration)
+    const plan = await admin.diff(file.configuration, { prune })
+    const { changes, unauthorized, extras } = plan
     if (changes.length > 0) process.exitCode = EXIT.differences
     await (options.output === 'table' ? write(formatPlan(changes)) : printChanges(changes, options))
+    noteRemarks(plan, file)
     for (const problem of unauthorized) note(`not validated: ${file.format(problem)}`)
-    note(changes.length === 0 ? NO_CHANGES : `${plural(changes.length, 'change')} to apply`)
+    note(changes.length === 0 ? noChanges(extras) : `${plural(changes.length, 'change')} to apply`)
   })
 }
 
-async function apply(path: string, options: GlobalOptions): Promise<void> {
+async function apply(path: string, { prune = false }: PlanFlags, options: GlobalOptions): Promise<void> {
   const { withConfigurationFile } = await import('./configuration-file.ts')
   const isTable = options.output === 'table'
   const abort = new AbortController()
@@ -64,11 +74,16 @@ async function apply(path: string, options: GlobalOptions): Promise<void> {
     // From here on, an interrupt must not exit before the command has reported which changes were made.
     interruptSignal().addEventListener('abort', () => abort.abort())
   }
-  await withConfigurationFile(path, options, async (admin, { configuration }) => {
+  await withConfigurationFile(path, options, async (admin, file) => {
+    let extras: readonly ConfigurationExtra[] = []
+    const onPlan = (plan: ConfigurationPlan): void => {
+      extras = plan.extras
+      noteRemarks(plan, file)
+    }
     try {
-      const changes = await admin.apply(configuration, { confirm: showPlan, signal: abort.signal })
+      const changes = await admin.apply(file.configuration, { prune, onPlan, confirm: showPlan, signal: abort.signal })
       if (!isTable) await printChanges(changes, options)
-      note(changes.length === 0 ? NO_CHANGES : `${plural(changes.length, 'change')} applied`)
+      note(changes.length === 0 ? noChanges(extras) : `${plural(changes.length, 'change')} applied`)
     } catch (error) {
       if (!(error instanceof ApplyError)) throw error
       await (isTable ? write(`\n${error.changes.map(formatResult).join('')}`) : printChanges(error.changes, options))
@@ -88,6 +103,21 @@ async function exportFile({ partial = false, derived = false }: ExportFlags, opt
   for (const text of exported.omitted) note(`omitted: ${text}`)
 }
 
+/** Prints the warnings and extras to standard error, so that standard output has only the changes. */
+function noteRemarks({ warnings, extras }: ConfigurationPlan, file: ConfigurationFile): void {
+  for (const warning of warnings) note(`warning: ${file.format(warning)}`)
+  for (const { kind, name, field, value, kept } of extras)
+    note(
+      `not in the file: ${kind} ${name}${field === undefined ? '' : `: ${field}: ${value}`}${kept === undefined ? '' : ` (never pruned: ${kept})`}`,
+    )
+  const count = extras.filter(({ kept }) => kept === undefined).length
+  if (count > 0) note(`--prune would remove ${plural(count, 'entry', 'entries')} that the file omits`)
+}
+
+function noChanges(extras: readonly ConfigurationExtra[]): string {
+  return extras.length === 0 ? 'no changes: the cluster matches the file' : 'no changes, but the cluster has more than the file'
+}
+
 function printChanges(changes: readonly PlannedChange[], { output }: GlobalOptions): Promise<void> {
   const rows = changes.map((change) => ({ ...change }))
   return printRows(rows, output)
@@ -95,7 +125,7 @@ function printChanges(changes: readonly PlannedChange[], { output }: GlobalOptio
 
 function formatPlan(changes: readonly PlannedChange[]): string {
   const lines = changes.flatMap(({ action, kind, name, fields, warnings }) => [
-    `${action === 'create' ? '+' : '~'} ${kind} ${name}`,
+    `${SIGNS[action]} ${kind} ${name}`,
     ...fields.map(({ field, from, to }) => `    ${field}: ${from === undefined ? '' : `${from} -> `}${to}`),
     ...warnings.map((warning) => `    warning: ${warning}`),
   ])

@@ -11,6 +11,7 @@ import { EXIT } from '../terminal/exit-codes.ts'
 import { readInput } from '../terminal/file-input.ts'
 import { note, printOne } from '../terminal/output.ts'
 import { resolveReferences } from './secret-references.ts'
+import { unexpandedVariables } from './unexpanded-variables.ts'
 import { type FileProblem, YamlFile } from './yaml-file.ts'
 
 const FILE_BYTES_MAX = 64 * 1024 * 1024
@@ -34,8 +35,10 @@ export async function withConfigurationFile(
   if (yaml.value === undefined) return report(name, yaml.problems, options)
   const configuration = yaml.value as Configuration
   const locate = (problems: readonly ConfigurationProblem[]): FileProblem[] => problems.map((problem) => yaml.locate(problem))
+  // Checked before references are resolved, because a secret may contain any characters.
+  for (const warning of locate(unexpandedVariables(configuration))) note(`warning: ${formatLine(name, warning)}`)
   const inFile = [...yaml.problems, ...locate(resolveReferences(configuration, dirname(path)))]
-  let problems: readonly ConfigurationProblem[] = (await readConfiguration(configuration)).root.problems
+  let problems = await problemsOf(configuration)
   const isValid = inFile.length + problems.length === 0
   try {
     await withClient(options, async ({ admin }) => {
@@ -52,6 +55,11 @@ export async function withConfigurationFile(
   // A value that could not be read is absent from the configuration. Do not also report it as missing.
   const reported = new Set(inFile.map(({ line, column }) => `${line}:${column}`))
   await report(name, [...inFile, ...locate(problems).filter(({ line, column }) => !reported.has(`${line}:${column}`))], options)
+}
+
+/** A function of its own, so that the parsed resources can be garbage-collected before the plan is made. */
+async function problemsOf(configuration: Configuration): Promise<readonly ConfigurationProblem[]> {
+  return (await readConfiguration(configuration)).root.problems
 }
 
 function formatLine(name: string, { line, column, message }: FileProblem): string {

@@ -1,5 +1,7 @@
 /** `tidemark topic`: creates, describes, alters and deletes topics. */
 import type { Command } from 'commander'
+import { affectsRetention, needsArchive, retentionWarnings } from '../../client/admin/retention-warnings.ts'
+import type { Admin, ConfigEntry } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { collect, pairOf, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -68,10 +70,11 @@ export function addTopic(program: Command): void {
 
 function create(name: string, flags: CreateFlags, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
+    const configs = Object.fromEntries((flags.config ?? []).map(pairOf))
     const creation = admin.createTopic(name, {
       ...(flags.partitions !== undefined && { partitions: wholeNumber(flags.partitions, '--partitions') }),
       ...(flags.replicas !== undefined && { replicas: wholeNumber(flags.replicas, '--replicas') }),
-      configs: Object.fromEntries((flags.config ?? []).map(pairOf)),
+      configs,
       validateOnly: flags.dryRun ?? false,
     })
     const created = await creation.catch((error: unknown) => {
@@ -80,6 +83,8 @@ function create(name: string, flags: CreateFlags, options: GlobalOptions): Promi
     if (created === undefined) return note(`topic ${name} already exists; its settings were not changed`)
     const { partitions, replicas, topicId } = created
     await printRows([{ topic: name, partitions, replicas, ...(!flags.dryRun && { id: topicId }) }], options.output)
+    if (Object.keys(configs).some(affectsRetention))
+      await warnAboutRetention(admin, configs, await admin.describeClusterConfigs().catch(() => []))
     if (flags.dryRun) note('nothing was created (--dry-run)')
   })
 }
@@ -138,13 +143,26 @@ function showConfig(name: string, options: GlobalOptions): Promise<void> {
 function alter(name: string, { config = [], reset = [] }: AlterFlags, options: GlobalOptions): Promise<void> {
   if (config.length + reset.length === 0) throw new TidemarkError('USAGE', 'nothing to change: pass --config or --reset')
   return withClient(options, async ({ admin }) => {
-    await admin.alterConfigs(name, { set: Object.fromEntries(config.map(pairOf)), reset })
+    const set = Object.fromEntries(config.map(pairOf))
+    await admin.alterConfigs(name, { set, reset })
     const entries = await admin.describeConfigs(name)
+    const own = entries.filter((entry) => entry.source === 'topic')
     await printRows(
-      entries.filter((entry) => entry.source === 'topic').map(({ key, value, defaultValue }) => ({ key, value, default: defaultValue })),
+      own.map(({ key, value, defaultValue }) => ({ key, value, default: defaultValue })),
       options.output,
     )
+    if ([...Object.keys(set), ...reset].some(affectsRetention)) await warnAboutRetention(admin, textsOf(own), entries)
   })
+}
+
+/** The change has succeeded, so a failed lookup only makes the warnings less complete. */
+async function warnAboutRetention(admin: Admin, own: Readonly<Record<string, string>>, inherited: readonly ConfigEntry[]): Promise<void> {
+  const archive = needsArchive(Object.keys(own)) ? await admin.archive.status().catch(() => undefined) : undefined
+  for (const warning of retentionWarnings(own, textsOf(inherited), archive?.enabled)) note(`warning: ${warning}`)
+}
+
+function textsOf(entries: readonly ConfigEntry[]): Record<string, string> {
+  return Object.fromEntries(entries.map(({ key, value }) => [key, value]))
 }
 
 function grow(name: string, partitions: string, options: GlobalOptions): Promise<void> {

@@ -29,7 +29,7 @@ const MOVE = { ...CALL, throttle: true } as const
 const CHANGE = { set: true, reset: true } as const
 
 const ADMIN: Table<Admin> = {
-  diff: ['own', CALL],
+  diff: ['own', { ...CALL, prune: true }],
   apply: ['own', 'options'],
   export: ['options'],
   createTopic: ['topic', 'options'],

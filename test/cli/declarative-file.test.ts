@@ -45,6 +45,9 @@ it.for([
   ['webhooks:\n  w: { topic: a, url: example.com }', '2:18: webhooks.w.url: expected a URL'],
   ['x-a: &a { partitons: 1 }\ntopics:\n  t: { <<: *a }', '1:11: topics.t.partitons: unknown'],
   ['x-a: &a [*a]', 'contains itself'],
+  ['topics: &a { t: { partitons: 1 }, <<: *a }', 'contains itself'],
+  ['topics:\n  a: { partitions: "010" }', 'expected a whole number'],
+  [`topics:\n  a: { partitions: \${COUNT} }`, 'placeholder, which is not expanded'],
 ] as const)('refuses %j', async ([text, problem]) => {
   expect(await problemsOf(text)).toMatch(problem)
 })
@@ -58,6 +61,19 @@ it('resolves anchors and merge keys, and keeps names as text', () => {
   const text = 'x-a: &a { partitions: 2, retention: 1d }\ntopics:\n  0123: { partitions: 3, <<: *a }\n  null: *a\n  no:\n'
   const topics = { '0123': { partitions: 3, retention: '1d' }, null: { partitions: 2, retention: '1d' }, no: {} }
   expect(new YamlFile(text)).toMatchObject({ problems: [], value: { topics } })
+})
+
+it('accepts the unambiguous spellings of other tools', async () => {
+  const file = new YamlFile(`
+topics:
+  a: { partitions: "6", retention: { age: 1y, bytes: 10Gi }, segment.ms: 6.048e+08, flush.ms: 1e+06, cleanup.policy: [compact, delete] }
+acls:
+  - { user: a, operation: [READ, DESCRIBE_CONFIGS, AlterConfigs], topic: a, denied: "false" }`)
+  const { root, topics, acls } = await readConfiguration(file.value)
+  expect([file.problems, root.problems, topics[0]?.partitions]).toEqual([[], [], 6])
+  const texts = Array.from(topics[0]?.settings.values() ?? [], ({ text }) => text)
+  expect(texts).toEqual(['365d', '10GiB', '604800000', '1000000', 'compact,delete'])
+  expect(acls.map(({ operation }) => operation)).toEqual(['read', 'describe-configs', 'alter-configs'])
 })
 
 it('keeps the exact numbers of a schedule', async () => {

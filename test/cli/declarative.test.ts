@@ -39,6 +39,37 @@ it('apply prints the plan and requires confirmation', async () => {
   expect(await cli(['diff', '-'], 'topics: [unconfirmed]')).toMatchObject({ code: 11 })
 })
 
+it('lists what the file omits without changing the exit status or the JSON, and prunes it after a confirmation', async () => {
+  const file = (topic: string, operation: string): string =>
+    `topics: { pruned: { ${topic} } }\nacls: [{ user: p, operation: ${operation}, topic: pruned }]`
+  await cli(['apply', '-', '--yes'], file('retention: 30d', '[read, write]'))
+  const listed = await cli(['diff', '-', '-o', 'json'], file('', 'read'))
+  expect([listed.code, JSON.parse(listed.stdout)]).toEqual([0, []])
+  expect(listed.stderr).toMatch(/not in the file: topic pruned: retention.ms: 30d\nnot in the file: acl .*write.*\n--prune would remove 2/)
+  const stdout = expect.stringMatching(/warning: can delete records older than 7d\n- acl .*write/)
+  expect(await cli(['apply', '-', '--prune'], file('', 'read'))).toMatchObject({ code: 2, stdout })
+  expect(await cli(['apply', '-', '--prune', '--yes'], file('', 'read'))).toMatchObject({ code: 0, stderr: '2 changes applied\n' })
+  const { admin } = await node().connect()
+  await admin.rules.remove([{ user: 'p' }])
+  await admin.deleteTopic('pruned')
+})
+
+it('warns about an unexpanded variable without printing the value, but not about a referenced secret', async () => {
+  const headers = `{ a: 'Bearer \${hunter2}', b: { env: VALUE } }`
+  const input = `topics: [t]\nwebhooks:\n  w: { topic: t, url: 'https://hooks.invalid/', headers: ${headers} }`
+  const { code, stdout, stderr } = await runCli(['diff', '-'], { env: { ...env(), VALUE: `\${hunter2}` }, input })
+  expect(code).toBe(11)
+  expect(stderr.match(/^warning: .*/gm)).toEqual([expect.stringMatching(/<stdin>:3:\d+: webhooks.w.headers.a: .*not expanded.*env: NAME/)])
+  expect(stdout + stderr).not.toContain('hunter2')
+})
+
+it('topic create and alter warn about a retention that deletes everything or has no effect', async () => {
+  const warned = (text: string): object => ({ code: 0, stderr: expect.stringContaining(`warning: retention.ms=0 ${text}`) })
+  expect(await cli(['topic', 'create', 'warned', '-c', 'retention.ms=0'])).toMatchObject(warned('lets every record be deleted at once'))
+  expect(await cli(['topic', 'alter', 'warned', '-c', 'cleanup.policy=compact'])).toMatchObject(warned('has no effect'))
+  await (await node().connect()).admin.deleteTopic('warned')
+})
+
 it('an export that PowerShell has saved recreates the resources in an empty cluster, and contains no secret', async () => {
   const { admin } = await node().connect()
   await admin.apply({

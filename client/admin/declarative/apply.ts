@@ -3,7 +3,6 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { cancelled } from '../../../protocol/retry.ts'
 import type { ClusterClient } from '../../cluster-client.ts'
 import { checkKnown } from '../../known-options.ts'
-import type { AdminCall } from '../admin-call.ts'
 import { planAcls } from './acls.ts'
 import { readConfiguration } from './desired-state.ts'
 import { ApplyError, ConfigurationError } from './errors.ts'
@@ -12,23 +11,26 @@ import { planQuotas } from './quotas.ts'
 import { planRoutes } from './routes.ts'
 import { planSchedules } from './schedules.ts'
 import { planTopics } from './topics.ts'
-import type { AppliedChange, ApplyOptions, Configuration, ConfigurationPlan } from './types.ts'
+import type { AppliedChange, ApplyOptions, Configuration, ConfigurationPlan, DiffOptions } from './types.ts'
 import { planWebhooks } from './webhooks.ts'
 
-export async function diff(client: ClusterClient, configuration: Configuration, call: AdminCall): Promise<ConfigurationPlan> {
-  const planner = new Planner(client, call)
-  const stages = await plan(planner, configuration)
-  return { changes: stages.flat().flatMap(({ changes }) => changes), unauthorized: planner.unauthorized }
+export async function diff(client: ClusterClient, configuration: Configuration, options: DiffOptions): Promise<ConfigurationPlan> {
+  const { prune, ...call } = options
+  const planner = new Planner(client, call, prune === true)
+  return summaryOf(planner, await plan(planner, configuration))
 }
 
 export async function apply(client: ClusterClient, configuration: Configuration, options: ApplyOptions): Promise<AppliedChange[]> {
-  checkKnown(options, { confirm: true, signal: true }, 'apply')
-  const { confirm, ...call } = options
-  const planner = new Planner(client, call)
+  checkKnown(options, { confirm: true, onPlan: true, prune: true, signal: true }, 'apply')
+  const { confirm, onPlan, prune, ...call } = options
+  const planner = new Planner(client, call, prune === true)
   const stages = await plan(planner, configuration)
   if (planner.unauthorized.length > 0) throw new ConfigurationError(planner.unauthorized)
+  if (confirm === undefined && planner.destructive.length > 0) throw new ConfigurationError(planner.destructive)
+  const summary = summaryOf(planner, stages)
+  onPlan?.(summary)
   const steps = stages.flat()
-  if (steps.length > 0 && (await confirm?.(steps.flatMap(({ changes }) => changes))) === false)
+  if (steps.length > 0 && (await confirm?.(summary.changes)) === false)
     throw new TidemarkError('CANCELLED', 'the plan was not confirmed, so nothing was changed', { outcome: 'failed' })
   const results = new Map<Step, Pick<AppliedChange, 'status' | 'error'>>()
   const report = (): AppliedChange[] =>
@@ -52,17 +54,22 @@ export async function apply(client: ClusterClient, configuration: Configuration,
   return report()
 }
 
+function summaryOf({ unauthorized, extras, warnings }: Planner, stages: readonly Stage[]): ConfigurationPlan {
+  return { changes: stages.flat().flatMap(({ changes }) => changes), unauthorized, extras, warnings }
+}
+
 /** Returns the stages in dependency order. ACLs come last, so that a new deny rule cannot lock the caller out of the other changes. */
 async function plan(planner: Planner, configuration: Configuration): Promise<Stage[]> {
   const desired = await readConfiguration(configuration)
+  const users = new Set([...desired.acls.map(({ user }) => user), ...desired.quotas.flatMap(({ subject }) => subject.user || [])])
   const stages = [
     ...(await planTopics(planner, desired.topics)),
-    ...(await planQuotas(planner, desired.quotas)),
+    ...(await planQuotas(planner, desired.root.get('quotas'), desired.quotas, users)),
     // Routes and webhooks start at the end of their topics, so they must exist before a new schedule writes its first record.
     ...(await planWebhooks(planner, desired.webhooks)),
     ...(await planRoutes(planner, desired.routes)),
     ...(await planSchedules(planner, desired.schedules)),
-    ...(await planAcls(planner, desired.root.get('acls'), desired.acls)),
+    ...(await planAcls(planner, desired.root.get('acls'), desired.acls, users)),
   ]
   const { problems } = desired.root
   if (problems.length > 0) throw new ConfigurationError(problems)

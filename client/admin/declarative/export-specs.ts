@@ -3,6 +3,7 @@ import { isUtf8 } from 'node:buffer'
 import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import type { Schedule } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { fromRecordMessage } from '../../../protocol/record-message.ts'
+import { settingAmbiguity } from '../../../protocol/setting-spellings.ts'
 import { formatDuration, formatSize } from '../../../protocol/units.ts'
 import { WEBHOOK_DEFAULTS } from '../../../protocol/webhook-defaults.ts'
 import type { Rule } from '../acl-admin.ts'
@@ -16,7 +17,9 @@ import type { AclSpec, QuotaSpec, RouteSpec, ScheduleSpec, TopicSpec } from './t
 export function topicSpec({ partitions, replicas }: TopicDescription, settings: readonly Setting[]): TopicSpec {
   const own = settings.filter(({ source }) => source === 'topic').sort((a, b) => (a.key < b.key ? -1 : 1))
   const typed = (text: string): unknown => (/^(true|false|-?[1-9]\d{0,14}|0)$/.test(text) ? JSON.parse(text) : text)
-  return { partitions: partitions.length, replicas, ...Object.fromEntries(own.map(({ key, value }) => [key, typed(value)])) }
+  // A stored `6M` means minutes, and another cluster would refuse it.
+  const valueOf = ({ key, value }: Setting): unknown => (settingAmbiguity(key, value) === undefined ? typed(value) : value.toLowerCase())
+  return { partitions: partitions.length, replicas, ...Object.fromEntries(own.map((setting) => [setting.key, valueOf(setting)])) }
 }
 
 export function aclSpec({ host = '*', denied, ...rule }: Rule): AclSpec {

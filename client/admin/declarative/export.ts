@@ -1,5 +1,4 @@
 /** Exports the resources of a cluster as a configuration. `Admin` loads this file on first use. */
-import { isDeepStrictEqual } from 'node:util'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { AccessRule } from '../../../protocol/gen/tidemark/v1/access.ts'
@@ -7,17 +6,18 @@ import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster
 import type { ClusterClient } from '../../cluster-client.ts'
 import { checkKnown } from '../../known-options.ts'
 import { metadataRequest } from '../../topic-metadata.ts'
-import { ruleOf, wireRule } from '../acl-admin.ts'
+import { ruleOf } from '../acl-admin.ts'
 import { formatRule } from '../acl-text.ts'
 import type { AdminCall } from '../admin-call.ts'
 import { QuotaAdmin } from '../quota-admin.ts'
 import { RouteAdmin } from '../route-admin.ts'
 import { PushAdmin } from '../webhook-admin.ts'
+import { isExpressible } from './acls.ts'
 import { aclSpec, quotaSpec, routeSpec, scheduleSpec, topicSpec, webhookSpec } from './export-specs.ts'
 import type { ExportedConfiguration, ExportOptions } from './export-types.ts'
 import { inRequests } from '../../transport/transport.ts'
 import { BATCH_SIZE, isDenial, mapConcurrently } from './planner.ts'
-import { currentSettings, currentTopics } from './topic-state.ts'
+import { currentSettings, currentTopics, isDerived } from './topic-state.ts'
 import type { AclSpec, ScheduleSpec, TopicSpec } from './types.ts'
 
 export function exportConfiguration(client: ClusterClient, options: ExportOptions): Promise<ExportedConfiguration> {
@@ -147,22 +147,5 @@ class Exporter {
     await mapConcurrently(namesOf('group'), lookUp).catch((error: unknown) =>
       this.#omit('any webhooks and routes that you may not describe', error),
     )
-  }
-}
-
-/** Whether a queue created the topic: it is named `<topic>.<group>.dead` or `.results`, and has the message size that queues set. */
-function isDerived({ name, configs }: TopicDescription, all: ReadonlyMap<string, unknown>): boolean {
-  const [, stem = '', suffix] = /^(.+)\.(dead|results)$/.exec(name) ?? []
-  return (
-    configs['max.message.bytes'] === (suffix === 'dead' ? '64MiB' : '2MiB') &&
-    [...stem.matchAll(/\./g)].some(({ index }) => all.has(stem.slice(0, index)))
-  )
-}
-
-function isExpressible(rule: AccessRule): boolean {
-  try {
-    return isDeepStrictEqual(wireRule(ruleOf(rule)), { ...rule })
-  } catch {
-    return false
   }
 }

@@ -44,6 +44,11 @@ export class Field {
     return new Field(has ? (value as Record<string | number, unknown>)[key] : undefined, [...this.path, key], this.problems)
   }
 
+  /** This field with another value. */
+  withValue(value: unknown): Field {
+    return new Field(value, this.path, this.problems)
+  }
+
   required(): this {
     if (!this.isSet) this.fail('this field is required')
     return this
@@ -84,24 +89,32 @@ export class Field {
     return this.value.isWellFormed() ? this.value : this.fail('the text is not well-formed Unicode')
   }
 
-  /** A string, number or boolean as text. */
+  /** A string, number or boolean as text. A whole number with an exponent, as Helm writes large ones, is written out. */
   scalar(): string | undefined {
-    return isScalar(this.value) ? String(this.value) : this.#expected('a single value')
+    const { value } = this
+    if (value instanceof JsonNumber && /e/i.test(value.text) && Number.isSafeInteger(Number(value.text))) return String(Number(value.text))
+    return isScalar(value) ? String(value) : this.#expected('a single value')
   }
 
   boolean(): boolean | undefined {
-    return typeof this.value === 'boolean' ? this.value : this.#expected('true or false')
+    const { value } = this
+    if (value === 'true' || value === 'false') return value === 'true'
+    return typeof value === 'boolean' ? value : this.#expected('true or false')
   }
 
   count(min = 1): number | undefined {
-    const { value } = this
+    const value = typeof this.value === 'string' && /^(0|[1-9]\d*)$/.test(this.value) ? Number(this.value) : this.value
     if (typeof value !== 'number' || !Number.isInteger(value) || value < min) return this.#expected(`a whole number of ${min} or more`)
     return value <= UINT32_MAX ? value : this.fail(`${value} is too large`)
   }
 
+  /** Ignores case and word separators, so that Kafka's `DESCRIBE_CONFIGS` and `DescribeConfigs` select `describe-configs`. */
   choice<Choice extends string>(choices: readonly Choice[]): Choice | undefined {
     const text = this.text()
     if (text === undefined || choices.includes(text as Choice)) return text as Choice | undefined
+    const folded = (word: string): string => word.toLowerCase().replaceAll(/[-_]/g, '')
+    const match = choices.find((choice) => folded(choice) === folded(text))
+    if (match !== undefined) return match
     const nearest = nearestName(text, choices)
     const hint = nearest === undefined ? `expected one of ${choices.join(', ')}` : `did you mean ${nearest}?`
     return this.fail(`unknown value ${JSON.stringify(text)}; ${hint}`)

@@ -6,7 +6,7 @@ import type { ClusterClient } from '../../cluster-client.ts'
 import type { AdminCall } from '../admin-call.ts'
 import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import type { Field } from './field.ts'
-import type { ConfigurationProblem, PlannedChange } from './types.ts'
+import type { ConfigurationExtra, ConfigurationProblem, PlannedChange } from './types.ts'
 
 /** The number of resources in one request. It is below every per-request limit of a node. */
 export const BATCH_SIZE = 500
@@ -33,14 +33,62 @@ export interface PlannedTopic {
 export class Planner {
   readonly client: ClusterClient
   readonly call: AdminCall
+  readonly isPruning: boolean
   readonly unauthorized: ConfigurationProblem[] = []
+  readonly extras: ConfigurationExtra[] = []
+  readonly warnings: ConfigurationProblem[] = []
+  /** The effects of pruning that `apply` does not cause without a confirmation. */
+  readonly destructive: ConfigurationProblem[] = []
   /** The topics of the configuration, and those of the cluster that the caller may describe. */
   readonly topics = new Map<string, PlannedTopic>()
   #suggestions = 0
 
-  constructor(client: ClusterClient, call: AdminCall) {
+  constructor(client: ClusterClient, call: AdminCall, isPruning: boolean) {
     this.client = client
     this.call = call
+    this.isPruning = isPruning
+  }
+
+  warn({ path }: Field, message: string): void {
+    this.warnings.push({ path, message })
+  }
+
+  /** Whether the plan must remove the extra. If not, the plan lists it. `kept` is a reason never to prune it. */
+  prunes(extra: Omit<ConfigurationExtra, 'kept'>, kept?: string): boolean {
+    if (this.isPruning && kept === undefined) return true
+    this.extras.push(kept === undefined ? extra : { ...extra, kept })
+    return false
+  }
+
+  /** Records that pruning deletes records or widens access. Returns `effect`, for the warnings of the change. */
+  requireConfirmation({ path }: Field, effect: string): string {
+    this.destructive.push({ path, message: `pruning ${effect}, so apply requires the option confirm` })
+    return effect
+  }
+
+  /** Lists a pause that the configuration omits. Pruning does not resume, because a pause is often the response to an incident. */
+  listPause(kind: PlannedChange['kind'], name: string, isPaused: boolean, desired: boolean | undefined): void {
+    if (isPaused && desired === undefined) this.prunes({ kind, name, field: 'paused', value: 'true' }, 'to resume it, write paused: false')
+  }
+
+  /** Whether the plan must remove a filter that the configuration omits. */
+  prunesFilter(kind: PlannedChange['kind'], name: string, current: readonly string[], desired: readonly string[] | undefined): boolean {
+    return desired === undefined && current.length > 0 && this.prunes({ kind, name, field: 'filter', value: JSON.stringify(current) })
+  }
+
+  /**
+   * Awaits the current entries of a section that the configuration has no entries in. They are needed only for the extras, so a caller
+   * without the permission gets a warning, unless the section is to be pruned.
+   */
+  async listExtras<T>(section: Field, listing: Promise<T[]>): Promise<T[]> {
+    try {
+      return await listing
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      if ((this.isPruning && section.isSet) || !(isDenial(error.code) || error.code === 'UNSUPPORTED')) throw error
+      this.warn(section, `not compared for the users of the configuration: ${error.message}`)
+      return []
+    }
   }
 
   updateTopic(name: string, known: Partial<PlannedTopic>): void {

@@ -1,7 +1,7 @@
 /** Reads and plans the `quotas` section. */
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { formatSize, parseSize } from '../../../protocol/units.ts'
-import { QUOTA_KEYS, QuotaAdmin, type QuotaSubject } from '../quota-admin.ts'
+import { QUOTA_KEYS, QuotaAdmin, type QuotaDescription, type QuotaSubject } from '../quota-admin.ts'
 import { formatSubject } from '../quota-text.ts'
 import type { Field } from './field.ts'
 import { inRequests } from '../../transport/transport.ts'
@@ -52,13 +52,18 @@ function keyOf({ user, clientId }: QuotaSubject): string {
   return JSON.stringify([user ?? null, clientId ?? null])
 }
 
-export async function planQuotas(planner: Planner, desired: readonly DesiredQuota[]): Promise<Stage[]> {
-  if (desired.length === 0) return []
+export async function planQuotas(
+  planner: Planner,
+  section: Field,
+  listed: readonly DesiredQuota[],
+  users: ReadonlySet<string>,
+): Promise<Stage[]> {
+  if (listed.length + users.size === 0) return []
   const { client, call } = planner
   const admin = new QuotaAdmin(client)
-  const current = new Map((await admin.list(call)).map((quota) => [keyOf(quota), quota]))
-  const rate = (bytes: number | null | undefined): string => (typeof bytes === 'number' ? `${formatSize(bytes)}/s` : 'unlimited')
-  const changed = desired.flatMap((quota) => {
+  const stored = await (listed.length > 0 ? admin.list(call) : planner.listExtras(section, admin.list(call)))
+  const current = new Map(stored.map((quota) => [keyOf(quota), quota]))
+  const changed = withPruned(planner, section, listed, stored, users).flatMap((quota) => {
     const { subject } = quota
     const existing = current.get(keyOf(subject))
     const fields = LIMITS.flatMap((limit) =>
@@ -71,6 +76,35 @@ export async function planQuotas(planner: Planner, desired: readonly DesiredQuot
   const quotas = changed.map(({ quota }) => quota)
   for (const batch of inRequests(quotas, BATCH_SIZE)) await validate(planner, batch)
   return [changed.map(({ quota, change }) => ({ changes: [change], run: () => admin.set(quota.subject, quota, call) }))]
+}
+
+function rate(bytes: number | null | undefined): string {
+  return typeof bytes === 'number' ? `${formatSize(bytes)}/s` : 'unlimited'
+}
+
+/** Reports the limits that the configuration omits, of the quotas and the users that it names. Returns the quotas with those to remove. */
+function withPruned(
+  planner: Planner,
+  section: Field,
+  listed: readonly DesiredQuota[],
+  stored: readonly QuotaDescription[],
+  users: ReadonlySet<string>,
+): DesiredQuota[] {
+  const desired = new Map(listed.map((quota) => [keyOf(quota.subject), quota]))
+  const kept = section.isSet ? undefined : 'the configuration has no quotas section'
+  for (const existing of stored) {
+    const { user, clientId } = existing
+    const key = keyOf(existing)
+    if (!desired.has(key) && (user === undefined || !users.has(user))) continue
+    const quota = { field: section, subject: { user, clientId }, produce: undefined, consume: undefined, ...desired.get(key) }
+    for (const limit of LIMITS) {
+      const bytes = existing[`${limit}Bytes`]
+      if (quota[limit] !== undefined || bytes === undefined) continue
+      if (planner.prunes({ kind: 'quota', name: formatSubject(quota.subject), field: limit, value: rate(bytes) }, kept)) quota[limit] = null
+    }
+    desired.set(key, quota)
+  }
+  return [...desired.values()]
 }
 
 /** Warns about names that are valid, but that do not match the users or clients that their author probably meant. */

@@ -50,13 +50,17 @@ export async function planRoutes(planner: Planner, desired: readonly DesiredRout
   return [desired.flatMap((route) => stepOf(planner, route, current.get(route.name)) ?? [])]
 }
 
-function stepOf({ client, call }: Planner, desired: DesiredRoute, current: RouteDescription | undefined): Step | undefined {
+function stepOf(planner: Planner, desired: DesiredRoute, current: RouteDescription | undefined): Step | undefined {
+  const { client, call } = planner
   const { field, name, from, to, filter = [], start = 'latest', paused } = desired
   for (const key of ['from', 'to'] as const) {
     if (current === undefined || current[key] === desired[key]) continue
     field.get(key).fail(`the route copies ${key} ${current[key]}, which cannot be changed: use a new name, or delete the route first`)
   }
-  const filtering = filterDifference(current?.filter, desired.filter)
+  const isPruned = current !== undefined && planner.prunesFilter('route', name, current.filter, desired.filter)
+  const warnings = isPruned ? [planner.requireConfirmation(field, `copies every new record of ${from} to ${to} and its consumers`)] : []
+  planner.listPause('route', name, current?.state === 'paused', paused)
+  const filtering = filterDifference(current?.filter, isPruned ? [] : desired.filter)
   const pausing = pausedDifference(current && { paused: current.state === 'paused' }, paused)
   const created = [
     ...difference('from', undefined, from),
@@ -67,7 +71,7 @@ function stepOf({ client, call }: Planner, desired: DesiredRoute, current: Route
   if (fields.length === 0) return undefined
   const admin = new RouteAdmin(client)
   return {
-    changes: [{ action: current ? 'update' : 'create', kind: 'route', name, fields, warnings: [] }],
+    changes: [{ action: current ? 'update' : 'create', kind: 'route', name, fields, warnings }],
     async run() {
       if (current === undefined) await admin.create(name, { from, to, filter, start, ...call })
       if (pausing.length > 0 && paused === true) await admin.pause(name, call)

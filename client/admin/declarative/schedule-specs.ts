@@ -19,6 +19,8 @@ export interface DesiredSchedule {
   readonly value: Buffer | null | undefined
   /** Computes the headers from those of the existing schedule. */
   readonly headers: (current: readonly HeaderEntry[]) => readonly HeaderEntry[]
+  /** Whether the configuration determines the header. */
+  readonly hasHeader: (name: string) => boolean
   readonly partition: number | null | undefined
   readonly paused: boolean | undefined
 }
@@ -41,6 +43,7 @@ export async function readSchedules(section: Field): Promise<DesiredSchedule[]> 
       key: await contentOf(field.get('key'), isBase64, to.get('key').value),
       value: await contentOf(field.get('value').required(), isBase64, to.get('value').value),
       headers: headersOf(field.get('headers'), isBase64),
+      hasHeader: (header: string) => Array.isArray(field.get('headers').value) || field.get('headers').get(header).isSet,
       partition: field.get('partition').nullable(null, (partition) => partition.count(0)),
       paused: field.get('paused').boolean(),
     }

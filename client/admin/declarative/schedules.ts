@@ -28,7 +28,8 @@ async function stepOf(planner: Planner, desired: DesiredSchedule, current: Sched
   const { field, name, paused } = desired
   if (current?.recordHidden === true) return field.fail(`cannot compare the record without the read permission on topic ${current.topic}`)
   const before = current && { ...current, ...fromRecordMessage(current.record) }
-  const after = definitionOf(desired, before)
+  const after = definitionOf(desired, before && withoutPruned(planner, desired, before))
+  planner.listPause('schedule', name, current?.paused === true, paused)
   const changed = differences(before, after)
   const pausing = pausedDifference(current, paused)
   if (changed.length + pausing.length === 0) return undefined
@@ -53,6 +54,19 @@ async function stepOf(planner: Planner, desired: DesiredSchedule, current: Sched
         })
       if (pausing.length > 0 && !(replace && paused === true)) await admin[paused === true ? 'pause' : 'resume'](name, call)
     },
+  }
+}
+
+/** Reports the fields that the configuration omits, and returns the current definition without those to remove. */
+function withoutPruned(planner: Planner, desired: DesiredSchedule, current: Definition): Definition {
+  const { name, zone, key, partition } = current
+  const prunes = (field: string, value: string): boolean => planner.prunes({ kind: 'schedule', name, field, value })
+  return {
+    ...current,
+    ...(desired.zone === undefined && zone.toUpperCase() !== 'UTC' && prunes('zone', zone) && { zone: 'UTC' }),
+    ...(desired.key === undefined && key !== null && prunes('key', formatBytes(key)) && { key: null }),
+    ...(desired.partition === undefined && partition !== undefined && prunes('partition', String(partition)) && { partition: undefined }),
+    headers: current.headers.filter(([header]) => desired.hasHeader(header) || !prunes(`headers.${header}`, '(hidden)')),
   }
 }
 

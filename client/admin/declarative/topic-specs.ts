@@ -1,7 +1,8 @@
 /** Reads the `topics` section of a configuration. */
-import { KEPT_SETTINGS } from '../../../protocol/kept-settings.ts'
+import { KEPT_SETTINGS, keptSetting } from '../../../protocol/kept-settings.ts'
 import { topicCollisionKey } from '../../../protocol/names.ts'
 import { nearestName } from '../../../protocol/nearest-name.ts'
+import { storedSpelling } from '../../../protocol/setting-spellings.ts'
 import { checkTopicConfig, TOPIC_SETTINGS } from '../../../protocol/topic-config.ts'
 import { type Field, isMapping } from './field.ts'
 
@@ -48,9 +49,16 @@ export function isCodec(value: unknown): boolean {
   return isMapping(value) && typeof value['encode'] === 'function'
 }
 
+function textOf(key: string, field: Field): string | undefined {
+  const isList = TOPIC_SETTINGS[key]?.list === true || keptSetting(key)?.kind === 'list'
+  if (!isList || !Array.isArray(field.value)) return field.scalar()
+  const items = field.items().map((item) => item.text())
+  return items.includes(undefined) ? undefined : items.join(',')
+}
+
 function settingsOf(entries: readonly (readonly [string, Field])[]): DesiredTopic['settings'] {
   const settings = new Map<string, { field: Field; text: string | null }>()
-  const add = (key: string, field: Field, read = (): string | undefined => field.scalar()): void => {
+  const add = (key: string, field: Field, read = (): string | undefined => textOf(key, field)): void => {
     if (!SETTINGS.includes(key)) {
       const nearest = SYNONYMS.get(key) ?? nearestName(key, [...FIELDS, ...SETTINGS])
       return field.fail(`unknown topic setting${nearest === undefined ? '' : `; did you mean ${nearest}?`}`)
@@ -58,7 +66,8 @@ function settingsOf(entries: readonly (readonly [string, Field])[]): DesiredTopi
     const text = field.nullable(null, read)
     if (text === undefined) return
     if (settings.has(key)) return field.fail(`${key} is set twice`)
-    if (text === null || field.name(text, () => checkTopicConfig({ [key]: text })) !== undefined) settings.set(key, { field, text })
+    if (text !== null && field.name(text, () => checkTopicConfig({ [key]: text })) === undefined) return
+    settings.set(key, { field, text: text === null ? null : storedSpelling(key, text) })
   }
   const addAge = (field: Field): void => add('retention.ms', field, () => field.duration(PLAUSIBLE_RETENTION_MS))
   for (const [key, field] of entries) {

@@ -32,3 +32,24 @@ export async function currentSettings(
   }
   return settings
 }
+
+/** The cluster-wide topic defaults. They only refine warnings, so they are empty if they cannot be read. */
+export async function currentDefaults(client: ClusterClient, call: AdminCall): Promise<Record<string, string>> {
+  const request = { resources: [{ scope: ConfigScope.CLUSTER, name: '' }] }
+  const response = await client.call('describeConfigs', request, call).catch(() => undefined)
+  return Object.fromEntries(response?.resources[0]?.entries.map(({ key, value }) => [key, value]) ?? [])
+}
+
+/** Whether the cluster has an archive. Undefined if that cannot be determined. */
+export async function archiveEnabled(client: ClusterClient, call: AdminCall): Promise<boolean | undefined> {
+  return (await client.call('describeArchive', { topics: [] }, call).catch(() => undefined))?.enabled
+}
+
+/** Whether a queue created the topic: it is named `<topic>.<group>.dead` or `.results`, and has the message size that queues set. */
+export function isDerived({ name, configs }: TopicDescription, all: ReadonlyMap<string, unknown>): boolean {
+  const [, stem = '', suffix] = /^(.+)\.(dead|results)$/.exec(name) ?? []
+  return (
+    configs['max.message.bytes'] === (suffix === 'dead' ? '64MiB' : '2MiB') &&
+    [...stem.matchAll(/\./g)].some(({ index }) => all.has(stem.slice(0, index)))
+  )
+}

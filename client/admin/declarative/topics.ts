@@ -3,24 +3,15 @@ import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ConfigScope, type TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
-import { parseJavaLong } from '../../../protocol/java-values.ts'
-import { keptSetting } from '../../../protocol/kept-settings.ts'
-import { isCompacted, parseTopicConfig, parseTopicSetting, TOPIC_SETTINGS, type TopicConfig } from '../../../protocol/topic-config.ts'
+import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
 import { readCurrentTopic } from '../changes.ts'
-import { recordDeletions } from '../record-deletions.ts'
+import { affectsRetention, needsArchive, retentionWarnings } from '../retention-warnings.ts'
 import { alterTopicConfigs, createTopic, growTopic } from '../topic-changes.ts'
 import { inRequests } from '../../transport/transport.ts'
 import { BATCH_SIZE, difference, type Planner, type Stage, type Step } from './planner.ts'
+import { type Alteration, normalized, planAlterations, withoutAmbiguities } from './topic-settings.ts'
 import type { DesiredTopic } from './topic-specs.ts'
-import { currentSettings, currentTopics, type Setting } from './topic-state.ts'
-import type { PlannedChange } from './types.ts'
-
-interface Alteration {
-  readonly topic: DesiredTopic
-  readonly set: Record<string, string>
-  readonly reset: string[]
-  readonly change: PlannedChange
-}
+import { archiveEnabled, currentDefaults, currentTopics } from './topic-state.ts'
 
 interface Growth {
   readonly topic: DesiredTopic
@@ -29,7 +20,7 @@ interface Growth {
 }
 
 /** Also fills `planner.topics`, which the other planners use. */
-export async function planTopics(planner: Planner, desired: readonly DesiredTopic[]): Promise<Stage[]> {
+export async function planTopics(planner: Planner, listed: readonly DesiredTopic[]): Promise<Stage[]> {
   const { client, call } = planner
   const current = await currentTopics(client, call)
   for (const { name, partitions, configs, maxMessageBytes } of current.values())
@@ -38,11 +29,11 @@ export async function planTopics(planner: Planner, desired: readonly DesiredTopi
       isCompacted: configs['cleanup.policy']?.includes('compact'),
       maxMessageBytes,
     })
+  const desired = listed.map((topic) => withoutAmbiguities(planner, topic, current.get(topic.name)))
   const missing = desired.filter(({ name }) => !current.has(name))
-  const configured = desired.filter(({ name, settings }) => current.has(name) && settings.size > 0)
-  const names = configured.map(({ name }) => name)
-  const settings = await currentSettings(client, names, call)
-  const alterations = configured.flatMap((topic) => alterationOf(planner, topic, settings.get(topic.name) ?? []) ?? [])
+  const hasArchive = desired.some(({ settings }) => needsArchive(settings.keys())) ? await archiveEnabled(client, call) : undefined
+  const defaults = missing.some(({ settings }) => settings.keys().some(affectsRetention)) ? await currentDefaults(client, call) : {}
+  const alterations = await planAlterations(planner, desired, current, hasArchive)
   const growths = desired.flatMap((topic) => growthOf(planner, topic, current.get(topic.name)) ?? [])
   for (const batch of inRequests(missing, BATCH_SIZE)) await validateCreations(planner, batch)
   for (const batch of inRequests(alterations, BATCH_SIZE)) await validateAlterations(planner, batch)
@@ -51,56 +42,12 @@ export async function planTopics(planner: Planner, desired: readonly DesiredTopi
     changes: [change],
     run: () => alterTopicConfigs(client, topic.name, { set, reset }, call),
   })
-  return [missing.map((topic) => creationStep(planner, topic)), alterations.map(alter), growths.map((one) => growthStep(planner, one))]
+  const create = (topic: DesiredTopic): Step => creationStep(planner, topic, retentionWarnings(configsOf(topic), defaults, hasArchive))
+  return [missing.map(create), alterations.map(alter), growths.map((one) => growthStep(planner, one))]
 }
 
 function configsOf({ settings }: DesiredTopic): Record<string, string> {
   return Object.fromEntries([...settings].flatMap(([key, { text }]) => (text === null ? [] : [[key, text]])))
-}
-
-/** A form of a setting's value that is equal for equivalent texts, such as `7d` and `604800000`. */
-function normalized(key: string, text: string): string {
-  const setting = TOPIC_SETTINGS[key]
-  if (setting !== undefined)
-    return String(parseTopicSetting(key, setting, text))
-      .split(',')
-      .sort()
-      .join(',')
-  return keptSetting(key)?.kind === 'boolean' ? text.trim().toLowerCase() : String(parseJavaLong(text.trim()) ?? text.trim())
-}
-
-function alterationOf(planner: Planner, topic: DesiredTopic, entries: readonly Setting[] | TidemarkError): Alteration | undefined {
-  if (entries instanceof TidemarkError) return topic.field.fail(`cannot compare the settings: ${entries.message}`)
-  const current = new Map(entries.map((entry) => [entry.key, entry]))
-  const set: Record<string, string> = {}
-  const reset: string[] = []
-  const fields: PlannedChange['fields'][number][] = []
-  for (const [key, { field, text }] of topic.settings) {
-    const entry = current.get(key)
-    const isOwn = entry?.source === 'topic'
-    const target = text ?? entry?.defaultValue ?? ''
-    const isSame = entry !== undefined && (text === null && !isOwn ? true : normalized(key, entry.value) === normalized(key, target))
-    if (TOPIC_SETTINGS[key]?.fixed === true) {
-      if (!isSame) field.fail(`${key} is ${entry?.value} and cannot be changed: create a new topic and copy the records with a route`)
-      continue
-    }
-    // An inherited value that equals the desired one is still set, so that a later change of the cluster's default does not affect it.
-    if (text === null ? !isOwn : isOwn && isSame) continue
-    if (text === null) reset.push(key)
-    else set[key] = text
-    fields.push(...difference(key, entry && `${entry.value}${isOwn ? '' : ' (default)'}`, text ?? `${target} (default)`))
-  }
-  const before = effectiveConfig(entries, {}, [])
-  const after = effectiveConfig(entries, set, reset)
-  planner.updateTopic(topic.name, { isCompacted: isCompacted(after), maxMessageBytes: after.maxMessageBytes })
-  const warnings = recordDeletions(before, after).map((records) => `can delete ${records}`)
-  if (fields.length === 0) return undefined
-  return { topic, set, reset, change: { action: 'update', kind: 'topic', name: topic.name, fields, warnings } }
-}
-
-function effectiveConfig(entries: readonly Setting[], set: Alteration['set'], reset: readonly string[]): TopicConfig {
-  const known = entries.filter(({ key }) => Object.hasOwn(TOPIC_SETTINGS, key))
-  return parseTopicConfig(set, Object.fromEntries(known.map((one) => [one.key, reset.includes(one.key) ? one.defaultValue : one.value])))
 }
 
 function growthOf(planner: Planner, topic: DesiredTopic, current: TopicDescription | undefined): Growth | undefined {
@@ -177,13 +124,13 @@ function growthStep(planner: Planner, growth: Growth): Step {
   }
 }
 
-function creationStep(planner: Planner, topic: DesiredTopic): Step {
+function creationStep(planner: Planner, topic: DesiredTopic, warnings: readonly string[]): Step {
   const { name, partitions, replicas } = topic
   const configs = configsOf(topic)
   const fields = Object.entries({ partitions, replicas, ...configs }).flatMap(([key, value]) => difference(key, undefined, value))
   const options = { ...(partitions !== undefined && { partitions }), ...(replicas !== undefined && { replicas }), configs, ...planner.call }
   return {
-    changes: [{ action: 'create', kind: 'topic', name, fields, warnings: [] }],
+    changes: [{ action: 'create', kind: 'topic', name, fields, warnings }],
     async run() {
       try {
         await createTopic(planner.client, name, options)

@@ -5,7 +5,7 @@ import type { TopicName } from '../../topic.ts'
 import type { RuleOperation, RuleResource } from '../acl-admin.ts'
 import type { AdminCall } from '../admin-call.ts'
 
-/** The desired state of resources. Omitted resources and settings are left unchanged, and `null` resets a setting. */
+/** The desired state of resources. Omitted resources and settings are left unchanged unless you prune, and `null` resets a setting. */
 export interface Configuration {
   /** Topics by name, or a list such as `[Orders, { ...Prices, partitions: 6 }]`. */
   readonly topics?: Readonly<Record<string, TopicSpec>> | readonly (string | (TopicSpec & { readonly name: string }) | TopicName)[]
@@ -97,7 +97,8 @@ export interface RouteSpec {
 
 /** One change of a plan. It contains no secrets. */
 export interface PlannedChange {
-  readonly action: 'create' | 'update'
+  /** `delete` occurs only for an ACL, and only with `prune`. */
+  readonly action: 'create' | 'update' | 'delete'
   readonly kind: 'topic' | 'acl' | 'quota' | 'schedule' | 'webhook' | 'route'
   readonly name: string
   /** The settings that change, formatted for display. `from` is absent if the setting has no value yet. */
@@ -119,15 +120,40 @@ export interface ConfigurationProblem {
   readonly message: string
 }
 
+/** A setting or an ACL that the cluster has, and that the configuration omits although it names the resource or the user. */
+export interface ConfigurationExtra {
+  readonly kind: PlannedChange['kind']
+  readonly name: string
+  /** The setting and its value, formatted for display. Absent for an ACL. */
+  readonly field?: string
+  readonly value?: string
+  /** Why `prune` does not remove it. Absent if it does. */
+  readonly kept?: string
+}
+
 /** The result of `Admin.diff`. */
 export interface ConfigurationPlan {
   /** The changes, in the order in which they are applied. */
   readonly changes: readonly PlannedChange[]
   /** Changes that the cluster did not validate, because the caller lacks the permission to make them. */
   readonly unauthorized: readonly ConfigurationProblem[]
+  /** What the cluster has in addition to the configuration, and still has after the changes. */
+  readonly extras: readonly ConfigurationExtra[]
+  /** Warnings that do not belong to a change. */
+  readonly warnings: readonly ConfigurationProblem[]
 }
 
-export interface ApplyOptions extends AdminCall {
+export interface DiffOptions extends AdminCall {
+  /**
+   * Also removes the `extras` of the plan. It deletes ACLs and resets settings, but deletes no topic, route, webhook or schedule. If that can
+   * delete records or widen access, `apply` requires `confirm`. Default: false.
+   */
+  readonly prune?: boolean
+}
+
+export interface ApplyOptions extends DiffOptions {
+  /** Receives the result of `diff` before `confirm` is called, even if there are no changes. */
+  readonly onPlan?: (plan: ConfigurationPlan) => void
   /** Called with a non-empty plan before the first change. If it throws or returns false, nothing is changed and `apply` rejects. */
   readonly confirm?: (changes: readonly PlannedChange[]) => boolean | void | Promise<boolean | void>
 }

@@ -58,7 +58,7 @@ function urlOf(field: Field): string | undefined {
 
 function millisecondsOf(field: Field): number | undefined {
   const text = field.duration(PLAUSIBLE_MS)
-  const ms = text === undefined ? undefined : field.attempt(() => parseDuration(text, 'the value'))
+  const ms = text === undefined ? undefined : field.attempt(() => parseDuration(text, String(field.path.at(-1))))
   return ms === 0 || (ms ?? 0) > UINT32_MAX ? field.fail(`${text} is out of range`) : ms
 }
 

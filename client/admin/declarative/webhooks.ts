@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PushDescription, PushSubscription, ValidateSubscriptionResponse } from '../../../protocol/gen/tidemark/v1/push.ts'
 import { formatDuration } from '../../../protocol/units.ts'
+import { WEBHOOK_DEFAULTS } from '../../../protocol/webhook-defaults.ts'
 import { PushAdmin } from '../webhook-admin.ts'
 import {
   difference,
@@ -68,8 +69,30 @@ async function creationStep(planner: Planner, desired: DesiredWebhook): Promise<
   }
 }
 
-async function updateStep(planner: Planner, desired: DesiredWebhook, existing: PushDescription): Promise<Step | undefined> {
+/** Reports the settings that the configuration omits, and returns the webhook with those to reset. The signing secret is not one of them. */
+function withPruned(planner: Planner, desired: DesiredWebhook, existing: PushDescription): DesiredWebhook {
+  const { name } = desired
+  const current = existing.subscription as PushSubscription
+  const prunes = (field: string, value: string): boolean => planner.prunes({ kind: 'webhook', name, field, value })
+  const setting = (key: keyof typeof WEBHOOK_DEFAULTS, field: string, format: (value: number) => string): number | undefined =>
+    desired[key] ?? (current[key] !== WEBHOOK_DEFAULTS[key] && prunes(field, format(current[key])) ? WEBHOOK_DEFAULTS[key] : undefined)
+  const named = new Set(desired.headers.keys().map((header) => header.toLowerCase()))
+  const headers = Object.keys(current.headers).filter((header) => !named.has(header.toLowerCase()) && prunes(`headers.${header}`, HIDDEN))
+  planner.listPause('webhook', name, existing.paused, desired.paused)
+  return {
+    ...desired,
+    filter: planner.prunesFilter('webhook', name, current.filter, desired.filter) ? [] : desired.filter,
+    headers: new Map([...desired.headers, ...headers.map((header) => [header, null] as const)]),
+    concurrency: setting('concurrency', 'concurrency', String),
+    attemptsMax: setting('attemptsMax', 'attempts', String),
+    timeoutMs: setting('timeoutMs', 'timeout', formatDuration),
+    backoffMs: setting('backoffMs', 'backoff', formatDuration),
+  }
+}
+
+async function updateStep(planner: Planner, listed: DesiredWebhook, existing: PushDescription): Promise<Step | undefined> {
   const { client, call } = planner
+  const desired = withPruned(planner, listed, existing)
   const { field, name, url, filter, secret = '', paused, concurrency, attemptsMax, timeoutMs, backoffMs } = desired
   const current = existing.subscription as PushSubscription
   if (desired.topic !== current.topic)
@@ -87,6 +110,7 @@ async function updateStep(planner: Planner, desired: DesiredWebhook, existing: P
   ]
   if (changed.length + pausing.length === 0) return undefined
   const warnings = [
+    ...(filter === listed.filter ? [] : [planner.requireConfirmation(field, `delivers every record of ${current.topic} to the URL`)]),
     ...(hidden?.secretChanged === true ? ['rotates the signing secret; the previous one stays valid for 24 hours'] : []),
     ...(changed.length > 0 && existing.owner !== 'User:ANONYMOUS' ? [ownerWarning(existing.owner)] : []),
   ]
