@@ -92,7 +92,9 @@ export class YamlFile {
     const { line } = this.#lines.linePos(offset)
     if (this.problems.at(-1)?.line === line) return
     const text = this.#text.slice(this.#lines.lineStarts[line - 1], this.#lines.lineStarts[line])
-    this.#fail(offset, `invalid YAML: ${message}${hintFor(text, code)}`)
+    // The library quotes an unexpected token, which may be a secret.
+    const cause = code === 'UNEXPECTED_TOKEN' ? message.replace(/: ".*/s, '') : message
+    this.#fail(offset, `invalid YAML: ${cause}${hintFor(text, code)}`)
   }
 
   #convert(node: YamlNode, path: Path, offset = node.offset): unknown {
@@ -174,6 +176,8 @@ function mergedBy(node: YamlNode): readonly YamlNode[] {
 
 function hintFor(line: string, code: SyntaxProblem['code']): string {
   if (line.includes('\u00a0')) return '; the line contains a no-break space: replace it with a space'
+  if (line.startsWith('```')) return '; remove the Markdown code fence'
+  if (/^\s*\/[/*]/.test(line)) return '; a comment starts with #, also in a JSON file'
   if (/[:,[-] *[*@]/.test(line)) return `; ${QUOTE_HINT}`
   if (line.includes('${')) return '; the line contains a ${...} placeholder, which is not expanded'
   return code === 'TAG_RESOLVE_FAILED' ? '; put text that starts with ! in quotes' : ''

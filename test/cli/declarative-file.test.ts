@@ -45,6 +45,9 @@ it.for([
   ['webhooks:\n  w: { topic: a, url: example.com }', '2:18: webhooks.w.url: expected a URL'],
   ['x-a: &a { partitons: 1 }\ntopics:\n  t: { <<: *a }', '1:11: topics.t.partitons: unknown'],
   ['x-a: &a [*a]', 'contains itself'],
+  ['```yaml\ntopics: [a]\n```', 'remove the Markdown code fence'],
+  ['// exported\n{ "topics": ["a"] }', 'a comment starts with #'],
+  ['{}\n# comment\n]\nhunter2', /^(?!.*hunter2).*Unexpected/s],
   ['topics: &a { t: { partitons: 1 }, <<: *a }', 'contains itself'],
   ['topics:\n  a: { partitions: "010" }', 'expected a whole number'],
   [`topics:\n  a: { partitions: \${COUNT} }`, 'placeholder, which is not expanded'],
@@ -74,6 +77,12 @@ acls:
   const texts = Array.from(topics[0]?.settings.values() ?? [], ({ text }) => text)
   expect(texts).toEqual(['365d', '10GiB', '604800000', '1000000', 'compact,delete'])
   expect(acls.map(({ operation }) => operation)).toEqual(['read', 'describe-configs', 'alter-configs'])
+})
+
+it('reads 6.0 as a whole number, except in a version', async () => {
+  const file = new YamlFile('topics: { a: { partitions: 6.0, min.insync.replicas: 2.0, message.format.version: 3.0 } }')
+  const [topic] = (await readConfiguration(file.value)).topics
+  expect([topic?.partitions, ...Array.from(topic?.settings.values() ?? [], ({ text }) => text)]).toEqual([6, '2', '3.0'])
 })
 
 it('keeps the exact numbers of a schedule', async () => {

@@ -89,10 +89,11 @@ export class Field {
     return this.value.isWellFormed() ? this.value : this.fail('the text is not well-formed Unicode')
   }
 
-  /** A string, number or boolean as text. A whole number with an exponent, as Helm writes large ones, is written out. */
+  /** A string, number or boolean as text. A whole number such as `2.0`, or `1e+06` as Helm writes it, becomes plain digits. */
   scalar(): string | undefined {
     const { value } = this
-    if (value instanceof JsonNumber && /e/i.test(value.text) && Number.isSafeInteger(Number(value.text))) return String(Number(value.text))
+    if (value instanceof JsonNumber && /e|\.0+$/i.test(value.text) && Number.isSafeInteger(Number(value.text)))
+      return String(Number(value.text))
     return isScalar(value) ? String(value) : this.#expected('a single value')
   }
 
@@ -103,7 +104,7 @@ export class Field {
   }
 
   count(min = 1): number | undefined {
-    const value = typeof this.value === 'string' && /^(0|[1-9]\d*)$/.test(this.value) ? Number(this.value) : this.value
+    const value = isScalar(this.value) && /^(0|[1-9]\d*)(\.0+)?$/.test(String(this.value)) ? Number(String(this.value)) : this.value
     if (typeof value !== 'number' || !Number.isInteger(value) || value < min) return this.#expected(`a whole number of ${min} or more`)
     return value <= UINT32_MAX ? value : this.fail(`${value} is too large`)
   }

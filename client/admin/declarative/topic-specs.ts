@@ -4,6 +4,7 @@ import { topicCollisionKey } from '../../../protocol/names.ts'
 import { nearestName } from '../../../protocol/nearest-name.ts'
 import { storedSpelling } from '../../../protocol/setting-spellings.ts'
 import { checkTopicConfig, TOPIC_SETTINGS } from '../../../protocol/topic-config.ts'
+import { JsonNumber } from '../../lossless-json.ts'
 import { type Field, isMapping } from './field.ts'
 
 export interface DesiredTopic {
@@ -50,6 +51,8 @@ export function isCodec(value: unknown): boolean {
 }
 
 function textOf(key: string, field: Field): string | undefined {
+  // A version such as 3.0 is not a number.
+  if (keptSetting(key)?.kind === 'string' && field.value instanceof JsonNumber) return field.value.text
   const isList = TOPIC_SETTINGS[key]?.list === true || keptSetting(key)?.kind === 'list'
   if (!isList || !Array.isArray(field.value)) return field.scalar()
   const items = field.items().map((item) => item.text())
