@@ -50,7 +50,9 @@ export async function describeAcls(context: RequestContext, broker: AclsDeps, fi
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
   await broker.catchUp.sync()
-  return matching(allAcls(broker), filter).sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
+  // Compute each key once, because a sort of many ACLs otherwise blocks the event loop for seconds.
+  const keyed = matching(allAcls(broker), filter).map((acl) => ({ acl, key: sortKey(acl) }))
+  return keyed.sort((a, b) => (a.key < b.key ? -1 : 1)).map(({ acl }) => acl)
 }
 
 /** Creates ACLs, and returns one result per ACL in request order. Creating an existing ACL is not an error. */
@@ -73,7 +75,9 @@ export async function removeAcls(context: RequestContext, broker: AclsDeps, filt
   checkCount('filters', filters.length, ACLS_PER_REQUEST_MAX)
   await broker.catchUp.sync()
   const all = allAcls(broker)
-  const results = filters.map((filter) => ({ error: undefined, removed: matching(all, filter) }))
+  const principals = new Set(filters.map(({ principal }) => principal))
+  const named = all.filter(({ principal }) => principals.has(principal))
+  const results = filters.map((filter) => ({ error: undefined, removed: matching(filter.principal === undefined ? all : named, filter) }))
   const records = [...new Set(results.flatMap(({ removed }) => removed))].map((value) => ({
     entry: { $case: 'acl' as const, value },
     removed: true,
