@@ -45,7 +45,7 @@ export function addExport(program: Command): void {
   program
     .command('export')
     .description('print the topics, ACLs, quotas, schedules, webhooks and routes as a file for `apply`')
-    .option('--partial', 'export what you may see and list the omissions, instead of failing')
+    .option('--partial', 'export the resources that you are authorized to describe and list the omissions, instead of failing')
     .option('--derived', 'also export the dead-letter and results topics that queues have created')
     .action((flags: ExportFlags, command: Command) => exportFile(flags, command.optsWithGlobals()))
 }

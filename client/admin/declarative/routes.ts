@@ -59,6 +59,7 @@ function stepOf(planner: Planner, desired: DesiredRoute, current: RouteDescripti
   }
   const isPruned = current !== undefined && planner.prunesFilter('route', name, current.filter, desired.filter)
   const warnings = isPruned ? [planner.requireConfirmation(field, `copies every new record of ${from} to ${to} and its consumers`)] : []
+  for (const warning of current?.warnings ?? []) planner.warn(field, warning)
   planner.listPause('route', name, current?.state === 'paused', paused)
   const filtering = filterDifference(current?.filter, isPruned ? [] : desired.filter)
   const pausing = pausedDifference(current && { paused: current.state === 'paused' }, paused)

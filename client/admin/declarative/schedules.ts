@@ -35,7 +35,8 @@ async function stepOf(planner: Planner, desired: DesiredSchedule, current: Sched
   if (changed.length + pausing.length === 0) return undefined
   if (changed.length > 0) checkRecord(planner, desired, after)
   if (before?.cron !== after.cron || before.zone !== after.zone) await validateTiming(planner, desired, after)
-  const owner = changed.length > 0 && current?.owner !== 'User:ANONYMOUS' ? current?.owner : undefined
+  const changesOutput = changed.some(({ field: key }) => key !== 'cron' && key !== 'zone')
+  const owner = changesOutput && current?.owner !== 'User:ANONYMOUS' ? current?.owner : undefined
   const warnings = owner ? [ownerWarning(owner)] : []
   const { topic, cron, zone, partition } = after
   const record = toRecordMessage(after)

@@ -109,10 +109,11 @@ async function updateStep(planner: Planner, listed: DesiredWebhook, existing: Pu
     ...(hidden?.secretChanged === true ? [{ field: 'secret', to: HIDDEN }] : []),
   ]
   if (changed.length + pausing.length === 0) return undefined
+  const isRedirected = changed.some(({ field: key }) => key === 'url' || key.startsWith('headers.'))
   const warnings = [
     ...(filter === listed.filter ? [] : [planner.requireConfirmation(field, `delivers every record of ${current.topic} to the URL`)]),
     ...(hidden?.secretChanged === true ? ['rotates the signing secret; the previous one stays valid for 24 hours'] : []),
-    ...(changed.length > 0 && existing.owner !== 'User:ANONYMOUS' ? [ownerWarning(existing.owner)] : []),
+    ...(isRedirected && existing.owner !== 'User:ANONYMOUS' ? [ownerWarning(existing.owner)] : []),
   ]
   const update = {
     ...{ name, url, concurrency, attemptsMax, timeoutMs, backoffMs, newSecret: secret },
