@@ -24,6 +24,7 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
     import('../../runtime/node.ts'),
   ])
   const log = createLog(config, process.stderr.isTTY ?? false)
+  for (const problem of config.ambiguousDurations) log.warn('config.ambiguous-duration', { problem })
   const stop = new AbortController()
   const stopping = Promise.withResolvers<'signal'>()
   const shutDown = (): void => {

@@ -15,7 +15,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { listOffsets, listPartitionOffsets, LATEST, toOffset } from '../consumer/positions.ts'
 import type { ExportedConfiguration, ExportOptions } from './declarative/export-types.ts'
-import type { AppliedChange, ApplyOptions, Configuration, ConfigurationPlan } from './declarative/types.ts'
+import type { AppliedChange, ApplyOptions, Configuration, ConfigurationPlan, DiffOptions } from './declarative/types.ts'
 import { DelayedAdmin } from './delayed-admin.ts'
 import { GroupAdmin } from './group-admin.ts'
 import { QueueAdmin } from '../queue/queue-admin.ts'
@@ -197,7 +197,7 @@ export class Admin {
   }
 
   /** Returns the changes that `apply` would make, and changes nothing. Throws a `ConfigurationError` that lists all problems. */
-  async diff(configuration: Configuration, options: AdminCall = {}): Promise<ConfigurationPlan> {
+  async diff(configuration: Configuration, options: DiffOptions = {}): Promise<ConfigurationPlan> {
     return (await import('./declarative/apply.ts')).diff(this.#client, configuration, options)
   }
 

@@ -114,6 +114,15 @@ groups:
           summary: "The clock of node {{ $labels.instance }} differs from those of the other nodes."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#clock-skew"
 
+      - alert: TidemarkAmbiguousDuration
+        expr: max by (cluster) (tidemark_node_warning{code="AMBIGUOUS_DURATION"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A setting has the duration unit M, which is read as minutes, not months."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#ambiguous-duration"
+
       - alert: TidemarkLimitNear
         expr: max by (cluster, limit) (tidemark_limit_used / tidemark_limit_max) >= 0.7
         for: 5m

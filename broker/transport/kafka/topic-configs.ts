@@ -14,7 +14,7 @@ import { LONG_MAX, parseJavaLong, splitList } from '../../../protocol/java-value
 import { KEPT_SETTINGS, keptSetting, NO_EFFECT } from '../../../protocol/kept-settings.ts'
 import { UNLIMITED } from '../../../protocol/setting-types.ts'
 import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/topic-config.ts'
-import { formatDuration, formatSize, parseDuration, parseSize } from '../../../protocol/units.ts'
+import { formatDuration, formatSize, parseSize, parseStoredDuration } from '../../../protocol/units.ts'
 import type { ConfigSourceEntry } from '../../config/config.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { NODE_SETTINGS } from '../../config/node-settings.ts'
@@ -65,7 +65,7 @@ export function toKafkaValue(key: string, stored: string): string {
   const { type, kafkaValues } = settingOf(key) ?? {}
   if (type?.kind !== 'duration' && type?.kind !== 'size') return kafkaValues?.[text] ?? text
   if (type.unlimited && (text === UNLIMITED || text === '-1')) return unlimitedOf(key)
-  return String(parseJavaLong(text) ?? (type.kind === 'duration' ? parseDuration(text, key) : parseSize(text, key)))
+  return String(parseJavaLong(text) ?? (type.kind === 'duration' ? parseStoredDuration(text, key) : parseSize(text, key)))
 }
 
 /** Converts a value to tidemark's format. An invalid value is returned unchanged, and rejected later when settings are validated. */

@@ -62,5 +62,5 @@ describe('work rejects', () => {
 
 it('receive rejects invalid options', async () => {
   await expect(queue.receive({ max: 0 }).next()).rejects.toThrow(/max is 0, expected 1 to 10000/)
-  await expect(queue.receive({ lease: '1y' }).next()).rejects.toThrow(/lease is "1y"/)
+  await expect(queue.receive({ lease: '1x' }).next()).rejects.toThrow(/lease is "1x"/)
 })

@@ -672,6 +672,23 @@ tests:
               summary: The writers of a compacted topic use different partitioners.
               runbook_url: docs/troubleshooting.md#mixed-partitioners
 
+  - name: a setting has an ambiguous duration
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="AMBIGUOUS_DURATION"}'
+        values: _ 1x9
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkAmbiguousDuration, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkAmbiguousDuration
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A setting has the duration unit M, which is read as minutes, not months.
+              runbook_url: docs/troubleshooting.md#ambiguous-duration
+
   - name: one limit reaches 70 %, and another stays below
     interval: 1m
     input_series:
