@@ -3,11 +3,10 @@
  * compares the two runs to check determinism. `--again 10` repeats only every tenth seed, which is usually enough because nondeterminism
  * rarely affects just one seed.
  */
-import { spawn } from 'node:child_process'
-import { registerHooks } from 'node:module'
 import { noteFigures } from '../support/figures.ts'
 import { countOf, flagsOf } from '../../scripts/flags.ts'
 import { type RunResult, runSeed } from './run.ts'
+import { runInParallel, watchLateLoads } from './seed-runner.ts'
 
 const { values } = flagsOf({
   options: {
@@ -77,17 +76,10 @@ const runFlags = [
 // Faults cause many errors, and capturing their stack traces is slow. `--trace` keeps the stack traces.
 if (!values.trace) Error.stackTraceLimit = 0
 
-/** The modules that were loaded during the current run. Loading takes real time, so such a run differs from its repetition. */
-const loaded: string[] = []
-registerHooks({
-  load(url, context, nextLoad) {
-    if (url.endsWith('.ts')) loaded.push(url)
-    return nextLoad(url, context)
-  },
-})
+const missingPreloads = watchLateLoads('test/sim/node.ts')
 
 const startedMs = performance.now()
-const totals = jobCount > 1 ? await runInParallel() : await runAll()
+const totals = jobCount > 1 ? await runInChildren() : await runAll()
 const seconds = (performance.now() - startedMs) / 1000
 console.log(values.json ? JSON.stringify(totals) : summary(totals))
 if (!values.json) {
@@ -153,47 +145,18 @@ function runOne(seed: number): Promise<RunResult> {
   })
 }
 
-function missingPreloads(): Error | undefined {
-  if (loaded.length === 0) return undefined
-  return new ReferenceError(`the run has loaded modules; preload them in test/sim/node.ts: ${loaded.splice(0).join(', ')}`)
-}
-
 function differenceOf(one: RunResult, other: RunResult): Error | undefined {
   if (one.traceHash === other.traceHash && one.eventCount === other.eventCount) return undefined
   return new Error(`two runs differ: ${one.eventCount} events with hash ${one.traceHash}, and ${other.eventCount} with ${other.traceHash}`)
 }
 
-/** Divides the seeds among child processes. */
-async function runInParallel(): Promise<Totals> {
-  const size = Math.ceil(count / jobCount)
-  const parts = await Promise.all(
-    Array.from({ length: jobCount }, (_, at) => runInChild(first + at * size, Math.min(size, count - at * size))),
-  )
+async function runInChildren(): Promise<Totals> {
+  const flags = ['--again', values.again, ...(values.once ? ['--once'] : []), ...runFlags]
+  const parts = await runInParallel<Totals>(import.meta.filename, { first, count, jobCount }, flags)
   return parts.reduce((sum, part) => {
     for (const name of Object.keys(sum) as (keyof Totals)[]) sum[name] += part[name]
     return sum
   })
-}
-
-async function runInChild(from: number, seeds: number): Promise<Totals> {
-  const args = [
-    '--json',
-    '--from',
-    String(from),
-    '--seeds',
-    String(seeds),
-    '--again',
-    values.again,
-    ...(values.once ? ['--once'] : []),
-    ...runFlags,
-  ]
-  const child = spawn(process.execPath, [import.meta.filename, ...args], { stdio: ['ignore', 'pipe', 'inherit'] })
-  let output = ''
-  child.stdout.on('data', (text: Buffer) => (output += String(text)))
-  await new Promise((resolve) => child.on('close', resolve))
-  const line = output.trim().split('\n').at(-1) ?? ''
-  if (!line.startsWith('{')) throw new Error(`the process that ran seeds ${from} to ${from + seeds - 1} ended early`)
-  return JSON.parse(line) as Totals
 }
 
 function summary({
