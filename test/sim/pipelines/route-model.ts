@@ -75,7 +75,9 @@ class Hop {
   /** Returns whether a loss excuses the record. */
   #checkRecord(entry: Entry, copies: readonly Entry[], isLive: boolean): boolean {
     const record = describeEntry(this.#source.name, entry)
-    if (!copies.every((copy) => isCopyOf(entry, copy))) this.#fail('copy-altered', `has changed ${record}`)
+    // A tombstone that removes a key from a filtered table does not have the headers of the record that caused it.
+    const originals = this.#isBetweenTables ? [entry, { ...entry, value: null, headers: {} }] : [entry]
+    if (!copies.every((copy) => originals.some((original) => isCopyOf(original, copy)))) this.#fail('copy-altered', `has changed ${record}`)
     const written = copies.map(({ value }): Action => (value === null ? 'tombstone' : 'value'))
     const allowed = this.#routes.map((route) => this.#allowedActions(route, entry, isLive))
     this.#verdict.count(allowed.every(({ size }) => size === 1) ? 'records with one allowed result' : 'records with several')
@@ -212,12 +214,9 @@ function passedMs({ samples }: RouteOutcome, { partition, offset }: Entry): numb
   return samples.find(({ positions }) => (positions[partition] ?? 0) > offset)?.atMs ?? Number.MAX_VALUE
 }
 
-/** A tombstone that replaces a value need keep only the key. */
 function isCopyOf(original: Entry, copy: Entry): boolean {
   const contentOf = ({ key, value, timestampMs, headers }: Entry): unknown => [key, value, timestampMs, { ...headers, [ORIGIN]: '' }]
-  return copy.value === null && original.value !== null
-    ? copy.key === original.key
-    : isDeepStrictEqual(contentOf(copy), contentOf(original))
+  return isDeepStrictEqual(contentOf(copy), contentOf(original))
 }
 
 /** Whether one allowed action of each route gives exactly the records `written`. */
