@@ -9,6 +9,7 @@ const CHAOS_OVERHEAD_SECONDS = 45
 
 export const SUITES: readonly Suite[] = [
   simulation('simulation', 8, '--again 10'),
+  { name: 'pipelines', minSeconds: 10, command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${seconds - 5}` },
   {
     name: 'fuzz',
     minSeconds: 45,

@@ -117,7 +117,7 @@ class Planner {
       deleteRetentionMs: pick(chance, [500, 500, 86_400_000]),
     }))
     this.#hasNestedJson = this.#maybe(0.3)
-    this.#murmur2Topic = this.#maybe(0.15) ? pick(chance, this.#topics).name : undefined
+    this.#murmur2Topic = this.#maybe(0.2) ? this.#topics.find(({ partitions }) => partitions > 1)?.name : undefined
   }
 
   plan(): Plan {
