@@ -6,12 +6,12 @@ import { type Tidemark, topic as topicRef } from '../../../client/index.ts'
 import type { Transaction } from '../../../client/transactions/types.ts'
 import type { OutgoingRecord } from '../../../client/types.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { partitionForKey } from '../../../protocol/partitioner.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import type { SimCluster } from '../cluster.ts'
 import type { Life } from '../node.ts'
 import { Broken } from '../oracles.ts'
 import { reasonOf } from '../trace.ts'
+import { sendWithKafka } from './kafka-writer.ts'
 import type { Offsets, Outcome, Phase, QueueOutcome, RouteOutcome, TableOutcome, TopicOutcome, WriteOutcome } from './outcome.ts'
 import { describeStep, type Plan, type ReaderPlan, type RoutePlan, type Step, type TopicPlan, type Write } from './plan.ts'
 import { Recorder } from './recorder.ts'
@@ -122,7 +122,8 @@ export class Driver {
 
   async #send(write: Write): Promise<void> {
     const outcome = this.#track([write])
-    await this.#tm.producer().send(write.topic, this.#recordOf(write))
+    if (!write.isFromKafka) await this.#tm.producer().send(write.topic, recordOf(write))
+    else if (!(await sendWithKafka(this.#cluster, write))) return
     Object.assign(outcome, { status: 'acknowledged', acknowledgedMs: this.#cluster.time.nowMs })
   }
 
@@ -131,7 +132,7 @@ export class Driver {
     const doomed = end === 'crash' ? this.#cluster.openClient() : undefined
     const crashed = new Promise<void>((resolve) => doomed?.process.onDeath(resolve))
     const work = async (tx: Transaction): Promise<void> => {
-      for (const write of writes) await tx.send(write.topic, this.#recordOf(write))
+      for (const write of writes) await tx.send(write.topic, recordOf(write))
       await this.#sleep(openMs)
       doomed?.process.kill()
       if (end !== 'commit') throw ABORT
@@ -152,11 +153,6 @@ export class Driver {
     const outcome: WriteOutcome = { writes, status: 'unknown', acknowledgedMs: Number.POSITIVE_INFINITY }
     this.outcome.writes.push(outcome)
     return outcome
-  }
-
-  #recordOf({ id, topic, key, value, type, usesMurmur2 }: Write): OutgoingRecord<string, string> {
-    const partition = usesMurmur2 && { partition: partitionForKey('murmur2', Buffer.from(key), this.#partitionCount(topic)) }
-    return { key, value, headers: { id, type }, ...partition }
   }
 
   async #createRoute(plan: RoutePlan): Promise<void> {
@@ -296,4 +292,8 @@ export class Driver {
   #recorder(topic: string): Recorder {
     return this.#recorders.get(topic) as Recorder
   }
+}
+
+function recordOf({ id, key, value, type }: Write): OutgoingRecord<string, string> {
+  return { key, value, headers: { id, type } }
 }

@@ -44,7 +44,7 @@ function checkWrites({ topics, writes: groups }: Outcome, verdict: Verdict): voi
 
 /** A compacted topic has a health warning if two partitioners have split a key, and has none if its writers use the topic's partitioner. */
 function checkPartitioners(outcome: Outcome, { name, compaction, partitioner, hasGrown, history }: TopicOutcome, verdict: Verdict): void {
-  const usesMurmur2 = outcome.writes.some(({ writes }) => writes.some((write) => write.topic === name && write.usesMurmur2))
+  const usesMurmur2 = outcome.writes.some(({ writes }) => writes.some((write) => write.topic === name && write.isFromKafka))
   const hasCause = compaction !== 'none' && partitioner !== 'murmur2' && usesMurmur2
   const [split] = splitKeys(history)
   if (hasPartitionerWarning(outcome, name)) {

@@ -36,8 +36,8 @@ export interface Write {
   readonly value: string | null
   /** The header `type`. */
   readonly type: string
-  /** Whether the writer places the key with murmur2, as Kafka's Java client does, whatever the topic's partitioner is. */
-  readonly usesMurmur2: boolean
+  /** Whether a Kafka producer writes the record. Never true in a transaction. */
+  readonly isFromKafka: boolean
 }
 
 export type Step =
@@ -104,7 +104,8 @@ class Planner {
   readonly #routes: RoutePlan[] = []
   /** Whether values can have a schema prefix, and filters can name dotted fields and fields in arrays. */
   readonly #hasNestedJson: boolean
-  readonly #murmur2Topic: string | undefined
+  /** The topic that a Kafka producer also writes to. */
+  readonly #kafkaTopic: string | undefined
   #writeCount = 0
 
   constructor(chance: Chance) {
@@ -117,7 +118,7 @@ class Planner {
       deleteRetentionMs: pick(chance, [500, 500, 86_400_000]),
     }))
     this.#hasNestedJson = this.#maybe(0.3)
-    this.#murmur2Topic = this.#maybe(0.2) ? this.#topics.find(({ partitions }) => partitions > 1)?.name : undefined
+    this.#kafkaTopic = this.#maybe(0.2) ? this.#topics.find(({ partitions }) => partitions > 1)?.name : undefined
   }
 
   plan(): Plan {
@@ -185,13 +186,13 @@ class Planner {
       { kind: 'wait', weight: 3 },
     ] as const)
     if (kind === 'wait') return { kind, ms: this.#ms(100, 2000) }
-    if (kind === 'write') return { kind, writes: this.#writes() }
+    if (kind === 'write') return { kind, writes: this.#writes(this.#kafkaTopic) }
     const end = this.#maybe(0.05) ? 'crash' : pick(this.#chance, ['commit', 'commit', 'abort'] as const)
     return { kind, writes: this.#writes(), openMs: pick(this.#chance, [0, 50, 1000]), end }
   }
 
   /** Most records go to the first topic. Keys start with the number of their topic, so they meet in a merge only after a fan-out. */
-  #writes(): Write[] {
+  #writes(kafkaTopic?: string): Write[] {
     const chance = this.#chance
     return Array.from({ length: pick(chance, [1, 2, 4, 6]) }, () => {
       const number = this.#maybe(0.65) ? 0 : Math.floor(chance() * this.#topics.length)
@@ -202,7 +203,7 @@ class Planner {
         key: `${number}-${Math.floor(chance() * KEYS_PER_TOPIC)}`,
         value: this.#maybe(0.25) ? null : this.#value(id),
         type: pick(chance, ['order.paid', 'order.sent', 'refund']),
-        usesMurmur2: topic === this.#murmur2Topic && this.#maybe(0.5),
+        isFromKafka: topic === kafkaTopic && this.#maybe(0.5),
       }
     })
   }
