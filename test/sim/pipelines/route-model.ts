@@ -112,8 +112,9 @@ class Hop {
     if (!matches(onKey, entry)) return ['nothing']
     if (entry.value !== null && matches(filter, entry)) return ['value']
     if (isLive) return ['tombstone']
-    // A redundant tombstone is allowed, but must not reveal a key that has never matched.
-    const mayPrecede = (other: Entry): boolean => other.partition !== entry.partition || other.offset < entry.offset
+    // A redundant tombstone is allowed, but must not reveal a key that has never matched. An aborted attempt may have copied a later
+    // record of the key, or this one under an earlier filter.
+    const mayPrecede = (other: Entry): boolean => other.visibleMs <= passedMs(route, entry)
     const versions = this.#source.history.filter((other) => other.key === entry.key && other.value !== null && mayPrecede(other))
     return versions.some((other) => route.phases.some((phase) => matches(phase.filter, other))) ? ['tombstone', 'nothing'] : ['nothing']
   }
