@@ -56,20 +56,36 @@ class Hop {
   checkCopies(): 'exact' | 'excused' | 'empty' {
     const { name: from, history } = this.#source
     const unexplained = Map.groupBy(this.#copies, ({ headers }) => headers[ORIGIN])
-    /** The keys, with their source partitions, whose latest copy is a value. */
-    const live = new Set<string>()
+    /** The latest copy of each key from each source partition. */
+    const latest = new Map<string, Entry>()
     let isExcused = false
     for (const entry of history) {
       const [origin, slot] = [`${from}/${entry.partition}/${entry.offset}`, `${entry.partition} ${entry.key}`]
       const copies = unexplained.get(origin) ?? []
       unexplained.delete(origin)
-      const isLive = live.has(slot) && this.#routes.length === 1
+      const isLive = this.#isLive(latest.get(slot), entry)
       isExcused = this.#checkRecord(entry, copies, isLive) || isExcused
-      for (const { value } of copies) live[value === null ? 'delete' : 'add'](slot)
+      for (const copy of copies) latest.set(slot, copy)
     }
     for (const origin of unexplained.keys()) this.#fail('copy-unexpected', `has copied ${origin}, which is not a committed record`)
     if (this.#routes.length === 1) this.#checkOrder()
     return isExcused ? 'excused' : this.#copies.length > 0 ? 'exact' : 'empty'
+  }
+
+  /** Whether `copy` is a value that a single route has certainly not deleted when it reads `entry`, the next record of the key. */
+  #isLive(copy: Entry | undefined, entry: Entry): boolean {
+    if (copy === undefined || copy.value === null || this.#routes.length > 1) return false
+    const readMs = passedMs(this.#routes[0] as RouteOutcome, entry)
+    const later = this.#target.history.filter(
+      ({ key, partition, offset, visibleMs }) =>
+        key === copy.key && partition === copy.partition && offset > copy.offset && visibleMs <= readMs,
+    )
+    const isFromOtherPartition = (other: Entry): boolean => this.#copies.includes(other) && !this.#isFrom(entry.partition, other)
+    return !later.some((other) => other.value === null && isFromOtherPartition(other))
+  }
+
+  #isFrom(sourcePartition: number, { headers }: Entry): boolean {
+    return headers[ORIGIN]?.startsWith(`${this.#source.name}/${sourcePartition}/`) === true
   }
 
   /** Returns whether a loss excuses the record. */
@@ -87,7 +103,7 @@ class Hop {
     if (canProduce(withLosses, written)) {
       if (this.#routes.some((route) => lastOf(route).lost > 0)) return true
       // A tombstone that expires before the route has copied anything from its partition has nothing to delete in the target.
-      const firstCopy = this.#copies.find(({ headers }) => headers[ORIGIN]?.startsWith(`${this.#source.name}/${entry.partition}/`))
+      const firstCopy = this.#copies.find((copy) => this.#isFrom(entry.partition, copy))
       const hadBegun = this.#routes.length === 1 && firstCopy !== undefined && firstCopy.visibleMs < expiredMs(this.#source, entry)
       if (isLive || hadBegun) this.#fail('loss-unreported', `has missed ${record}, which may have expired, and has lost = 0`)
       return false
