@@ -3,9 +3,22 @@ import { expect, it } from 'vitest'
 import { runPipeline } from './run.ts'
 import { addCounts, type Counts } from './verdict.ts'
 
-const SEEDS = [1]
+/** Together they have every kind of step, expired tombstones, mixed partitioners and transactions that stay open for long. */
+const SEEDS = [1, 3, 4, 7, 11, 12, 13, 14, 15, 22, 24, 43, 49, 56, 57, 59]
 
-const COUNTS_MIN: Counts = {}
+/** About three quarters of the present counts. They fall if the product warns too readily, or if the plans stop exercising a feature. */
+const COUNTS_MIN: Counts = {
+  'copies exact': 1,
+  'copies excused': 1,
+  'route tables exact': 1,
+  'route tables excused': 1,
+  'tables exact': 1,
+  'queues exact': 1,
+  'tables without a reload': 1,
+  'keys of current tables': 1,
+  'partitioner warnings': 1,
+  'records with one allowed result': 1,
+}
 
 it('random pipelines agree with the reference model, and most comparisons are exact', async () => {
   const counts: Counts = {}
