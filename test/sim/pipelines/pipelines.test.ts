@@ -6,21 +6,21 @@ import { addCounts, type Counts } from './verdict.ts'
 /** Together they have every kind of step, expired tombstones, mixed partitioners and transactions that stay open for long. */
 const SEEDS = [1, 3, 4, 7, 11, 12, 13, 14, 15, 22, 24, 43, 49, 56, 57, 59]
 
-/** About three quarters of the present counts. They fall if the product warns too readily, or if the plans stop exercising a feature. */
+/** The counts fall below these if too many differences are excused, or if the plans stop exercising a feature. */
 const COUNTS_MIN: Counts = {
-  'copies exact': 1,
+  'copies exact': 32,
   'copies excused': 1,
-  'route tables exact': 1,
+  'route tables exact': 16,
   'route tables excused': 1,
-  'tables exact': 1,
-  'queues exact': 1,
-  'tables without a reload': 1,
-  'keys of current tables': 1,
-  'partitioner warnings': 1,
-  'records with one allowed result': 1,
+  'tables exact': 25,
+  'queues exact': 5,
+  'tables without a reload': 5,
+  'keys of current tables': 700,
+  'partitioner warnings': 2,
+  'records with one allowed result': 800,
 }
 
-it('random pipelines agree with the reference model, and most comparisons are exact', async () => {
+it('random pipelines agree with the reference model, and enough comparisons are exact', async () => {
   const counts: Counts = {}
   for (const seed of SEEDS) {
     const result = await runPipeline(seed)
