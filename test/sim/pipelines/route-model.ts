@@ -80,6 +80,8 @@ class Hop {
       ({ key, partition, offset, visibleMs }) =>
         key === copy.key && partition === copy.partition && offset > copy.offset && visibleMs <= readMs,
     )
+    // The route's only record of a key is its copy, which compaction removes once another writer has replaced it.
+    if (this.#target.compaction === 'eager' && later.some((other) => !this.#copies.includes(other))) return false
     const isFromOtherPartition = (other: Entry): boolean => this.#copies.includes(other) && !this.#isFrom(entry.partition, other)
     return !later.some((other) => other.value === null && isFromOtherPartition(other))
   }
