@@ -234,6 +234,7 @@ function rowOf(webhook: PushDescription): Row {
 function stateOf({ paused, heldUntil, trouble, recent }: PushDescription): string {
   if (paused) return recent[0]?.status === 410 ? 'paused, because the endpoint responded with 410' : 'paused'
   if (trouble !== undefined) return `blocked: ${trouble}`
-  if (heldUntil !== undefined) return `failing, backing off for ${roughly(Math.max(0, heldUntil - Date.now()))}: ${recent[0]?.problem ?? ''}`
+  if (heldUntil !== undefined)
+    return `failing, backing off for ${roughly(Math.max(0, heldUntil - Date.now()))}: ${recent[0]?.problem ?? ''}`
   return recent[0]?.problem === undefined ? 'active' : `failing: ${recent[0].problem}`
 }
