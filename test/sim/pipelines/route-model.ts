@@ -127,7 +127,7 @@ class Hop {
     const onKey = keyConditions(filter)
     const maintainsTable = this.#isBetweenTables && !hasDuplicate && onKey.length < filter.length
     if (!maintainsTable) return [matches(filter, entry) ? (entry.value === null ? 'tombstone' : 'value') : 'nothing']
-    if (entry.value !== null && matches(filter, entry)) return ['value']
+    if (matches(filter, entry)) return [entry.value === null ? 'tombstone' : 'value']
     if (isLive && matches(onKey, entry)) return ['tombstone']
     // A redundant tombstone is allowed, but must not reveal a key that has never matched. An aborted attempt may have copied a later
     // record of the key, or this one under an earlier filter.
