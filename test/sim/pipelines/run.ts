@@ -1,7 +1,6 @@
 /** Runs one seed: generates its plan, applies it to three simulated nodes, and compares the outcome with the reference model. */
+import { readdirSync } from 'node:fs'
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
-import '../../../broker/monitoring/route-warnings.ts'
-import '../../../broker/monitoring/transaction-warnings.ts'
 import '../../../broker/routes/routes.ts'
 import '../../../broker/transport/grpc/route-services.ts'
 import '../../../client/table/table.ts'
@@ -17,6 +16,10 @@ import { Driver } from './driver.ts'
 import { judge } from './model.ts'
 import { describePlan, planOf } from './plan.ts'
 import { type Counts, Verdict } from './verdict.ts'
+
+// Each feature's health warnings are imported lazily too.
+const MONITORING = new URL('../../../broker/monitoring/', import.meta.url)
+for (const file of readdirSync(MONITORING)) if (file.endsWith('-warnings.ts')) await import(new URL(file, MONITORING).href)
 
 /** Compaction is frequent. Heartbeats are rare and the internal topics small, because idle virtual time costs CPU time too. */
 const CONFIG = {
