@@ -79,10 +79,7 @@ export function Messages({ topic, route: { query }, recordFormat, onDenied }: Me
           </button>
         )}
       </div>
-      <RecordFilter conditions={filter} />
-      {list.undecodableCount > 0 && (
-        <p class="notice warn">Messages that the filter skipped because their values are not JSON: {count(list.undecodableCount)}</p>
-      )}
+      <RecordFilter conditions={filter} undecodableCount={list.undecodableCount} />
       <ListNotices list={list} />
       {partition === '' && topic.partitions.length > PARTITIONS_MAX && (
         <p class="hint">

@@ -1,25 +1,35 @@
 /** The inputs for the conditions of a record filter. The URL holds them as repeated `filter` parameters, and the node evaluates them. */
 import { useState } from 'preact/hooks'
+import { count } from './format.ts'
 import { setQuery } from './route.ts'
 
 const HELP =
   'key=…, header.NAME=…, value=… or value.FIELD=…, where * matches any text. Conditions on the same field are combined with OR, and different fields with AND.'
 
+interface RecordFilterProps {
+  readonly conditions: readonly string[]
+  /** See `Page.undecodable`. */
+  readonly undecodableCount: number
+}
+
 /** Shows one input for each condition, and an empty one for the next. Clearing an input removes its condition. */
-export function RecordFilter({ conditions }: { readonly conditions: readonly string[] }) {
+export function RecordFilter({ conditions, undecodableCount }: RecordFilterProps) {
   const inputs = [...conditions, '']
   return (
-    <div class="bar conditions">
-      {inputs.map((condition, at) => (
-        <Condition
-          key={at}
-          label={`Filter condition ${at + 1}`}
-          placeholder={at === 0 ? 'Filter, such as header.type=order.*' : 'Add a condition'}
-          condition={condition}
-          onCommit={(text) => setQuery({ filter: inputs.with(at, text) })}
-        />
-      ))}
-    </div>
+    <>
+      <div class="bar conditions">
+        {inputs.map((condition, at) => (
+          <Condition
+            key={at}
+            label={`Filter condition ${at + 1}`}
+            placeholder={at === 0 ? 'Filter, such as header.type=order.*' : 'Add a condition'}
+            condition={condition}
+            onCommit={(text) => setQuery({ filter: inputs.with(at, text) })}
+          />
+        ))}
+      </div>
+      {undecodableCount > 0 && <p class="notice warn">Messages skipped because their values are not JSON: {count(undecodableCount)}</p>}
+    </>
   )
 }
 

@@ -24,6 +24,8 @@ it('selects the records of the shared cases, and shows the error of an invalid f
     await expect.poll(listed, { message: filter.join(' '), interval: 10 }).toEqual(matches)
     if (matches.length === 0) await page.getByText('No message matches the filter.').waitFor()
   }
+  await apply(['value.city=Berlin'])
+  await page.getByText('Messages skipped because their values are not JSON: 3').waitFor()
   for (const { filter, error } of INVALID_FILTERS.slice(-2)) {
     await apply(filter)
     await page.getByRole('alert').filter({ hasText: error }).waitFor()

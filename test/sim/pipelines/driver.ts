@@ -71,7 +71,7 @@ export class Driver {
     }
     const routes = await this.#tm.admin.routes.list().catch(() => [])
     for (const description of routes.filter(({ partitions }) => partitions.length > 0)) {
-      const { name, copied, lost, warnings = [] } = description as RouteDescription & { readonly warnings?: readonly string[] }
+      const { name, copied, lost, warnings } = description
       const sample = { atMs: this.#cluster.time.nowMs, positions: description.partitions.map(({ offset }) => Number(offset)) }
       this.outcome.routes.find((route) => route.name === name)?.samples.push({ ...sample, copied, lost, warnings })
     }
