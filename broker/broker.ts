@@ -28,6 +28,7 @@ import type { RemoteGroups } from './groups/operations/groups.ts'
 import { ByteBudget } from './limits/backpressure.ts'
 import { Counters } from './limits/counters.ts'
 import { Disconnects } from './limits/disconnects.ts'
+import type { FailingTasks } from './limits/failing-tasks.ts'
 import { ReadMemory } from './limits/read-memory.ts'
 import { ResponseMemory } from './limits/response-memory.ts'
 import type { ClusterTime } from './membership/cluster-time.ts'
@@ -102,6 +103,7 @@ export interface BrokerParts {
   readonly status: NodeStatus
   readonly guard: Guard | undefined
   readonly audit: Audit | undefined
+  readonly failingTasks: FailingTasks
   readonly damage: () => DamageView | undefined
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
@@ -126,6 +128,7 @@ export class Broker implements PartitionServices {
   readonly status: NodeStatus
   readonly guard: Guard | undefined
   readonly audit: Audit | undefined
+  readonly failingTasks: FailingTasks
   readonly damage: () => DamageView | undefined
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
@@ -179,6 +182,7 @@ export class Broker implements PartitionServices {
     this.status = parts.status
     this.guard = parts.guard
     this.audit = parts.audit
+    this.failingTasks = parts.failingTasks
     this.damage = parts.damage
     this.view = parts.view
     this.controller = parts.controller

@@ -36,7 +36,7 @@ import { ReplicaInventory } from './replica-inventory.ts'
 import { Salvage } from './salvage.ts'
 import type { SegmentParts } from './segment.ts'
 import { TailCache } from './tail-cache.ts'
-import { Trash } from './trash.ts'
+import { type OnRemoval, Trash } from './trash.ts'
 import { beginAt, truncateOnDisk } from './truncation.ts'
 
 const LOCK_FILE = 'lock'
@@ -62,6 +62,7 @@ export interface DataDirOptions {
   readonly journal?: JournalLimits
   /** Called when corruption is found in a log. */
   readonly damaged?: (log: PartitionLog, error: TidemarkError) => void
+  readonly onRemoval?: OnRemoval
 }
 
 export interface LogOptions {
@@ -126,7 +127,7 @@ export class DataDir {
     this.#background = new BackgroundSync(runtime, () => this.#noteEndOffsets())
     this.#noteDamage = options.damaged ?? (() => {})
     this.#tailCache = new TailCache(options.tailCacheBytes)
-    this.#trash = new Trash(runtime.files, runtime.timers, runtime.log)
+    this.#trash = new Trash(runtime.files, runtime.timers, runtime.log, options.onRemoval)
     this.#decompressor = new AppendDecompressor(runtime.timers)
     this.#health = new DirectoryHealth(path, runtime, options.diskMinFreeBytes, (error) => {
       inventory.abandon()

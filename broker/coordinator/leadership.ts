@@ -5,6 +5,7 @@
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
+import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { InternalTopic } from './internal-topic.ts'
@@ -29,6 +30,7 @@ export type FailShard = (error: TidemarkError, reloadAfterMs: number) => void
 
 export interface LeadershipParts<S> {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
+  readonly failingTasks: FailingTasks
   readonly view: MetadataView
   readonly partitions: Pick<PartitionRegistry, 'peekById' | 'opened'>
   readonly topic: InternalTopic
@@ -160,14 +162,22 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
     const opened = this.#parts.open(partition, (error, reloadAfterMs) => this.#onFailure(number, slot, error, reloadAfterMs))
     const slot: Slot<S> = { ...opened, partition, leaderEpoch: partition.leaderEpoch, reloadAtMs: undefined }
     this.#slots.set(number, slot)
+    void opened.loaded.then(() => {
+      if (this.#slots.get(number) === slot && slot.reloadAtMs === undefined)
+        this.#parts.failingTasks.succeeded('shard-load', partition.name)
+    })
     this.#tick ??= this.#parts.runtime.timers.every(TICK_MS, () => this.#onTick())
   }
 
   #onFailure(number: number, slot: Slot<S>, error: TidemarkError, reloadAfterMs: number): void {
-    const { runtime, plural } = this.#parts
+    const { runtime, plural, topic, failingTasks } = this.#parts
     if (this.#slots.get(number) !== slot || slot.reloadAtMs !== undefined) return
     // A shard that fails because leadership has moved is normal, so it is not a warning.
     runtime.log[isCurrent(slot) ? 'warn' : 'debug'](`${plural}.broken`, { partition: number, code: error.code, error: error.message })
+    const subject = { name: slot.partition.name, topic: topic.name, isCurrent: () => !this.#isClosed && isCurrent(slot) }
+    // The error about an unreadable record may name its group or transactional id, which not every caller may describe.
+    const unreadable = `it has a record that cannot be read; see the log event ${plural}.broken`
+    failingTasks.failed('shard-load', subject, error.code === 'CORRUPT_LOG' ? new TidemarkError(error.code, unreadable) : error)
     slot.reloadAtMs = runtime.clock.monotonic() + reloadAfterMs
     const message = `this node is reloading its ${plural}: ${error.message}`
     slot.shard.close(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', message, { retryAfterMs: 100 }))

@@ -27,6 +27,7 @@
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
+import type { FailingTasks, Task } from '../limits/failing-tasks.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { InternalTopic, KeyPartition } from './internal-topic.ts'
@@ -41,6 +42,7 @@ export interface ShardsParts<E extends Entity<StateRecord>, StateRecord>
   extends Pick<ShardParts<E, StateRecord>, 'kind' | 'graceMs' | 'prepare'> {
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
+  readonly failingTasks: FailingTasks
   readonly view: MetadataView
   readonly partitions: Pick<PartitionRegistry, 'peekById' | 'opened'>
   readonly topic: InternalTopic
@@ -59,9 +61,10 @@ export class Shards<E extends Entity<StateRecord>, StateRecord> {
 
   constructor(parts: ShardsParts<E, StateRecord>) {
     this.#parts = parts
-    const { runtime, view, partitions, topic, kind, tick } = parts
+    const { runtime, failingTasks, view, partitions, topic, kind, tick } = parts
     this.#leadership = new Leadership({
       runtime,
+      failingTasks,
       view,
       partitions,
       topic,
@@ -127,6 +130,24 @@ export class Shards<E extends Entity<StateRecord>, StateRecord> {
   /** Creates the topic if it does not exist, and then waits for this node's shards to load. */
   ensureTopic(): Promise<void> {
     return this.#leadership.ensureTopic()
+  }
+
+  /**
+   * Runs a periodic task on each active shard in turn. A failure is reported, and does not keep the task from the other shards. Never
+   * rejects.
+   */
+  async runTask(task: Task, failedEvent: string, run: (shard: Shard<E, StateRecord>) => Promise<void>): Promise<void> {
+    const { runtime, failingTasks, topic } = this.#parts
+    for (const shard of this.active()) {
+      const name = `${topic.name}-${shard.partition}`
+      try {
+        await run(shard)
+        failingTasks.succeeded(task, name)
+      } catch (error) {
+        runtime.log.warn(failedEvent, { partition: shard.partition, error: TidemarkError.from(error).message })
+        failingTasks.failed(task, { name, topic: topic.name, isCurrent: () => shard.isActive }, error)
+      }
+    }
   }
 
   /** Checks leadership now, instead of waiting for the next metadata change or tick. */

@@ -16,6 +16,7 @@ import { InternalTopic, replicationSettings } from '../coordinator/internal-topi
 import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
+import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { ClassicEnvironment } from './classic-group.ts'
@@ -50,6 +51,7 @@ export type GroupShard = Shard<LiveGroup, GroupRecord>
 export interface CoordinatorParts {
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
+  readonly failingTasks: FailingTasks
   readonly time: SharedTime
   readonly view: MetadataView
   readonly partitions: PartitionRegistry
@@ -71,7 +73,7 @@ export function createCoordinator({
   config,
   cluster,
   ...parts
-}: Pick<CoordinatorParts, 'runtime' | 'time' | 'partitions' | 'acls' | 'inquire'> & {
+}: Pick<CoordinatorParts, 'runtime' | 'failingTasks' | 'time' | 'partitions' | 'acls' | 'inquire'> & {
   readonly config: NodeConfig
   readonly cluster: Pick<NodeServices, 'view' | 'controller'> & { readonly isUpToDate: boolean; readonly staleLeaderMaxMs: number }
 }): GroupCoordinator {
@@ -286,31 +288,25 @@ export class GroupCoordinator {
     const { runtime, time, view, offsetsRetentionMs } = this.#parts
     // The position of a route never expires, however long the route is idle or paused.
     const retentionOf = (group: string): number => (view.image.routes.has(group) ? Number.POSITIVE_INFINITY : offsetsRetentionMs)
-    const { timers, log } = runtime
     const decide = ({ state, classic }: LiveGroup): GroupRecord[] => {
       // Expire nothing while a classic group forms its first generation. Its members are not stored yet, so the stored state looks empty.
       if (classic.members.size > 0 && state.classic === undefined) return []
       // While the cluster time is unknown, only the offsets of deleted topics expire.
       return expireOffsets(state, retentionOf(state.group), { nowMs: time.atLeast() ?? 0, topics: this.topics })
     }
-    try {
-      for (const shard of this.shards()) {
-        const groups = [...shard.entities.values()]
-        let keptCount = 0
-        for (let at = 0; at < groups.length && shard.isActive; at += EXPIRY_GROUPS_PER_TURN) {
-          const some = groups.slice(at, at + EXPIRY_GROUPS_PER_TURN)
-          const expiring = some.filter((group) => decide(group).length > 0)
-          await Promise.all(expiring.map(({ state }) => shard.changeInPieces(state.group, decide)))
-          keptCount += this.#countKept(some)
-          await new Promise<void>((resolve) => timers.nextTurn(resolve))
-        }
-        this.#keptCounts.set(shard, keptCount)
+    await this.#shards.runTask('offset-expiry', 'offsets.expiry-failed', async (shard) => {
+      const groups = [...shard.entities.values()]
+      let keptCount = 0
+      for (let at = 0; at < groups.length && shard.isActive; at += EXPIRY_GROUPS_PER_TURN) {
+        const some = groups.slice(at, at + EXPIRY_GROUPS_PER_TURN)
+        const expiring = some.filter((group) => decide(group).length > 0)
+        await Promise.all(expiring.map(({ state }) => shard.changeInPieces(state.group, decide)))
+        keptCount += this.#countKept(some)
+        await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
       }
-    } catch (error) {
-      log.warn('offsets.expiry-failed', { error: TidemarkError.from(error).message })
-    } finally {
-      this.#isExpiring = false
-    }
+      this.#keptCounts.set(shard, keptCount)
+    })
+    this.#isExpiring = false
   }
 
   #countKept(groups: readonly LiveGroup[]): number {

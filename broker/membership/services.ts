@@ -8,6 +8,7 @@ import type { Runtime } from '../../runtime/runtime.ts'
 import type { ConfigSourceEntry } from '../config/config.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 import type { Counters } from '../limits/counters.ts'
+import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import type { ResponseMemory } from '../limits/response-memory.ts'
 import type { ClusterTime } from './cluster-time.ts'
@@ -29,6 +30,7 @@ export interface NodeServices {
   readonly controllerId: () => number
   readonly producerIds: ProducerIds
   readonly counters: Counters
+  readonly failingTasks: FailingTasks
   readonly readMemory: ReadMemory
   readonly responseMemory: ResponseMemory
   readonly isStopping: boolean

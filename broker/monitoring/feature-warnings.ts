@@ -10,7 +10,7 @@ import { partitionerWarnings } from './partitioner-warnings.ts'
 import { settingWarnings } from './setting-warnings.ts'
 
 type FeatureWarningsDeps = CountLimitsDeps &
-  Pick<PartitionServices, 'counters' | 'runtime'> & {
+  Pick<PartitionServices, 'counters' | 'failingTasks' | 'runtime'> & {
     readonly lazyRoutes: { readonly present: Routes | undefined }
     readonly lazyWebhooks: { readonly present: Webhooks | undefined }
     readonly lazyArchive: { readonly present: Archive | undefined }
@@ -21,6 +21,8 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
   const { lazyTransactions, lazyRoutes, lazyWebhooks, lazySchedules, lazyArchive, config, runtime } = broker
   const warnings = [...queueWarnings(access, broker), ...limitWarnings(broker)]
   warnings.push(...partitionerWarnings(access, broker), ...settingWarnings(access, broker))
+  const failures = broker.failingTasks.list()
+  if (failures.length > 0) warnings.push(...(await import('./task-warnings.ts')).taskWarnings(access, failures))
   if (lazyTransactions.present !== undefined) {
     const { transactionWarnings } = await import('./transaction-warnings.ts')
     warnings.push(...transactionWarnings(access, broker))

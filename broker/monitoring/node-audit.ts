@@ -3,6 +3,7 @@ import type { ActiveController } from '../../controller/active-controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Audit } from '../access/audit/audit.ts'
 import { auditedController } from '../access/audit/controller-changes.ts'
+import type { FailingTasks } from '../limits/failing-tasks.ts'
 import { type AuditTopicParts, auditTopic } from './audit-topic.ts'
 
 export interface NodeAudit {
@@ -11,8 +12,9 @@ export interface NodeAudit {
   readonly controller: Pick<ActiveController, 'send'>
 }
 
-export function openAudit(runtime: Runtime, parts: Omit<AuditTopicParts, 'clock'>): NodeAudit {
+export function openAudit(runtime: Runtime, failingTasks: FailingTasks, parts: Omit<AuditTopicParts, 'clock'>): NodeAudit {
   const { config, controller } = parts
-  const audit = new Audit(runtime, config.nodeId, config.audit === 'off' ? undefined : auditTopic({ ...parts, clock: runtime.clock }))
+  const write = config.audit === 'off' ? undefined : auditTopic({ ...parts, clock: runtime.clock })
+  const audit = new Audit(runtime, config.nodeId, write, failingTasks)
   return { audit, controller: auditedController(controller, audit) }
 }

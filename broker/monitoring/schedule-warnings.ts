@@ -22,10 +22,9 @@ const DELAYS: ResourceType<DelayStatus> = {
   mayDescribe,
 }
 
-export function scheduleWarnings(access: Access, { statuses, blockedTopics, shardError }: Schedules): HealthReason[] {
+export function scheduleWarnings(access: Access, { statuses, blockedTopics }: Schedules): HealthReason[] {
   return [
     ...resourceWarnings(access, SCHEDULES, statuses, { SCHEDULE_BLOCKED: blockedProblem }),
     ...resourceWarnings(access, DELAYS, blockedTopics, { DELAYED_RECORDS_BLOCKED: blockedProblem }),
-    ...(shardError === undefined ? [] : [{ code: 'SCHEDULES_NOT_LOADED', message: shardError }]),
   ]
 }

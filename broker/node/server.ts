@@ -19,7 +19,7 @@ import type { Dial } from '../../protocol/grpc-dial.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { VERSION } from '../../protocol/version.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
-import type { Log, Runtime } from '../../runtime/runtime.ts'
+import { type Log, type Runtime, systemCodeOf } from '../../runtime/runtime.ts'
 import type { Guard } from '../access/guard.ts'
 import type { NodeSecret } from '../access/node-secret.ts'
 import type { OpenStore } from '../archive/store/object-store.ts'
@@ -27,6 +27,7 @@ import { Broker } from '../broker.ts'
 import type { ConfigSourceEntry } from '../config/config.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 import type { ListenAddress } from '../config/setting-values.ts'
+import { FailingTasks } from '../limits/failing-tasks.ts'
 import { quietLog } from '../limits/quiet-log.ts'
 import { ClusterTime } from '../membership/cluster-time.ts'
 import { ProducerIds } from '../membership/producer-ids.ts'
@@ -41,6 +42,7 @@ import { NetworkReplicaChannel } from '../partitions/replication/replica-channel
 import { NodeReplication } from '../partitions/replication/node-replication.ts'
 import { RetentionLoop } from '../partitions/retention-loop.ts'
 import { ScrubLoop } from '../partitions/scrub-loop.ts'
+import { failoverMsOf } from '../records/router.ts'
 import { remoteNode } from '../transport/grpc/remote-node.ts'
 import type { ConsoleFiles, Listening, NodeNetwork, ServedNode } from '../transport/node-network.ts'
 import { tcpNetwork } from '../transport/tcp-network.ts'
@@ -131,6 +133,7 @@ export async function startNode(config: NodeConfig, runtime: Runtime, options: S
 class Node implements RunningNode {
   readonly #config: NodeConfig
   readonly #runtime: Runtime
+  readonly #failingTasks: FailingTasks
   readonly #options: StartOptions
   readonly #network: NodeNetwork
   readonly #time: ClusterTime
@@ -155,6 +158,8 @@ class Node implements RunningNode {
   constructor(config: NodeConfig, runtime: Runtime, options: StartOptions) {
     this.#config = config
     this.#runtime = runtime
+    // A task may have to wait for an election, and then for the new leader to load its shards.
+    this.#failingTasks = new FailingTasks(runtime.clock, 2 * failoverMsOf(config))
     this.#options = options
     this.#network = options.network ?? tcpNetwork
     this.#time = new ClusterTime(runtime)
@@ -278,7 +283,7 @@ class Node implements RunningNode {
     const { auth: settings, audit } = config
     if (settings.mode === 'off' && audit !== 'on') return
     const { openAudit } = await import('../monitoring/node-audit.ts')
-    this.#audit = openAudit(this.#runtime, { config, view, controller, broker: () => this.#broker })
+    this.#audit = openAudit(this.#runtime, this.#failingTasks, { config, view, controller, broker: () => this.#broker })
     if (settings.mode === 'off') return
     const { Guard } = await import('../access/guard.ts')
     this.#guard = await Guard.open({
@@ -302,6 +307,7 @@ class Node implements RunningNode {
       diskMinFreeBytes: limits.diskMinFreeBytes,
       journal: { maxBytes: limits.journalBytes, logsMin: limits.journalPartitionsMin },
       damaged: (log, error) => this.#replication?.damaged(log, error),
+      onRemoval: (path, error) => this.#onRemoval(path, error),
     })
     return this.#dataDir
   }
@@ -373,6 +379,7 @@ class Node implements RunningNode {
       status: this.#status(dataDir, cluster),
       guard: this.#guard,
       audit: this.#audit?.audit,
+      failingTasks: this.#failingTasks,
       damage: () => this.#replication?.damage,
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
@@ -380,7 +387,15 @@ class Node implements RunningNode {
       createGroups: async (partitions) => {
         await this.#startLagHistory()
         const { createCoordinator } = await import('../groups/coordinator.ts')
-        const parts = { config, runtime: this.#runtime, time: this.#time, cluster, partitions, acls: this.#guard?.control }
+        const parts = {
+          config,
+          runtime: this.#runtime,
+          time: this.#time,
+          cluster,
+          partitions,
+          acls: this.#guard?.control,
+          failingTasks: this.#failingTasks,
+        }
         return createCoordinator({ ...parts, inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry) })
       },
       createQueues: async (broker) => {
@@ -400,6 +415,13 @@ class Node implements RunningNode {
     this.#broker = broker
     this.#options.testClock?.attach(broker)
     return broker
+  }
+
+  #onRemoval(path: string, error: unknown): void {
+    if (error === undefined) return this.#failingTasks.succeeded('file-removal', path)
+    // The path and the error's message name a topic, which not every caller may describe.
+    const message = `${String(systemCodeOf(error))}; the log event trash.remove-failed names the file`
+    this.#failingTasks.failed('file-removal', { name: 'the data directory', key: path }, new TidemarkError('INTERNAL', message))
   }
 
   #status(dataDir: DataDir, cluster: NodeLifecycle): NodeStatus {
@@ -453,10 +475,17 @@ class Node implements RunningNode {
     return partitions
   }
 
-  #startBackgroundTasks({ partitions, counters, lazyQueues }: Broker): { close(): Promise<void> }[] {
+  #startBackgroundTasks({ partitions, counters, failingTasks, lazyQueues }: Broker): { close(): Promise<void> }[] {
     const { retentionCheckMs, scrubPeriodMs: periodMs, limits } = this.#config
-    const retention = new RetentionLoop(partitions, counters, this.#runtime, retentionCheckMs, () => lazyQueues.present?.retentionGuard)
-    const compaction = new CompactionLoop(partitions, counters.compaction, this.#runtime, this.#config)
+    const retention = new RetentionLoop(
+      partitions,
+      counters,
+      failingTasks,
+      this.#runtime,
+      retentionCheckMs,
+      () => lazyQueues.present?.retentionGuard,
+    )
+    const compaction = new CompactionLoop(partitions, counters.compaction, failingTasks, this.#runtime, this.#config)
     const pace = { periodMs, bytesPerSecondMax: limits.scrubBytesPerSecondMax }
     const loops = [retention, compaction, new ScrubLoop(() => partitions.all(), this.#runtime, pace, counters)]
     if (this.#openConsole === undefined) return loops

@@ -5,6 +5,7 @@ import { isCompacted } from '../../protocol/topic-config.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 import type { CompactionCounters } from '../limits/counters.ts'
+import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
 
@@ -18,6 +19,7 @@ export class CompactionLoop {
   readonly #partitions: Pick<PartitionRegistry, 'all'>
   readonly #runtime: Runtime
   readonly #counters: CompactionCounters
+  readonly #failingTasks: FailingTasks
   readonly #memoryBytes: number
   readonly #pace: CompactionPace
   readonly #timer: Timer
@@ -26,9 +28,16 @@ export class CompactionLoop {
   #current: Partition | undefined
   #isClosed = false
 
-  constructor(partitions: Pick<PartitionRegistry, 'all'>, counters: CompactionCounters, runtime: Runtime, config: CompactionConfig) {
+  constructor(
+    partitions: Pick<PartitionRegistry, 'all'>,
+    counters: CompactionCounters,
+    failingTasks: FailingTasks,
+    runtime: Runtime,
+    config: CompactionConfig,
+  ) {
     this.#partitions = partitions
     this.#counters = counters
+    this.#failingTasks = failingTasks
     this.#runtime = runtime
     this.#memoryBytes = config.limits.compactionMemoryBytes
     this.#pace = new CompactionPace(runtime, config.limits.compactionBytesPerSecond)
@@ -66,14 +75,24 @@ export class CompactionLoop {
       // Compaction could remove a tombstone whose key has older records in the archive.
       if (partition.isTiered) continue
       if (this.#pace.shouldYield) await this.#pace.pause(NEVER)
-      const ratio = await partition.log.compactor
-        .dirtyRatioIfDue(partition.highWatermark)
-        .catch((error: unknown) => this.#failed(partition, error))
+      const ratio = await this.#dirtyRatioIfDue(partition)
       if (ratio === undefined || ratio <= ratioMax) continue
       dirtiest = partition
       ratioMax = ratio
     }
     return dirtiest
+  }
+
+  async #dirtyRatioIfDue(partition: Partition): Promise<number | undefined> {
+    const { compactor } = partition.log
+    try {
+      const ratio = await compactor.dirtyRatioIfDue(partition.highWatermark)
+      // A log in which compaction has found corruption is never due.
+      if (ratio === undefined && compactor.failure === undefined) this.#failingTasks.succeeded('compaction', partition.name)
+      return ratio
+    } catch (error) {
+      return this.#failed(partition, error)
+    }
   }
 
   async #compact(partition: Partition): Promise<void> {
@@ -87,6 +106,7 @@ export class CompactionLoop {
         pace: this.#pace,
         memoryBytes: this.#memoryBytes,
       })
+      this.#failingTasks.succeeded('compaction', partition.name)
       this.#counters.runCount++
       this.#counters.readBytes += readBytes
       this.#counters.writtenBytes += writtenBytes
@@ -98,13 +118,16 @@ export class CompactionLoop {
     this.#current = undefined
   }
 
-  #failed({ topic, partition, log }: Partition, cause: unknown): undefined {
+  #failed(replica: Partition, cause: unknown): undefined {
+    const { name, topic, partition, log } = replica
     const error = TidemarkError.from(cause)
     const { code, message } = error
     // The log was closed, truncated or deleted in the meantime, which is not a failure.
     if (code === 'CANCELLED') return
     if (code === 'CORRUPT_LOG') log.damaged(error)
     this.#counters.failedCount++
+    const isCurrent = (): boolean => !replica.isRetired && !replica.isTiered && isCompacted(replica.config)
+    this.#failingTasks.failed('compaction', { name, topic, isCurrent }, error)
     this.#runtime.log.error('compaction.failed', { topic, partition, code, error: message })
   }
 }

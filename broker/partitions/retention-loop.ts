@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Counters } from '../limits/counters.ts'
+import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
 
@@ -17,6 +18,7 @@ export class RetentionLoop {
   readonly #partitions: PartitionRegistry
   readonly #runtime: Runtime
   readonly #counters: Counters
+  readonly #failingTasks: FailingTasks
   readonly #guard: () => RetentionHook | undefined
   readonly #timer: Timer
   #pass: Promise<void> | undefined
@@ -26,6 +28,7 @@ export class RetentionLoop {
   constructor(
     partitions: PartitionRegistry,
     counters: Counters,
+    failingTasks: FailingTasks,
     runtime: Runtime,
     periodMs: number,
     guard: () => RetentionHook | undefined,
@@ -33,6 +36,7 @@ export class RetentionLoop {
     this.#guard = guard
     this.#partitions = partitions
     this.#counters = counters
+    this.#failingTasks = failingTasks
     this.#runtime = runtime
     this.#timer = runtime.timers.every(periodMs, () => {
       this.#pass ??= this.#run().finally(() => {
@@ -55,17 +59,21 @@ export class RetentionLoop {
       if (this.#isClosed) return
       // Skip a partition whose log is being truncated or reset, or that is out of service.
       if (partition.isChanging || partition.isRetired) continue
+      const { name, topic, isLeader } = partition
       try {
         // Followers take their log start offset from the leader, so that all replicas retain the same records.
-        if (partition.isLeader) {
+        if (isLeader) {
           const deletedCount = await (guard?.applyRetention(partition) ?? applyWithoutQueues(partition))
           this.#counters.retentionDeletedSegmentCount += deletedCount
         } else await partition.log.expireAndRoll()
+        this.#failingTasks.succeeded('retention', name)
       } catch (error) {
         const { code, message } = TidemarkError.from(error)
         // The archive serves only the leader, and leadership may move or the topic may be deleted during the pass.
         if (code === 'NOT_LEADER' || code === 'SHUTTING_DOWN' || code === 'UNKNOWN_TOPIC_ID') continue
-        this.#runtime.log.error('retention.failed', { topic: partition.topic, partition: partition.partition, code, error: message })
+        const isCurrent = (): boolean => !partition.isRetired && partition.isLeader === isLeader
+        this.#failingTasks.failed('retention', { name, topic, isCurrent }, error)
+        this.#runtime.log.error('retention.failed', { topic, partition: partition.partition, code, error: message })
       }
     }
   }

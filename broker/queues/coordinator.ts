@@ -19,6 +19,7 @@ import type { InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
+import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { Marker } from '../transactions/markers.ts'
@@ -115,6 +116,7 @@ export interface CoordinatorParts
     Pick<DeadLetterMoverParts, 'deadLetters'> {
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
+  readonly failingTasks: FailingTasks
   readonly time: SharedTime
   readonly view: MetadataView
   readonly catchUp: MetadataCatchUp
@@ -443,7 +445,7 @@ export class QueueCoordinator {
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       shard
         .change(key, ({ state }) => ({ records: applyTimeouts(state, nowMs), respond: () => undefined, isProgress: true }))
-        .catch((error: unknown) => this.#onWriteFailed(queue, error))
+        .catch((error: unknown) => this.#onTimeoutsFailed(shard, queue, error))
     }
   }
 
@@ -465,6 +467,17 @@ export class QueueCoordinator {
         shard.changeInPieces(key, ({ state }) => deleteState(state)).catch((error: unknown) => this.#onWriteFailed(queue, error))
     }
     this.#kept.set(shard, kept)
+  }
+
+  #onTimeoutsFailed(shard: QueueShard, queue: LiveQueue, error: unknown): void {
+    this.#onWriteFailed(queue, error)
+    const { runtime, failingTasks } = this.#parts
+    const { group, topic, partition } = this.#logFieldsOf(queue.state.queueId)
+    if (topic === undefined) return
+    // Any write of the queue may apply its timeouts, so the failure ends when no further retry fails.
+    const untilMs = queue.retryAtMs + RETRY_MS
+    const isCurrent = (): boolean => shard.isActive && runtime.clock.monotonic() < untilMs
+    failingTasks.failed('queue-timeouts', { name: `queue ${group} of ${topic}-${partition}`, topic, group, isCurrent }, error)
   }
 
   /** Backs off after a failed write. A later tick retries it. */

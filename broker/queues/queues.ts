@@ -11,6 +11,7 @@ import { InternalTopic, replicationSettings } from '../coordinator/internal-topi
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { Deadlines } from '../limits/deadlines.ts'
+import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
@@ -32,6 +33,7 @@ import { mixedOrderingMessage } from './warnings.ts'
 
 export type QueuesDeps = {
   readonly router: Router<RemoteQueues>
+  readonly failingTasks: FailingTasks
   readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
 } & JobRequestsDeps &
   RetentionGuardDeps
@@ -72,6 +74,7 @@ export class Queues {
     this.coordinator = new QueueCoordinator({
       ...parts,
       resultsTopic,
+      failingTasks: broker.failingTasks,
       retentionCheckMs: config.retentionCheckMs,
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
       wakeLeader: (queueId) => this.#wakeLeader(queueId),

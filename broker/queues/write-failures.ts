@@ -4,6 +4,7 @@
  */
 import { isRecordRefusal } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { LastingError } from '../limits/lasting-error.ts'
 
 const RETRY_FIRST_MS = 1000
 const RETRY_MAX_MS = 30_000
@@ -28,7 +29,9 @@ export class WriteFailures {
   /** By job offset. */
   readonly #refusals = new Map<number, Refusal>()
   /** The error of the last attempt, if it concerned all records. */
-  #failure: { readonly message: string; readonly sinceMs: number; readonly isReported: boolean } | undefined
+  #failure: LastingError | undefined
+  /** The clock of `#failure`, so that only a failed attempt can make an error lasting. */
+  #failedAtMs = 0
 
   get refusedCount(): number {
     return this.#refusals.size
@@ -40,7 +43,8 @@ export class WriteFailures {
 
   /** The cause and the remedy, for a warning. Undefined if no operator is needed. */
   get problem(): string | undefined {
-    if (this.#failure?.isReported === true) return this.#failure.message
+    const blocking = this.#failure?.blocking
+    if (blocking !== undefined) return blocking.message
     const [first] = this.#refusals
     if (first === undefined) return undefined
     const [offset, { message }] = first
@@ -67,9 +71,10 @@ export class WriteFailures {
   }
 
   /** Records an attempt that failed for another reason than a refusal. */
-  failed({ message, retriable }: TidemarkError, nowMs: number): void {
-    const sinceMs = this.#failure?.sinceMs ?? nowMs
-    this.#failure = { message, sinceMs, isReported: !retriable || nowMs - sinceMs >= TRANSIENT_MS }
+  failed(error: TidemarkError, nowMs: number): void {
+    this.#failedAtMs = nowMs
+    this.#failure ??= new LastingError({ monotonic: () => this.#failedAtMs }, TRANSIENT_MS)
+    this.#failure.failed(error)
   }
 
   succeeded(): void {

@@ -90,7 +90,7 @@ export class Router<Remote = unknown> {
 
   constructor(parts: RouterParts<Remote>) {
     this.#parts = parts
-    this.failoverMs = parts.sessionTimeoutMs + ELECTION_MS
+    this.failoverMs = failoverMsOf(parts)
     // A hung node keeps its connections open, so abort the calls to a node when it is fenced.
     parts.view.subscribe(({ nodes }) => {
       for (const [call, nodeId] of this.#inFlight)
@@ -222,4 +222,9 @@ function noLeader({ topic, partition }: TopicPartition): TidemarkError {
 /** Whether the node rejected the request without applying it, as opposed to failing or disconnecting while processing it. */
 function isRefusal({ code, retriable }: TidemarkError): boolean {
   return retriable ? code === 'BUSY' : code !== 'INTERNAL' && code !== 'CANCELLED'
+}
+
+/** The time that the cluster needs to detect a failed leader and elect another. */
+export function failoverMsOf({ sessionTimeoutMs }: { readonly sessionTimeoutMs: number }): number {
+  return sessionTimeoutMs + ELECTION_MS
 }

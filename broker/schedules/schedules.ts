@@ -9,7 +9,6 @@ import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
 import { type FailShard, Leadership, type OpenedShard } from '../coordinator/leadership.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
-import { LastingError } from '../limits/lasting-error.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { Router } from '../records/router.ts'
@@ -30,7 +29,8 @@ import type { ScheduleStatus } from './schedule-runner.ts'
 import type { ScheduleShardDeps } from './schedule-shard.ts'
 import { ScheduleShard, type TimedRecord } from './schedule-shard.ts'
 
-export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller'> & ScheduleShardDeps
+export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller' | 'failingTasks'> &
+  ScheduleShardDeps
 
 /** The schedule and delayed record operations of another node. */
 export interface RemoteSchedules {
@@ -80,8 +80,6 @@ export class Schedules {
    */
   readonly #forwardedBudget: ByteBudget
   readonly #testClock: { readonly offsetMs: number } | undefined
-  /** The errors that keep shards from loading, by partition number. They outlive the shards, which are replaced after each failure. */
-  readonly #loadErrors = new Map<number, LastingError>()
   #roundRobin = 0
 
   constructor(broker: SchedulesDeps, testClock?: { readonly offsetMs: number }) {
@@ -94,6 +92,7 @@ export class Schedules {
     this.topic = new InternalTopic({ name: SCHEDULED_TOPIC, view, controller, partitions: PARTITIONS, ...replicationSettings(config) })
     this.#leadership = new Leadership({
       runtime,
+      failingTasks: broker.failingTasks,
       view,
       partitions,
       topic: this.topic,
@@ -131,15 +130,6 @@ export class Schedules {
   /** The topics to which this node cannot write a due record, each with one of its errors. */
   get blockedTopics(): DelayStatus[] {
     return [...new Map(this.shards().flatMap(({ blockedTopics }) => blockedTopics.map((status) => [status.topic, status]))).values()]
-  }
-
-  /** Describes a partition that this node leads and cannot load, if there is one. It names no schedule or target topic. */
-  get shardError(): string | undefined {
-    for (const number of this.#leadership.partitionNumbers()) {
-      const error = this.#loadErrors.get(number)?.blocking
-      if (error !== undefined) return `the schedules and delayed records in ${SCHEDULED_TOPIC}-${number} cannot be loaded: ${error.message}`
-    }
-    return undefined
   }
 
   /** This node's clock in milliseconds since 1970, clamped to the bounds of the cluster time. */
@@ -274,12 +264,7 @@ export class Schedules {
   #open(partition: Partition, fail: FailShard): OpenedShard<ScheduleShard> {
     const onFailure = (error: TidemarkError): void => fail(error, RELOAD_AFTER_MS)
     const shard = new ScheduleShard(this.#broker, partition, () => this.nowMs(), onFailure)
-    const loadError =
-      this.#loadErrors.get(partition.partition) ?? new LastingError(this.#broker.runtime.clock, this.#broker.router.failoverMs)
-    this.#loadErrors.set(partition.partition, loadError)
     const loaded = shard.loaded.then((error) => {
-      if (error === undefined || shard.isClosed) loadError.clear()
-      else loadError.failed(error)
       if (error !== undefined) return onFailure(error)
       const { leaderEpoch, waitingCount } = shard
       this.#broker.runtime.log.info('schedules.loaded', { partition: partition.partition, leaderEpoch, waitingCount })

@@ -25,7 +25,8 @@ import { libraryId, shardOfId, shardOfProducer } from './transactional-ids.ts'
 /** The interval of the search for expired producers. */
 const EXPIRY_PERIOD_MS = 60_000
 
-export interface CoordinatorParts extends Pick<PartitionServices, 'config' | 'partitions' | 'producerIds' | 'runtime' | 'time' | 'view'> {
+export interface CoordinatorParts
+  extends Pick<PartitionServices, 'config' | 'failingTasks' | 'partitions' | 'producerIds' | 'runtime' | 'time' | 'view'> {
   readonly topic: InternalTopic
   readonly sendMarkers: TransactionShardParts['sendMarkers']
   readonly isUpToDate: () => boolean
@@ -266,18 +267,14 @@ export class TransactionCoordinator {
     if (this.#isExpiring) return
     this.#isExpiring = true
     const { config, runtime } = this.#parts
-    try {
-      const fraction = evictionFraction(this.producerCount, config.limits.transactionsMax)
-      for (const shard of this.shards()) {
-        await shard.expire(config.limits.transactionalIdExpiryMs)
-        await shard.evict(fraction)
-        await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
-      }
-    } catch (error) {
-      runtime.log.warn('transactions.expiry-failed', { error: TidemarkError.from(error).message })
-    } finally {
-      this.#isExpiring = false
-    }
+    const fraction = evictionFraction(this.producerCount, config.limits.transactionsMax)
+    await this.#shards.runTask('transaction-expiry', 'transactions.expiry-failed', async (stored) => {
+      const shard = this.#open(stored)
+      await shard.expire(config.limits.transactionalIdExpiryMs)
+      await shard.evict(fraction)
+      await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
+    })
+    this.#isExpiring = false
   }
 
   #nowMs(): number {

@@ -2,6 +2,7 @@
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../protocol/retry.ts'
+import type { TaskSubject } from '../limits/failing-tasks.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { LONG_POLL_GRACE_MS, type Router, type Target, THIS_NODE } from '../records/router.ts'
 import type { Marker } from './markers.ts'
@@ -10,7 +11,7 @@ import { MARKER_TIMEOUT_MS, type WriteMarkersDeps, writeMarkers } from './write-
 import type { RemoteTransactions } from './remote-transactions.ts'
 
 export type MarkerSenderDeps = WriteMarkersDeps &
-  Pick<PartitionServices, 'catchUp' | 'view'> & { readonly router: Router<RemoteTransactions> }
+  Pick<PartitionServices, 'catchUp' | 'failingTasks' | 'view'> & { readonly router: Router<RemoteTransactions> }
 
 /** A delivery logs a warning after this many attempts, which take about half a minute. */
 const WARN_AT_ATTEMPT = 80
@@ -30,18 +31,30 @@ export class MarkerSender {
   /** Resolves when every participant has committed the marker or no longer exists. Rejects once `isWanted` returns false. */
   async send(marker: Marker, participants: Iterable<Participant>, isWanted: () => boolean): Promise<void> {
     const { timers, random, log } = this.#broker.runtime
+    const { failingTasks } = this.#broker
+    const name = `producer ${marker.producerId}`
     let remaining = [...participants]
     for (let attempt = 1; remaining.length > 0; attempt++) {
       if (attempt > 1) await sleep(backoffMs(attempt - 1, random), timers)
       if (!isWanted()) throw new TidemarkError('NOT_COORDINATOR', `this node no longer coordinates producer ${marker.producerId}`)
       const failures = await this.#attempt(marker, remaining)
       remaining = await this.#withoutDeleted(failures.map(({ participant }) => participant))
+      const failure = failures.find(({ participant }) => participant === remaining[0])
+      if (failure === undefined) failingTasks.succeeded('transaction-markers', name)
+      else failingTasks.failed('transaction-markers', { name, ...this.#namesOf(failure.participant), isCurrent: isWanted }, failure.error)
       if (attempt === WARN_AT_ATTEMPT && remaining.length > 0)
         log.warn('transaction.markers-delayed', {
           producerId: marker.producerId,
           count: remaining.length,
           error: failures[0]?.error.message,
         })
+    }
+  }
+
+  #namesOf(participant: Participant): Pick<TaskSubject, 'topic' | 'group'> {
+    return {
+      topic: participant.kind === 'group' ? undefined : participant.topic,
+      group: participant.kind === 'partition' ? undefined : participant.group,
     }
   }
 

@@ -35,7 +35,7 @@ export class Transactions {
   #waiting: WaitingInquiry[] = []
 
   constructor(broker: TransactionsDeps, lease: Pick<CoordinatorParts, 'isUpToDate' | 'graceMs'>) {
-    const { config, view, controller, partitions, producerIds, runtime, time } = broker
+    const { config, view, controller, partitions, producerIds, runtime, time, failingTasks } = broker
     const sender = new MarkerSender(broker)
     this.#broker = broker
     this.topic = new InternalTopic({
@@ -45,7 +45,7 @@ export class Transactions {
       partitions: config.transactions.statePartitions,
       ...replicationSettings(config),
     })
-    const parts = { config, view, partitions, producerIds, runtime, time, topic: this.topic, ...lease }
+    const parts = { config, view, partitions, producerIds, runtime, time, failingTasks, topic: this.topic, ...lease }
     this.coordinator = new TransactionCoordinator({ ...parts, sendMarkers: (...delivery) => sender.send(...delivery) })
     this.hanging = new HangingTransactions(broker, (inquiry) => this.inquire(inquiry))
   }

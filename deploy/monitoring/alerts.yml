@@ -287,14 +287,14 @@ groups:
           summary: "Schedule {{ $labels.schedule }} is blocked by an error."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-schedule"
 
-      - alert: TidemarkSchedulesNotLoaded
-        expr: max by (cluster) (tidemark_node_warning{code="SCHEDULES_NOT_LOADED"}) == 1
+      - alert: TidemarkBackgroundTaskFailing
+        expr: tidemark_background_task_failing > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "A node cannot load its schedules and delayed records."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#schedules-not-loaded"
+          summary: "The background task {{ $labels.task }} keeps failing on {{ $labels.instance }}."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#failing-background-task"
 
       # The gauge drops to 0 while the node probes the endpoint.
       - alert: TidemarkWebhookFailing

@@ -8,7 +8,9 @@
  * Callers must not pass secrets. Refer to a password or a token by name only.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
+import type { FailingTasks } from '../../limits/failing-tasks.ts'
 import { type Access, ANONYMOUS, hostOf } from '../access.ts'
 import type { AuthorizationEvent } from '../access-control.ts'
 
@@ -56,9 +58,12 @@ export interface AuditedCaller {
 /** Writes records to the audit topic, and resolves once they are committed. */
 export type WriteAudit = (records: readonly AuditRecord[]) => Promise<void>
 
+const SUBJECT = { name: AUDIT_TOPIC, topic: AUDIT_TOPIC }
+
 export class Audit {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly #nodeId: number
+  readonly #failingTasks: FailingTasks
   /** Writes to the audit topic. Undefined if events go only to the node's log. */
   readonly #write: WriteAudit | undefined
   #buffered: AuditRecord[] = []
@@ -68,7 +73,13 @@ export class Audit {
   #isOpen = false
   #isClosing = false
 
-  constructor(runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>, nodeId: number, write: WriteAudit | undefined) {
+  constructor(
+    runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>,
+    nodeId: number,
+    write: WriteAudit | undefined,
+    failingTasks: FailingTasks,
+  ) {
+    this.#failingTasks = failingTasks
     this.#runtime = runtime
     this.#nodeId = nodeId
     this.#write = write
@@ -178,10 +189,15 @@ export class Audit {
     let hasWarned = false
     while (this.#isOpen && this.#buffered.length > 0) {
       const records = this.#buffered.slice(0, BATCH_RECORDS_MAX)
+      const droppedBefore = this.#droppedCount
       try {
         await this.#write?.(records)
         this.#buffered.splice(0, records.length)
+        if (this.#droppedCount === droppedBefore) this.#failingTasks.succeeded('audit', AUDIT_TOPIC)
+        else
+          this.#failingTasks.failed('audit', SUBJECT, new TidemarkError('LIMIT_EXCEEDED', 'events are dropped because the buffer is full'))
       } catch (error) {
+        this.#failingTasks.failed('audit', SUBJECT, error)
         if (!hasWarned)
           this.#runtime.log.warn('audit.not-written', { waitingCount: this.#buffered.length, error: TidemarkError.from(error) })
         hasWarned = true

@@ -3,6 +3,7 @@ import { waitAtMost } from '../../../protocol/retry.ts'
 import { FULL_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
+import { TASKS, type Task } from '../../limits/failing-tasks.ts'
 import { COUNT_LIMITS, type CountLimit } from '../../monitoring/count-limits.ts'
 import { featureWarnings } from '../../monitoring/feature-warnings.ts'
 import { type HealthReason, nodeHealth } from '../../monitoring/operations/health.ts'
@@ -20,6 +21,7 @@ export async function renderHealthMetrics(context: RequestContext, broker: Broke
     ...gauge('tidemark_node_healthy', '1 if the node is serving and healthy, otherwise 0', Number(isHealthy)),
     ...codeLines('tidemark_node_problem', '1 for each code in the reasons of /healthz', reasons),
     ...codeLines('tidemark_node_warning', '1 for each code in the warnings of /healthz', allWarnings),
+    ...taskLines(broker),
     ...limitLines(broker),
   ]
   return `${lines.join('\n')}\n`
@@ -28,6 +30,16 @@ export async function renderHealthMetrics(context: RequestContext, broker: Broke
 function codeLines(name: string, help: string, reasons: readonly HealthReason[]): string[] {
   const codes = [...new Set(reasons.map(({ code }) => code))]
   return familyLines<string>([{ name, help, read: () => 1 }], codes, (code) => ({ code }))
+}
+
+function taskLines({ failingTasks }: Broker): string[] {
+  const failures = Map.groupBy(failingTasks.list(), ({ task }) => task)
+  const family: Family<Task> = {
+    name: 'tidemark_background_task_failing',
+    help: 'Partitions or other subjects for which each background task keeps failing',
+    read: (task) => failures.get(task)?.length ?? 0,
+  }
+  return familyLines([family], TASKS, (task) => ({ task }))
 }
 
 function limitLines(broker: Broker): string[] {

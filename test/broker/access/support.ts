@@ -3,6 +3,7 @@ import { Audit } from '../../../broker/access/audit/audit.ts'
 import { Guard } from '../../../broker/access/guard.ts'
 import type { NodeSecret } from '../../../broker/access/node-secret.ts'
 import { secretsOf } from '../../../broker/access/scram-exchange.ts'
+import { FailingTasks } from '../../../broker/limits/failing-tasks.ts'
 import { ClusterTime } from '../../../broker/membership/cluster-time.ts'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import type { AuthSettings } from '../../../broker/config/node-config.ts'
@@ -24,7 +25,7 @@ export class GuardedMetadata {
   async guard(settings: Partial<AuthSettings> = {}, nodes?: NodeSecret): Promise<Guard> {
     const runtime = { ...nodeRuntime(), clock: this.time, timers: this.time, files: this.files }
     const time = new ClusterTime(runtime)
-    const audit = new Audit(runtime, 1, undefined)
+    const audit = new Audit(runtime, 1, undefined, new FailingTasks(this.time, 0))
     return Guard.open({
       settings: { ...SETTINGS, ...settings },
       runtime,

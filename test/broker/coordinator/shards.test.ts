@@ -3,6 +3,7 @@ import type { InternalTopic } from '../../../broker/coordinator/internal-topic.t
 import type { Shard } from '../../../broker/coordinator/shard.ts'
 import type { ShardLog } from '../../../broker/coordinator/shard-log.ts'
 import { Shards } from '../../../broker/coordinator/shards.ts'
+import { FailingTasks } from '../../../broker/limits/failing-tasks.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import type { MetadataListener, MetadataView } from '../../../controller/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -49,10 +50,12 @@ function setUp() {
   const activated: unknown[] = []
   const ticked: unknown[] = []
   const listeners = new Set<MetadataListener>()
+  const failingTasks = new FailingTasks(time, 0)
   let isUpToDate = true
   const shards = new Shards<Counter, CounterRecord>({
     kind: COUNTERS,
     nodeId: 1,
+    failingTasks,
     runtime: { clock: time, timers: time, log: silentLog },
     view: {
       image: { nodes: new Map([[2, { host: 'two', port: 9000, alternatives: [] }]]) },
@@ -86,6 +89,7 @@ function setUp() {
     logs,
     activated,
     ticked,
+    failingTasks,
     shards,
     /** Signals a change of the topic's metadata. */
     tell: (): void => {
@@ -103,6 +107,22 @@ const keysOf = (shard: CounterShard | undefined): string[] => [...(shard?.entiti
 const add = (shard: CounterShard, key: string): Promise<number> => shard.change(key, (counter) => counter.add(1))
 
 describe('the shards of a node', () => {
+  it('report a failing periodic task until it succeeds or the shard closes', async () => {
+    const { shards, logs, time, partition, failingTasks } = setUp()
+    shards.review()
+    logs[0]?.read.resolve()
+    await time.advance(100)
+    const fail = (): Promise<void> => shards.runTask('offset-expiry', 'failed', () => Promise.reject(new Error('no space')))
+    await fail()
+    expect(failingTasks.list()).toMatchObject([{ task: 'offset-expiry', subject: { name: '__counters-0' } }])
+    await shards.runTask('offset-expiry', 'failed', async () => {})
+    expect(failingTasks.list()).toEqual([])
+    await fail()
+    partition.isLeader = false
+    shards.review()
+    expect(failingTasks.list()).toEqual([])
+  })
+
   it('are opened for the partitions it leads, and are usable once their log is loaded', async () => {
     const { shards, logs, time, activated, ticked } = setUp()
     const shard = shards.existingShardOf('c')

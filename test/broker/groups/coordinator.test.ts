@@ -2,6 +2,7 @@
 import { expect, it } from 'vitest'
 import type { InternalTopic } from '../../../broker/coordinator/internal-topic.ts'
 import { GroupCoordinator } from '../../../broker/groups/coordinator.ts'
+import { FailingTasks } from '../../../broker/limits/failing-tasks.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import type { PartitionRegistry } from '../../../broker/partitions/partition-registry.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
@@ -61,6 +62,7 @@ it('members that expire while the log is unwritable are removed and reported onc
   const metadata = image.topics.get(CONSUMER_OFFSETS_TOPIC)
   const coordinator = new GroupCoordinator({
     nodeId: 1,
+    failingTasks: new FailingTasks(time, 0),
     runtime: { clock: time, timers: time, log: { ...silentLog, info } },
     time: ownTime(time),
     view: { image, subscribe: () => () => {} } as unknown as MetadataView,

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { FailingTasks } from '../../../broker/limits/failing-tasks.ts'
 import { CompactionLoop } from '../../../broker/partitions/compaction-loop.ts'
 import { CompactionCounters } from '../../../broker/limits/counters.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
@@ -37,7 +38,13 @@ async function partitionOf(world: TestWorld, dir: DataDir, topic: string, keyCou
 
 function loopOver(world: TestWorld, partitions: readonly object[]): { loop: CompactionLoop; counters: CompactionCounters } {
   const counters = new CompactionCounters()
-  const loop = new CompactionLoop({ all: () => partitions as Partition[] }, counters, world.runtime, CONFIG)
+  const loop = new CompactionLoop(
+    { all: () => partitions as Partition[] },
+    counters,
+    new FailingTasks(world.runtime.clock, 0),
+    world.runtime,
+    CONFIG,
+  )
   return { loop, counters }
 }
 

@@ -613,22 +613,22 @@ tests:
               summary: Schedule nightly is blocked by an error.
               runbook_url: docs/troubleshooting.md#blocked-schedule
 
-  - name: a node cannot load its schedules
+  - name: one background task keeps failing, and another recovers
     interval: 1m
     input_series:
-      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="SCHEDULES_NOT_LOADED"}'
-        values: 1x9
-      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
-        values: 1x9
+      - series: 'tidemark_background_task_failing{cluster="a", instance="n1", task="compaction"}'
+        values: 2x9
+      - series: 'tidemark_background_task_failing{cluster="a", instance="n1", task="retention"}'
+        values: 1x3 0x5
     alert_rule_test:
-      - { alertname: TidemarkSchedulesNotLoaded, eval_time: 4m, exp_alerts: [] }
-      - alertname: TidemarkSchedulesNotLoaded
+      - { alertname: TidemarkBackgroundTaskFailing, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkBackgroundTaskFailing
         eval_time: 5m
         exp_alerts:
-          - exp_labels: { severity: warning, cluster: a }
+          - exp_labels: { severity: warning, cluster: a, instance: n1, task: compaction }
             exp_annotations:
-              summary: A node cannot load its schedules and delayed records.
-              runbook_url: docs/troubleshooting.md#schedules-not-loaded
+              summary: The background task compaction keeps failing on n1.
+              runbook_url: docs/troubleshooting.md#failing-background-task
 
   - name: a dead-letter topic refuses a letter, and a cancellation has created a queue
     interval: 1m

@@ -105,9 +105,12 @@ it('a node warns while it cannot load its schedules', async () => {
   await cluster.tm.admin.schedules.create('yearly', { cron: '@yearly', to: 'ticks', value: 'tick' })
   const replay = vi.spyOn(ScheduleReplay.prototype, 'apply').mockImplementation(failWithDamage)
   await cluster.restart()
-  await untilWarned(cluster, '__scheduled', '^SCHEDULES_NOT_LOADED: .*damaged the log')
+  await untilWarned(cluster, '__scheduled', '^BACKGROUND_TASK_FAILING: .*shard-load for __scheduled-.*cannot be read')
+  const gauge = 'tidemark_background_task_failing{task="shard-load"}'
+  expect(await metricOf(cluster, gauge)).toBe(1)
   replay.mockRestore()
   await untilWarned(cluster, '__scheduled')
+  expect(await metricOf(cluster, gauge)).toBe(0)
 })
 
 it('limits.group_metrics does not hide a blocked webhook or schedule', async () => {

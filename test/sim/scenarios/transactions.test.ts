@@ -126,6 +126,30 @@ it('sends no marker before the decision is committed', () =>
     expect(bank.outcomes).toEqual(['committed'])
   }))
 
+it('reports markers that cannot be delivered, until they are', () =>
+  playBank(async (s, bank, producer) => {
+    const failures = () => s.node(COORDINATOR).life?.inside?.broker()?.failingTasks.list() ?? []
+    await bank.write(producer)
+    const markers = s.cluster.network.hold(({ path }) => path.endsWith('/WriteMarkers'))
+    bank.end(producer, true).catch(() => {})
+    await s.until('the delay is reported', () => failures().length > 0, 60_000)
+    expect(failures()).toMatchObject([{ task: 'transaction-markers', subject: { topic: TOPIC } }])
+    markers.release()
+    await s.until('the report has ended', () => failures().length === 0)
+    expect(bank.outcomes).toEqual(['committed'])
+  }))
+
+it('does not report markers that wait for a failover', () =>
+  playBank(async (s, bank, producer) => {
+    await bank.write(producer)
+    s.node(LEADER).kill()
+    bank.end(producer, true).catch(() => {})
+    await s.until('the marker is committed', () => {
+      expect(s.node(COORDINATOR).life?.inside?.broker()?.failingTasks.list()).toEqual([])
+      return bank.outcomes[0] === 'committed'
+    })
+  }))
+
 it('ends a fetch before an open transaction, and before a marker that is not committed', () =>
   playBank(async (s, bank, producer) => {
     await bank.write(producer)

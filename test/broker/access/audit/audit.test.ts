@@ -2,6 +2,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { Audit, type AuditRecord, BUFFERED_MAX } from '../../../../broker/access/audit/audit.ts'
 import { audited } from '../../../../broker/access/audit/audited.ts'
 import { auditedController } from '../../../../broker/access/audit/controller-changes.ts'
+import { FailingTasks } from '../../../../broker/limits/failing-tasks.ts'
 import { QUEUE_PURGE } from '../../../../broker/queues/audit-changes.ts'
 import type { PurgeResult } from '../../../../broker/queues/operations/describe-queues.ts'
 import type { AccessRecord } from '../../../../controller/metadata/access.ts'
@@ -13,6 +14,7 @@ const CALLER = { access: { principal: 'User:ann' }, peer: '::ffff:10.0.0.7:4242'
 const TOPIC = { action: 'create', type: 'topic', name: 't' }
 
 let time: VirtualTime
+let failingTasks: FailingTasks
 let lines: string[]
 let written: AuditRecord[]
 let failure: Error | undefined
@@ -21,16 +23,18 @@ const say = (event: string, fields: object = {}): void => void lines.push(`${eve
 const log: Log = { debug: say, info: say, warn: say, error: say }
 
 function openAudit(): Audit {
-  const audit = new Audit({ clock: time, timers: time, log }, 3, async (records) => {
+  const write = async (records: readonly AuditRecord[]): Promise<void> => {
     if (failure !== undefined) throw failure
     written.push(...records)
-  })
+  }
+  const audit = new Audit({ clock: time, timers: time, log }, 3, write, failingTasks)
   audit.open()
   return audit
 }
 
 beforeEach(() => {
   time = new VirtualTime()
+  failingTasks = new FailingTasks(time, 2000)
   lines = []
   written = []
   failure = undefined
@@ -63,8 +67,10 @@ describe('an audit event', () => {
     await time.advance(5000)
     expect(written).toEqual([])
     expect(lines.filter((line) => line.startsWith('audit.not-written'))).toHaveLength(1)
+    expect(failingTasks.list()).toMatchObject([{ task: 'audit', error: failure }])
     failure = undefined
     await time.advance(1000)
+    expect(failingTasks.list()).toEqual([])
     expect(written.map(({ value }) => (JSON.parse(value) as { name: string }).name)).toEqual(['a', 'b', 'c'])
     expect(audit.droppedCount).toBe(0)
   })

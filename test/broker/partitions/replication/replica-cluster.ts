@@ -3,6 +3,7 @@
  * The test controls the network, the clock and the controller's request handling.
  */
 import { expect } from 'vitest'
+import { FailingTasks } from '../../../../broker/limits/failing-tasks.ts'
 import { CompactionLoop } from '../../../../broker/partitions/compaction-loop.ts'
 import { Counters } from '../../../../broker/limits/counters.ts'
 import { LeaderSessions } from '../../../../broker/partitions/replication/leader-sessions.ts'
@@ -304,11 +305,12 @@ export class ReplicaCluster {
     const { compactionCheckMs } = this
     if (compactionCheckMs === undefined) return []
     const counters = new Counters()
+    const failingTasks = new FailingTasks(runtime.clock, 0)
     // The compaction memory fits only a few keys.
     const limits = { compactionMemoryBytes: 6 * 24, compactionBytesPerSecond: 0 }
     return [
-      new RetentionLoop(registry, counters, runtime, compactionCheckMs, () => undefined),
-      new CompactionLoop(registry, counters.compaction, runtime, { compactionCheckMs, limits }),
+      new RetentionLoop(registry, counters, failingTasks, runtime, compactionCheckMs, () => undefined),
+      new CompactionLoop(registry, counters.compaction, failingTasks, runtime, { compactionCheckMs, limits }),
     ]
   }
 
