@@ -21,19 +21,17 @@ export class CopiedKeys {
   isIncomplete = false
   readonly #broker: RouteServices
   readonly #source: string
-  readonly #keysMax: number
   readonly #keys: KeySet
   /** The next offset to read in each partition of the target. */
   readonly #offsets: number[] = []
   /** The number of keys after the target was first read. */
   #initialSize: number | undefined
 
-  constructor(broker: RouteServices, source: string, targetId: string, keysMax: number = KEYS_MAX) {
+  constructor(broker: RouteServices, source: string, targetId: string) {
     this.targetId = targetId
     this.#broker = broker
     this.#source = source
-    this.#keysMax = keysMax
-    this.#keys = new KeySet(keysMax, broker.runtime.random)
+    this.#keys = new KeySet(KEYS_MAX, broker.runtime.random)
   }
 
   /**
@@ -41,7 +39,7 @@ export class CopiedKeys {
    * free space is used, unless there was so little that the target would be read too often.
    */
   get isRebuildDue(): boolean {
-    return this.#initialSize !== undefined && this.#keys.size > (this.#initialSize + this.#keysMax) / 2 + this.#keysMax / 100
+    return this.#initialSize !== undefined && this.#keys.size > (this.#initialSize + KEYS_MAX) / 2 + KEYS_MAX / 100
   }
 
   has(key: Buffer): boolean {
