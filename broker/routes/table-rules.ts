@@ -10,8 +10,12 @@ function tablesOf({ topics }: Image, route: StoredRoute): readonly [source: Topi
   return source && target && isCompacted(source.config) && isCompacted(target.config) ? [source, target] : undefined
 }
 
-function hasTwin({ routes }: Image, { name, source, target }: StoredRoute): boolean {
-  return routes.values().some((other) => other.source === source && other.target === target && other.name !== name)
+/** The other routes between the same two compacted topics. */
+export function twinsOf(image: Image, route: StoredRoute): StoredRoute[] {
+  if (tablesOf(image, route) === undefined) return []
+  return [...image.routes.values()].filter(
+    ({ name, source, target }) => source === route.source && target === route.target && name !== route.name,
+  )
 }
 
 /**
@@ -19,7 +23,11 @@ function hasTwin({ routes }: Image, { name, source, target }: StoredRoute): bool
  * second route between the same topics, each would delete the keys that the other has copied.
  */
 export function deletesUnmatchedKeys(image: Image, route: StoredRoute): boolean {
-  return route.filter.some((condition) => !condition.startsWith('key=')) && tablesOf(image, route) !== undefined && !hasTwin(image, route)
+  return (
+    route.filter.some((condition) => !condition.startsWith('key=')) &&
+    tablesOf(image, route) !== undefined &&
+    twinsOf(image, route).length === 0
+  )
 }
 
 /** Why the target can have wrong values or keep deleted keys, now or later. Each text includes the remedy. */
@@ -35,17 +43,25 @@ export function tableHazards(image: Image, route: StoredRoute): string[] {
     hazards.push(
       `partitions were added to the compacted topic ${target.name}, so a deleted key can remain in its former partition; create the route again with a new target`,
     )
-  if (hasTwin(image, route))
+  if (twinsOf(image, route).length > 0)
     hazards.push(
       `another route also copies from the compacted topic ${source.name} to ${target.name}, so their writes to a key are not ordered, and keys that stop matching remain; combine the filters in one route`,
     )
   return hazards
 }
 
-/** Like `tableHazards`, and also the consequence of the route's own settings, which may be intended. */
-export function tableWarnings(image: Image, route: StoredRoute): string[] {
-  const hazards = tableHazards(image, route)
-  if (!route.isPartial || tablesOf(image, route) === undefined) return hazards
-  const partial = `the route has not applied its current filter to the earlier records of the compacted topic ${route.source}, so ${route.target} reflects only the keys that have changed since; to copy all keys, create the route again with --from-start`
-  return [...hazards, partial]
+/** Like `tableHazards`, and also the lasting effects of the route's history, which may be intended. `lost` counts its missed offsets. */
+export function tableWarnings(image: Image, route: StoredRoute, lost: number): string[] {
+  if (tablesOf(image, route) === undefined) return []
+  const { source, target } = route
+  const warnings = tableHazards(image, route)
+  if (route.isPartial)
+    warnings.push(
+      `the route started after existing records of the compacted topic ${source}, changed its filter or shared its target with a deleted route, so ${target} is correct only for the keys that have changed since; create the route again with --from-start`,
+    )
+  if (lost > 0)
+    warnings.push(
+      `records of the compacted topic ${source} were removed before the route read them, so ${target} can have keys that were deleted; create the route again with --from-start and a new target`,
+    )
+  return warnings
 }

@@ -68,7 +68,8 @@ export async function listRoutes({ access }: RequestContext, broker: ReportDeps,
     }))
     const unavailable = offsets.has(route.name) ? '' : `the coordinator of group ${route.name} is unavailable`
     const error = blockedReason(broker.guard, image, route) ?? partitions.find((one) => one.error !== '')?.error ?? unavailable
-    const warnings = [...tableWarnings(image, route), ...new Set(reported.get(route.name)?.map(({ message }) => message))]
+    const lost = partitions.reduce((sum, partition) => sum + partition.lost, 0)
+    const warnings = [...tableWarnings(image, route, lost), ...new Set(reported.get(route.name)?.map(({ message }) => message))]
     const { paused } = groupConfigOf(image, route.name)
     return { name: route.name, source, target, filter, owner, paused, error, partitions, warnings }
   })

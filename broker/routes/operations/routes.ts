@@ -20,6 +20,7 @@ import { TopicWriter } from '../../records/topic-writer.ts'
 import { checkGroupUnused, type GroupNameDeps } from '../group-names.ts'
 import { mayDescribe, routePermissions } from '../permissions.ts'
 import { clearPositions } from '../position-store.ts'
+import { twinsOf } from '../table-rules.ts'
 import { awaitApplied, type ReportDeps } from './reports.ts'
 
 export type RouteOperationDeps = ReportDeps & GroupNameDeps
@@ -152,6 +153,9 @@ export async function resumeRoute(context: RequestContext, broker: RouteOperatio
 export async function deleteRoute(context: RequestContext, broker: RouteOperationDeps, name: string): Promise<void> {
   await retryOnConflict(async () => {
     const before = await authorizedRoute(context, broker, name, 'stop')
+    // The warning about two routes ends with this one, but its copies stay in the target.
+    for (const twin of twinsOf(broker.view.image, before).filter(({ isPartial }) => !isPartial))
+      await broker.controller.send('alterRoute', { name: twin.name, before: twin, after: { ...twin, ...partial(broker) } }, context)
     await broker.controller.send('alterRoute', { name, before, after: undefined }, context)
   })
   await awaitApplied(broker, name)

@@ -82,7 +82,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await contentsOf(to)).toEqual({ ann: US })
     await untilRoute(tm, 'twin-eu', { warnings: [expect.stringContaining('another route also copies')] })
     await tm.admin.routes.delete('twin-us')
-    await untilRoute(tm, 'twin-eu', { warnings: [] })
+    await untilRoute(tm, 'twin-eu', { warnings: [expect.stringContaining('--from-start')] })
+    await tm.admin.routes.delete('twin-eu')
+    await tm.admin.routes.create('twin-eu', { from, to, filter, start: 'earliest' })
+    await untilRoute(tm, 'twin-eu', { lag: 0, warnings: [] })
+    expect(await contentsOf(to)).toEqual({})
   })
 
   it.each(['from', 'to'] as const)('warns when the topic "%s" grows, and in a route that is created afterwards', async (side) => {

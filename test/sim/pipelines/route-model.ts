@@ -176,7 +176,7 @@ class Hop {
     if (wrong.length === 0) return this.#copies.length > 0 ? 'exact' : 'empty'
     // The other checks fail if one of these reports has no cause.
     const isMixed = splitKeys(source.history).length > 0
-    if (hasTableWarning(route) || lastOf(route).lost > 0) return 'excused'
+    if (hasTableWarning(route)) return 'excused'
     if (isMixed && hasPartitionerWarning(this.#outcome, source.name)) return 'excused'
     const [cause = isMixed ? 'partitioners' : undefined] = this.#causes(route, 'possible')
     this.#fail(
@@ -188,7 +188,7 @@ class Hop {
   }
 
   /** The reasons why a route cannot ensure that the tables are equal. */
-  #causes({ phases }: RouteOutcome, certainty: 'certain' | 'possible'): string[] {
+  #causes({ phases, samples }: RouteOutcome, certainty: 'certain' | 'possible'): string[] {
     const first = phases[0] as Phase
     const isUpdate = (phase: Phase): boolean => !isDeepStrictEqual(phase.filter, first.filter)
     const causes = {
@@ -199,6 +199,7 @@ class Hop {
           ? first.latestStart.some((offset) => offset > 0)
           : this.#source.history.some(({ partition, offset }) => offset < (first.earliestStart[partition] ?? 0)),
       update: phases.some(isUpdate),
+      loss: (certainty === 'possible' ? samples : samples.slice(-1)).some(({ lost }) => lost > 0),
     }
     return Object.entries(causes).flatMap(([cause, applies]) => (this.#isBetweenTables && applies ? [cause] : []))
   }
