@@ -150,10 +150,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 
   it('every reader reports the values that a condition on a field cannot decode', async () => {
-    const filter = ['value.city=Berlin']
+    // No other test uses this field, so the client does not suppress the warning as a repetition.
+    const filter = ['value.country=DE']
     const warnings = captureWarnings()
     await Promise.all(READERS.filter(({ isExpensive }) => !isExpensive).map(({ read }, at) => read(cluster, filter, `undecodable-${at}`)))
-    expect(warnings).toEqual([expect.stringMatching(/^TIDEMARK_FILTER_UNDECODABLE the filter on value.city: it skips records/)])
+    expect(warnings).toEqual([expect.stringMatching(/^TIDEMARK_FILTER_UNDECODABLE the filter on value.country: it skips records/)])
     expect(await (await cluster.fetch(recordsPath(TOPIC, filter, { preview: '0' }))).json()).toMatchObject({ undecodable: 3 })
     const fromNodes = async (path: string): Promise<string> => {
       const responses = cluster.nodes.map((node) => fetch(cluster.url(path, node), { headers: { ...cluster.user?.headers } }))

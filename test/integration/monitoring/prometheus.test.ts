@@ -24,10 +24,16 @@ async function useFeatures(tm: Tidemark, receiver: Receiver): Promise<void> {
   for (const topic of ['orders', 'copies']) await tm.admin.createTopic(topic, { partitions: 1 })
   await tm.admin.push.create('hooks', { topic: 'orders', url: receiver.url })
   await tm.admin.routes.create('mirror', { from: 'orders', to: 'copies' })
+  await tm.admin.routes.create('undecodable', { from: 'orders', to: 'copies', filter: 'value.city=Berlin' })
+  await tm.admin.createTopic('keyed', { partitions: 1 })
+  await tm.admin.schedules.create('yearly', { cron: '0 0 1 1 *', to: 'keyed', value: 'tick' })
   await tm.admin.groups.resetOffsets('billing', { offsets: [{ topic: 'orders', partition: 0, offset: 0n }] })
   await using producer = tm.producer()
   await producer.send('orders', { value: 'now' })
   await producer.send('orders', { value: 'later', delay: '1h' })
+  // This record has no key, so it is blocked when it is due.
+  await producer.send('keyed', { value: 'refused', delay: '5s' })
+  await tm.admin.alterConfigs('keyed', { set: { 'cleanup.policy': 'compact' } })
   for await (const job of tm.queue('orders', { group: 'mailers', start: 'earliest' }).receive({ max: 1 })) {
     await job.reject('invalid')
     break

@@ -1,4 +1,5 @@
 /** One interface to routes, webhooks and schedules, so that the same test can run against each. */
+import { randomBytes } from 'node:crypto'
 import { expect } from 'vitest'
 import type { Tidemark } from '../../../client/index.ts'
 import { send, valuesOf } from '../routes/route-support.ts'
@@ -34,7 +35,8 @@ export interface Feature {
   delivered(scene: Scene): Promise<string[]>
 }
 
-export const LARGE = 'x'.repeat(5000)
+/** Random, so that it is still large after a route has compressed it. */
+export const LARGE = randomBytes(3750).toString('base64')
 
 const produce = async ({ cluster, source }: Scene, value: string): Promise<void> => send(cluster.tm, source, value)
 const limitTarget = ({ cluster, target }: Scene) => cluster.tm.admin.alterConfigs(target, { set: { 'max.message.bytes': '2KiB' } })
