@@ -5,7 +5,7 @@
  * keys land in the expected partition by chance. A topic is *mixed* only if there is also evidence that the topic's partitioner is in use.
  *
  * There are two sources of evidence. Samples of produced batches reveal the kind of client, but are lost in a restart or a failover. The
- * start of the log is the same on every replica.
+ * start of the log is the same on every replica. A table with few keys proves no partitioner, but it shows a key in two partitions.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
@@ -23,10 +23,13 @@ const SAMPLE_BATCHES = 8
 const SAMPLE_RECORDS = 32
 const SAMPLE_PERIOD_MS = 60_000
 
-/** The limits of one scan of a log, and the time until a changed log is scanned again. */
+/** The limits of one scan of a log, and the time until a changed log is scanned again. It is shorter in proportion for a shorter scan. */
 const SCAN_RECORDS = 2000
 const SCAN_BYTES = 1024 * 1024
 export const SCAN_PERIOD_MS = 600_000
+
+/** The number of keys that a scan remembers, to compare them with those of the other partitions. */
+const SCAN_KEYS = 64
 
 /** The decompressed bytes after which no further record of a batch is inspected. */
 const BATCH_BYTES = 1024 * 1024
@@ -75,10 +78,24 @@ class Samples extends Evidence {
   }
 }
 
+/** The evidence from the start of a log. */
+class Stored extends Evidence {
+  /** The hashes of the first keys, and whether each is placed correctly. */
+  readonly firstKeys = new Map<number, boolean>()
+  /** The share of a scan's limits that was used. */
+  cost = 1
+
+  override add(topic: TopicMetadata, partition: number, key: Buffer): Placement {
+    const placement = super.add(topic, partition, key)
+    if (this.firstKeys.size < SCAN_KEYS) this.firstKeys.set(partitionForKey('murmur3', key, HASH_RANGE), placement === 'correct')
+    return placement
+  }
+}
+
 class PartitionEvidence {
   readonly kafka = new Samples()
   readonly native = new Samples()
-  stored = new Evidence()
+  stored = new Stored()
   /** Identifies the state of the log and the topic at the last scan. */
   scannedVersion = ''
   nextScanMs = Number.NEGATIVE_INFINITY
@@ -114,7 +131,7 @@ export class KeyPlacement {
   /** Whether these partitions of a topic show that it is mixed. Also starts the scans that are due, which a later call takes into account. */
   isMixed(topic: TopicMetadata, partitions: readonly Partition[]): boolean {
     if (!isChecked(topic)) return false
-    for (const partition of partitions) this.#scanIfDue(topic, partition)
+    for (const partition of partitions) if (partition.isLeader) this.#scanIfDue(topic, partition)
     const all = partitions.map((partition) => this.#evidenceOf(partition))
     const isRecent = ({ misplacedMs }: Samples): boolean => this.#clock.monotonic() - misplacedMs < MISPLACED_MEMORY_MS
     const isKafkaMisplaced = all.some(({ kafka }) => isRecent(kafka))
@@ -122,7 +139,11 @@ export class KeyPlacement {
     const hasNativeWriter = all.some(({ native }) => native.hasCorrectKey) && !all.some(({ native }) => native.hasWrongKey)
     if (isKafkaMisplaced && hasNativeWriter) return true
     const isMisplaced = isKafkaMisplaced || all.some(({ native, stored }) => isRecent(native) || stored.hasWrongKey)
-    return isMisplaced && all.some(({ kafka, native, stored }) => [kafka, native, stored].some((one) => one.provesPartitioner))
+    if (!isMisplaced) return false
+    // The writers that follow the partitioner may use only partitions that other nodes lead.
+    for (const partition of partitions) this.#scanIfDue(topic, partition)
+    if (all.some(({ kafka, native, stored }) => [kafka, native, stored].some((one) => one.provesPartitioner))) return true
+    return !topic.hasGrown && hasSplitKey(all.map(({ stored }) => stored))
   }
 
   #evidenceOf(partition: Partition): PartitionEvidence {
@@ -133,24 +154,26 @@ export class KeyPlacement {
 
   #scanIfDue(topic: TopicMetadata, partition: Partition): void {
     const evidence = this.#evidenceOf(partition)
-    if (!partition.isLeader || !partition.isWatermarkKnown || this.#clock.monotonic() < evidence.nextScanMs) return
+    if (!partition.isWatermarkKnown || this.#clock.monotonic() < evidence.nextScanMs) return
     const { log, stableOffset } = partition
     const version = `${topic.partitions.length} ${log.logStartOffset} ${stableOffset} ${log.describe().sizeBytes}`
-    if (stableOffset <= log.logStartOffset) evidence.stored = new Evidence()
+    if (stableOffset <= log.logStartOffset) evidence.stored = new Stored()
     else if (version !== evidence.scannedVersion) void this.#scan(topic, partition, evidence, version)
   }
 
   async #scan(topic: TopicMetadata, partition: Partition, evidence: PartitionEvidence, version: string): Promise<void> {
     evidence.nextScanMs = Number.POSITIVE_INFINITY
+    let cost = 1
     await this.#scans.acquire()
     try {
       evidence.stored = await scanStart(topic, partition)
       evidence.scannedVersion = version
+      cost = evidence.stored.cost
     } catch {
       // The log was closed or changed, or it is corrupt, which the log reports itself. The scan is repeated later.
     } finally {
       this.#scans.release()
-      evidence.nextScanMs = this.#clock.monotonic() + SCAN_PERIOD_MS
+      evidence.nextScanMs = this.#clock.monotonic() + cost * SCAN_PERIOD_MS
     }
   }
 }
@@ -159,15 +182,22 @@ function isChecked(topic: TopicMetadata | undefined): topic is TopicMetadata {
   return topic !== undefined && topic.partitions.length > 1 && isCompacted(topic.config) && !topic.internal
 }
 
+/** Whether a key is in its own partition and in one other. A key in more partitions is per-partition state, as in a changelog. */
+function hasSplitKey(scans: readonly Stored[]): boolean {
+  const keys = scans.flatMap(({ firstKeys }) => [...firstKeys])
+  const byKey = Map.groupBy(keys, ([hash]) => hash)
+  return byKey.values().some((places) => places.length === 2 && places.some(([, isCorrect]) => isCorrect))
+}
+
 function placementOf(hash: number, partition: number, partitionCount: number): Placement {
   if (hash % partitionCount === partition) return 'correct'
   for (let count = partition + 1; count < partitionCount; count++) if (hash % count === partition) return 'former'
   return 'wrong'
 }
 
-async function scanStart(topic: TopicMetadata, partition: Partition): Promise<Evidence> {
+async function scanStart(topic: TopicMetadata, partition: Partition): Promise<Stored> {
   const { log, stableOffset } = partition
-  const evidence = new Evidence()
+  const evidence = new Stored()
   let [offset, recordCount, bytes] = [log.logStartOffset, 0, 0]
   while (offset < stableOffset && !partition.isRetired && !partition.isChanging) {
     const batches = await readLog(log, offset, stableOffset)
@@ -180,6 +210,7 @@ async function scanStart(topic: TopicMetadata, partition: Partition): Promise<Ev
       offset = readLastOffset(batch) + 1
     }
   }
+  evidence.cost = Math.max(recordCount / SCAN_RECORDS, bytes / SCAN_BYTES)
   return evidence
 }
 

@@ -53,3 +53,26 @@ it('forgets misplaced records once compaction has removed them and their tombsto
   }
   await expect.poll(isMixed).toBe(false)
 })
+
+it('finds a key in two partitions of a small table, although another node leads one of them', async () => {
+  const { log, partition, topic, placement } = await start()
+  const followed = await (await openDir(createWorld())).openLog({
+    topic: 'flags',
+    topicId: 'AAAAAAAAAAAAAAAAAAAAAA',
+    partition: 0,
+    config: topic.config,
+  })
+  const [record] = recordsOf(0, 'v') as [KeyedRecord]
+  await putKeyed(followed, [record])
+  await putKeyed(log, [record])
+  const follower = {
+    partition: 0,
+    log: followed,
+    isLeader: false,
+    isWatermarkKnown: true,
+    stableOffset: followed.flushedOffset,
+  } as Partition
+  placement.sample(topic, partition, await keyedBatch([record]), true)
+  await expect.poll(() => placement.isMixed(topic, [partition, follower])).toBe(true)
+  expect(placement.isMixed({ ...topic, hasGrown: true }, [partition, follower])).toBe(false)
+})
