@@ -56,14 +56,29 @@ const PLAIN_EXPORTS: Plugin = {
   },
 }
 
-/** Shortens a property and an error that every generated decoder repeats, because a minifier keeps both. */
-const SHORT_NAMES: Plugin = {
-  name: 'short-names',
+const DECODER_PROLOGUE =
+  /const reader = input instanceof (\S+) \? input : new \1\(input\);\s+const previousRecursionDepth = reader\.\$depth \?\? 0;\s+if \(previousRecursionDepth >= 100\) throw [^;]+;\s+reader\.\$depth = previousRecursionDepth \+ 1;/g
+
+const ENTER_MESSAGE = `
+function enterMessage(input, Reader) {
+  const reader = input instanceof Reader ? input : new Reader(input);
+  const depth = reader.$depth ?? 0;
+  if (depth >= 100) throw new Error("protobuf decode recursion limit exceeded");
+  reader.$depth = depth + 1;
+  return reader;
+}
+`
+
+/** Moves the lines that start each of the 300 generated decoders into one function, because a minifier keeps every copy. */
+const SHARED_PROLOGUE: Plugin = {
+  name: 'shared-prologue',
   renderChunk(code) {
-    const error = 'new globalThis.Error("protobuf decode recursion limit exceeded")'
-    if (!code.includes(error)) return null
-    const shortened = code.replaceAll('.__tsProtoDecodeDepth', '.$depth').replaceAll(error, 'recursionLimitError()')
-    return `${shortened}\nfunction recursionLimitError() { return ${error}; }\n`
+    if (!code.includes('.__tsProtoDecodeDepth')) return null
+    const shared = code
+      .replaceAll('.__tsProtoDecodeDepth', () => '.$depth')
+      .replaceAll(DECODER_PROLOGUE, 'const reader = enterMessage(input, $1);')
+    if (shared.includes('const previousRecursionDepth')) throw new Error('the generated decoders no longer match DECODER_PROLOGUE')
+    return shared.replaceAll('.$depth = previousRecursionDepth;', () => '.$depth--;') + ENTER_MESSAGE
   },
 }
 
@@ -72,7 +87,7 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
     entries: [...ENTRIES, VERSION_CHECK, REAL_TIMERS],
     bundled: BUNDLED,
     directory: 'library',
-    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, PLAIN_EXPORTS, SHORT_NAMES],
+    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE],
     // The server has no group, because that chunk would absorb modules that the client loads lazily.
     groups: (loadedBy) => [
       { name: 'client', priority: 2, test: loadedBy(['client/connect']) },
