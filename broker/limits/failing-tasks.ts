@@ -3,7 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import { LastingError } from './lasting-error.ts'
 
-export const TASKS = [
+const TASKS = [
   'shard-load',
   'transaction-markers',
   'queue-timeouts',

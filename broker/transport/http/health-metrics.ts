@@ -3,7 +3,7 @@ import { waitAtMost } from '../../../protocol/retry.ts'
 import { FULL_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import { TASKS, type Task } from '../../limits/failing-tasks.ts'
+import type { Task } from '../../limits/failing-tasks.ts'
 import { COUNT_LIMITS, type CountLimit } from '../../monitoring/count-limits.ts'
 import { featureWarnings } from '../../monitoring/feature-warnings.ts'
 import { type HealthReason, nodeHealth } from '../../monitoring/operations/health.ts'
@@ -36,10 +36,10 @@ function taskLines({ failingTasks }: Broker): string[] {
   const failures = Map.groupBy(failingTasks.list(), ({ task }) => task)
   const family: Family<Task> = {
     name: 'tidemark_background_task_failing',
-    help: 'Partitions or other subjects for which each background task keeps failing',
+    help: 'Partitions or other subjects for which a background task keeps failing',
     read: (task) => failures.get(task)?.length ?? 0,
   }
-  return familyLines([family], TASKS, (task) => ({ task }))
+  return familyLines([family], [...failures.keys()], (task) => ({ task }))
 }
 
 function limitLines(broker: Broker): string[] {

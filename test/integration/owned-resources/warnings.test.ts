@@ -110,7 +110,7 @@ it('a node warns while it cannot load its schedules', async () => {
   expect(await metricOf(cluster, gauge)).toBe(1)
   replay.mockRestore()
   await untilWarned(cluster, '__scheduled')
-  expect(await metricOf(cluster, gauge)).toBe(0)
+  expect(await metricOf(cluster, gauge)).not.toBeGreaterThan(0)
 })
 
 it('limits.group_metrics does not hide a blocked webhook or schedule', async () => {
