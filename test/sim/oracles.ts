@@ -55,6 +55,8 @@ export class Oracles {
   readonly #seen = new WeakMap<Life, MetadataImage>()
   /** Highest high watermark seen, by topic id and partition number. */
   readonly #committed = new Map<string, number>()
+  /** The id of the topic that has last committed records under each name. Unlike the metadata, it is known while all nodes are down. */
+  readonly topicIds = new Map<string, string>()
   /** Each increase of `#committed`, with the number of the check that has found it. */
   readonly #commits = new Map<string, { readonly offset: number; readonly check: number }[]>()
   #checkCount = 0
@@ -199,6 +201,7 @@ export class Oracles {
     before.highWatermark = highWatermark
     if (highWatermark <= (this.#committed.get(before.name) ?? 0)) return
     this.#committed.set(before.name, highWatermark)
+    this.topicIds.set(partition.topic, partition.topicId)
     if (!this.#commits.has(before.name)) this.#commits.set(before.name, [])
     this.#commits.get(before.name)?.push({ offset: highWatermark, check: this.#checkCount })
     this.#knowledge++

@@ -294,8 +294,8 @@ export class QueueWorkload {
     this.policy = { ordering, ...(cluster.seed % 16 === 11 && { limits: { perKey: PER_KEY } }) }
     const perKey = ordering === 'latest' ? 1 : (this.policy.limits?.perKey ?? Number.POSITIVE_INFINITY)
     const lettersEnd = (partition: number): number => {
-      const dead = cluster.image.topics.get(deadLetterTopic(topic, GROUP))
-      return dead === undefined ? 0 : cluster.oracles.committed(dead.topicId, partition)
+      const topicId = cluster.oracles.topicIds.get(deadLetterTopic(topic, GROUP))
+      return topicId === undefined ? 0 : cluster.oracles.committed(topicId, partition)
     }
     this.#checks = new JobChecks((what) => cluster.oracles.broke(`queue: ${what}`), ordering === 'key' ? lettersEnd : undefined, perKey)
   }
