@@ -6,11 +6,6 @@ import { thrownMessage } from '../runtime/identity.ts'
 import { type DirectoryHealth, isDiskBroken, isUnreadable, outOfFiles } from './directory-health.ts'
 import { type Files, isOutOfFiles, systemCodeOf } from '../runtime/runtime.ts'
 
-/** Like `Promise.all`, but waits for every promise to settle, so that no work is still running when the caller sees a failure. */
-export async function allOf(work: readonly Promise<unknown>[]): Promise<void> {
-  for (const result of await Promise.allSettled(work)) if (result.status === 'rejected') throw result.reason
-}
-
 /** Durably creates a directory and any missing parents. */
 export async function makeDurableDirectory(files: Files, path: string): Promise<void> {
   const missing: string[] = []

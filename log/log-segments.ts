@@ -6,9 +6,9 @@
  */
 import { invariant } from '../runtime/invariant.ts'
 import { replaceFile, writeFileAtomic } from '../runtime/atomic-file.ts'
+import { allOf } from '../runtime/concurrently.ts'
 import { abortedFileName } from './aborted-index.ts'
 import { type Checkpoint, type CompactionState, type SegmentMark, serializeCheckpoint } from './checkpoint.ts'
-import { allOf } from './data-dir-files.ts'
 import { isDiskFull } from './directory-health.ts'
 import {
   ABORTED_SUFFIX,

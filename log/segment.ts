@@ -8,6 +8,7 @@ import { BATCH_HEADER_BYTES, readLastOffset, readMaxTimestamp } from '../protoco
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Files } from '../runtime/runtime.ts'
 import { replaceFile } from '../runtime/atomic-file.ts'
+import { allOf } from '../runtime/concurrently.ts'
 import {
   batchChunks,
   beyondSegment,
@@ -21,7 +22,7 @@ import {
   type ReadRange,
 } from './batch-walk.ts'
 import type { SegmentMark } from './checkpoint.ts'
-import { allOf, readLogFile } from './data-dir-files.ts'
+import { readLogFile } from './data-dir-files.ts'
 import { LOG_SUFFIX, OFFSET_INDEX_SUFFIX, segmentName, TIME_INDEX_SUFFIX } from './file-names.ts'
 import type { FileLease, LogFiles } from './file-pool.ts'
 import type { IndexCache, SegmentIndexes } from './index-cache.ts'

@@ -6,6 +6,7 @@ import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } fro
 import { explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
+import { allOf } from '../../runtime/concurrently.ts'
 import { Attempts, change } from '../admin/changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
@@ -145,8 +146,7 @@ export class QueueAdmin {
       const partitions = await this.describe({ ...name, ...(signal && { signal }) })
       const retries = partitions.filter(({ delayed }) => delayed > 0).map(({ partition }) => this.#retryNow(name, partition, attempts))
       // The outcome is known only when the requests for all partitions have ended.
-      await Promise.allSettled(retries)
-      await Promise.all(retries)
+      await allOf(retries)
     })
   }
 

@@ -7,6 +7,7 @@ import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { deadLetterTopicOptions } from '../../../protocol/dead-letters.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { RESULT_HEADERS, resultsTopics } from '../../../protocol/job-results.ts'
+import { allOf } from '../../../runtime/concurrently.ts'
 import { writeAsNode } from '../../records/append.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { logRangeOf, recordPortions } from '../../records/read-batches.ts'
@@ -134,11 +135,7 @@ export class ResultsTopic {
 
 /** Appends `CONCURRENT_WRITES` batches at a time. Rejects only after the appends in flight have ended. */
 async function inGroups(batches: readonly OutcomeBatch[], append: (batch: OutcomeBatch) => Promise<void>): Promise<void> {
-  for (let at = 0; at < batches.length; at += CONCURRENT_WRITES) {
-    const appends = batches.slice(at, at + CONCURRENT_WRITES).map(append)
-    await Promise.allSettled(appends)
-    await Promise.all(appends)
-  }
+  for (let at = 0; at < batches.length; at += CONCURRENT_WRITES) await allOf(batches.slice(at, at + CONCURRENT_WRITES).map(append))
 }
 
 function keyOf({ partition }: QueueId, offset: number): string {

@@ -3,6 +3,7 @@ import { sequenceAfter } from '../../../protocol/batch-header.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { cancelled } from '../../../protocol/retry.ts'
 import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions.ts'
+import { allOf } from '../../../runtime/concurrently.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { appendIdempotent } from '../../records/append.ts'
 import type { Caller } from '../../records/router.ts'
@@ -134,7 +135,8 @@ class RequestTransaction implements NodeTransaction {
       heartbeatTransaction(this.#caller, this.#broker, this.producer).catch(() => {})
     })
     try {
-      for (const step of steps) await allFinished(step(this))
+      // Every write ends first, even after a failure, so that the abort does not overtake one.
+      for (const step of steps) await allOf(step(this))
       if (this.#signal.aborted) throw cancelled(this.#signal)
       return { returned: await router.retry(this.#caller, router.failoverMs, () => this.#commit()) }
     } catch (error) {
@@ -173,9 +175,4 @@ class RequestTransaction implements NodeTransaction {
     const { nextEpoch, complete } = await endTransaction(this.#caller, this.#broker, request)
     return { producerId: this.producer.producerId, epoch: nextEpoch, complete }
   }
-}
-
-/** Like `Promise.all`, but waits for every write even after a failure, so that the abort does not overtake one. */
-async function allFinished(writes: readonly Promise<unknown>[]): Promise<void> {
-  for (const result of await Promise.allSettled(writes)) if (result.status === 'rejected') throw result.reason
 }
