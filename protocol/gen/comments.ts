@@ -371,7 +371,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.StoredRoute.route_id": "Distinguishes the route from a deleted one with the same name.",
  "tidemark.v1.StoredRoute.owner": "The principal whose permissions are used to copy records, and that principal's client address.",
  "tidemark.v1.StoredRoute.source_id": "The id of the source topic when the route was created, and the offset at which the route starts in each of its partitions.",
- "tidemark.v1.StoredRoute.is_partial": "True if the source had records that the route has skipped at its start, or has read with another filter.",
+ "tidemark.v1.StoredRoute.is_partial": "True if the route has skipped records at its start, has read some with another filter, or has shared its source and target with a route that was deleted.",
  "tidemark.v1.ArchiveRecord": "Sets or removes the archive state of a partition. Requires feature level 6.",
  "tidemark.v1.ArchiveRecord.state": "Unset to remove the state.",
  "tidemark.v1.ArchiveState": "What every node must know about the archive of a partition without asking the object store.",

@@ -315,7 +315,10 @@ export interface StoredRoute {
   /** The id of the source topic when the route was created, and the offset at which the route starts in each of its partitions. */
   sourceId: string;
   startOffsets: number[];
-  /** True if the source had records that the route has skipped at its start, or has read with another filter. */
+  /**
+   * True if the route has skipped records at its start, has read some with another filter, or has shared its source and target with a
+   * route that was deleted.
+   */
   isPartial?: boolean | undefined;
 }
 
