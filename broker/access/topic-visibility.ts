@@ -17,6 +17,11 @@ export function visibleTo(access: Access): TopicFilter {
   }
 }
 
+/** Whether the caller may see a group that reads a topic, such as a queue or a webhook. */
+export function mayDescribeReader(access: Access, { group, topic }: { readonly group: string; readonly topic: string }): boolean {
+  return access.allows('describe', 'group', group) && access.allows('describe', 'topic', topic)
+}
+
 /**
  * Returns the authorization error, if any, for a topic that the request identifies indirectly: by its id, or through a webhook. If the
  * caller may not describe the topic, the error uses `alias` in place of the topic name. The audit log still records the name.

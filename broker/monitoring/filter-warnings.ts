@@ -1,6 +1,7 @@
 /** The health warning for routes, queues and webhooks whose filters skip values that they cannot decode. */
 import { NOT_JSON } from '../../protocol/filter.ts'
 import type { Access } from '../access/access.ts'
+import { mayDescribeReader } from '../access/topic-visibility.ts'
 import type { UndecodableCount } from '../limits/undecodable-values.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { HealthReason } from './operations/health.ts'
@@ -9,7 +10,7 @@ import { type ResourceType, resourceWarnings } from './resource-warnings.ts'
 const FILTERS: ResourceType<UndecodableCount> = {
   plural: 'filters',
   subjectOf: ({ kind, group }) => `the filter of ${kind} ${group}`,
-  mayDescribe: (access, { group, topic }) => access.allows('describe', 'group', group) && access.allows('describe', 'topic', topic),
+  mayDescribe: mayDescribeReader,
 }
 
 export function filterWarnings(access: Access, { counters, runtime }: Pick<PartitionServices, 'counters' | 'runtime'>): HealthReason[] {

@@ -2,12 +2,7 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import type { Access } from '../access/access.ts'
 import type { PartitionServices } from '../partitions/services.ts'
-import type { HealthReason } from './operations/health.ts'
-
-const CODE = 'PARTITIONER_MISMATCH'
-
-/** Maximum number of topics that get a warning of their own. */
-const TOPICS_MAX = 10
+import { type HealthReason, listedWarnings } from './operations/health.ts'
 
 /** One warning for each such topic that has partitions on this node and that the caller may describe. */
 export function partitionerWarnings(access: Access, { partitions, view }: Pick<PartitionServices, 'partitions' | 'view'>): HealthReason[] {
@@ -16,9 +11,7 @@ export function partitionerWarnings(access: Access, { partitions, view }: Pick<P
     if (topic === undefined || topic.topicId !== replicas[0]?.topicId) return []
     return partitions.keyPlacement.isMixed(topic, replicas) && access.allows('describe', 'topic', name) ? [topic] : []
   })
-  const warnings = mixed.slice(0, TOPICS_MAX).map((topic) => ({ code: CODE, message: messageOf(topic) }))
-  const moreCount = mixed.length - TOPICS_MAX
-  return moreCount > 0 ? [...warnings, { code: CODE, message: `${moreCount} more topics have keys in the wrong partition` }] : warnings
+  return listedWarnings('PARTITIONER_MISMATCH', mixed, messageOf, 'topics have keys in the wrong partition')
 }
 
 function messageOf({ name, config: { partitioner } }: TopicMetadata): string {

@@ -2,19 +2,15 @@
 import { settingAmbiguity } from '../../protocol/setting-spellings.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import type { PartitionServices } from '../partitions/services.ts'
-import type { HealthReason } from './operations/health.ts'
+import { type HealthReason, listedWarnings } from './operations/health.ts'
 
 type SettingWarningsDeps = Pick<PartitionServices, 'config' | 'view'>
-
-const CODE = 'AMBIGUOUS_DURATION'
-const LISTED_MAX = 10
 
 /** The warnings name only resources that the caller may describe. */
 export function settingWarnings(access: Access, broker: SettingWarningsDeps): HealthReason[] {
   const found = [...ambiguities(access, broker)]
-  const messages = found.slice(0, LISTED_MAX).map(([resource, ambiguity]) => `${resource}: ${ambiguity}. It is read as minutes`)
-  if (found.length > LISTED_MAX) messages.push(`${found.length - LISTED_MAX} more settings have this warning`)
-  return messages.map((message) => ({ code: CODE, message }))
+  const messageOf = ([resource, ambiguity]: readonly [string, string]): string => `${resource}: ${ambiguity}. It is read as minutes`
+  return listedWarnings('AMBIGUOUS_DURATION', found, messageOf, 'settings have this warning')
 }
 
 function* ambiguities(access: Access, { config, view: { image } }: SettingWarningsDeps): Generator<readonly [string, string]> {

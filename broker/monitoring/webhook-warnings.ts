@@ -1,6 +1,6 @@
 /** The health warnings for webhooks that are blocked, or whose endpoint keeps failing. */
 import type { Access } from '../access/access.ts'
-import { webhookPermissions } from '../webhooks/permissions.ts'
+import { mayDescribeReader } from '../access/topic-visibility.ts'
 import type { WebhookStatus } from '../webhooks/webhooks.ts'
 import type { HealthReason } from './operations/health.ts'
 import { blockedProblem, type ResourceType, resourceWarnings } from './resource-warnings.ts'
@@ -9,7 +9,7 @@ const WEBHOOKS: ResourceType<WebhookStatus> = {
   plural: 'webhooks',
   command: 'tidemark webhook list',
   subjectOf: ({ name }) => `webhook ${name}`,
-  mayDescribe: (access, status) => webhookPermissions(status).every(([, type, name]) => access.allows('describe', type, name)),
+  mayDescribe: (access, { name, topic }) => mayDescribeReader(access, { group: name, topic }),
 }
 
 export function webhookWarnings(access: Access, statuses: readonly WebhookStatus[]): HealthReason[] {

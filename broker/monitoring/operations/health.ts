@@ -3,6 +3,7 @@ import { minInsyncOf } from '../../../controller/metadata/lookup.ts'
 import { formatTimeSpan, isoOf } from '../../../protocol/times.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { mayDescribeReader } from '../../access/topic-visibility.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
@@ -16,8 +17,8 @@ export type HealthDeps = Pick<PartitionServices, 'config' | 'damage' | 'partitio
   readonly lazyQueues: LazyCoordinator<Queues>
 }
 
-/** Maximum number of queue warnings listed for each warning code. */
-const QUEUE_WARNINGS_MAX = 10
+/** Maximum number of warnings listed for each warning code. */
+const LISTED_MAX = 10
 
 export interface HealthReason {
   /** A stable code that programs can match on. */
@@ -133,13 +134,22 @@ export function queueWarnings(access: Access, { lazyQueues, view }: HealthDeps):
   const all = queues.flatMap(({ group, topicId, warnings }) => {
     const topic = view.image.topicNamesById.get(topicId)
     if (warnings.length === 0 || topic === undefined) return []
-    return access.allows('describe', 'group', group) && access.allows('describe', 'topic', topic) ? warnings : []
+    return mayDescribeReader(access, { group, topic }) ? warnings : []
   })
-  return [...Map.groupBy(all, ({ code }) => code)].flatMap(([code, same]) => {
-    const moreCount = same.length - QUEUE_WARNINGS_MAX
-    const more = { code, message: `${moreCount} more queues have this warning; \`tidemark queue list\` shows all` }
-    return moreCount > 0 ? [...same.slice(0, QUEUE_WARNINGS_MAX), more] : same
-  })
+  const rest = 'queues have this warning; `tidemark queue list` shows all'
+  return [...Map.groupBy(all, ({ code }) => code)].flatMap(([code, same]) => listedWarnings(code, same, ({ message }) => message, rest))
+}
+
+/** One warning for each of the first subjects, and one that counts the others, such as `3 more ${rest}`. */
+export function listedWarnings<Subject>(
+  code: string,
+  subjects: readonly Subject[],
+  messageOf: (subject: Subject) => string,
+  rest: string,
+): HealthReason[] {
+  const messages = subjects.slice(0, LISTED_MAX).map(messageOf)
+  if (subjects.length > LISTED_MAX) messages.push(`${subjects.length - LISTED_MAX} more ${rest}`)
+  return messages.map((message) => ({ code, message }))
 }
 
 function certificateWarnings(broker: HealthDeps): HealthReason[] {

@@ -11,7 +11,7 @@ import { authorize } from '../../access/access.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
-import { checkIndirect } from '../../access/topic-visibility.ts'
+import { checkIndirect, mayDescribeReader } from '../../access/topic-visibility.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
 import { checkRange, invalidRequest } from '../../limits/request-checks.ts'
@@ -275,8 +275,7 @@ export async function listWebhooks(
   const named = image.pushes.get(name)
   if (named !== undefined) checkIndirect(access, 'describe', named.topic, topicAlias(name))
   const requested = [...image.pushes.values()].filter(
-    (one) =>
-      (name === '' || one.name === name) && access.allows('describe', 'group', one.name) && access.allows('describe', 'topic', one.topic),
+    (one) => (name === '' || one.name === name) && mayDescribeReader(access, { group: one.name, topic: one.topic }),
   )
   if (requested.length === 0) {
     if (name !== '') throw unknownWebhook(name)
