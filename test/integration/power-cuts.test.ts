@@ -5,6 +5,9 @@ import { cutPower } from '../crash/power-cuts.ts'
 
 const NEEDS = 'needs the right to mount file systems, mkfs.xfs and mkfs.ext4'
 
+/** A record is missing from its offset, or its key has an older value. The timing of the cut decides which topic loses records first. */
+const LOST_RECORD = /nothing instead of record|^key \d+: \d+ instead of record \d+ or a newer one/
+
 let disk: CuttableDisk | undefined
 
 afterEach(() => {
@@ -22,5 +25,5 @@ it('loses records that were acknowledged without fsync, which shows that the pow
   disk = CuttableDisk.make()
   if (disk === undefined) return context.skip(NEEDS)
   const { problems } = await cutPower(disk, { seed: 1, cuts: 5, durability: 'replicated' })
-  expect(problems).toContainEqual(expect.stringMatching(/nothing instead of record/))
+  expect(problems).toContainEqual(expect.stringMatching(LOST_RECORD))
 })
