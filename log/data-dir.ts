@@ -124,7 +124,7 @@ export class DataDir {
     this.#lock = lock
     this.#pool = new FilePool(runtime.files, options.openFilesMax)
     this.#names = new DirectoryNames(runtime.files, `${path}/${TOPICS_DIRECTORY}`, entries)
-    this.#background = new BackgroundSync(runtime, () => this.#noteEndOffsets())
+    this.#background = new BackgroundSync(runtime, this.#saveEndOffsets)
     this.#noteDamage = options.damaged ?? (() => {})
     this.#tailCache = new TailCache(options.tailCacheBytes)
     this.#trash = new Trash(runtime.files, runtime.timers, runtime.log, options.onRemoval)
@@ -298,9 +298,12 @@ export class DataDir {
       trash: this.#trash,
       noteDirty: this.#background.noteDirty,
       noteDamage: this.#noteDamage,
+      saveEndOffsets: this.#saveEndOffsets,
     }
     return new PartitionLog(parts, { topic, topicId, partition, directory }, config, recovered)
   }
+
+  readonly #saveEndOffsets = (): void => this.inventory.refreshLater(() => this.#noteEndOffsets())
 
   #noteEndOffsets(): void {
     for (const log of this.#logs.values())

@@ -53,6 +53,8 @@ export interface PartitionLogParts extends LogParts {
   readonly noteDirty: (log: PartitionLog) => void
   /** Reports corruption of durable data. */
   readonly noteDamage: (log: PartitionLog, error: TidemarkError) => void
+  /** Schedules a save of the committed offsets of all logs, which lets the next start detect a loss. */
+  readonly saveEndOffsets: () => void
 }
 
 export interface Appended {
@@ -179,8 +181,11 @@ export class PartitionLog {
     return this.#segments.committedOffset ?? 0
   }
 
-  noteCommitted(offset: number): void {
-    if (offset > this.committedOffset) this.#segments.committedOffset = offset
+  /** With `isOnlyReplica`, the offset is saved without waiting for a checkpoint, because no other replica could reveal a loss. */
+  noteCommitted(offset: number, isOnlyReplica = false): void {
+    if (offset <= this.committedOffset) return
+    this.#segments.committedOffset = offset
+    if (isOnlyReplica) this.#parts.saveEndOffsets()
   }
 
   /** Bytes appended and not yet written. */

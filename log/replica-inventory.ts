@@ -15,6 +15,8 @@ import type { PresentLog } from './partition-directory.ts'
 
 const INVENTORY_FILE = 'replicas.json'
 const SAVE_DELAY_MS = 1000
+/** Each save writes all entries, so the end offsets of a large inventory are saved less often. */
+const REFRESH_DELAY_MS_PER_LOG = 2
 
 interface Entry {
   readonly topicId: string
@@ -33,6 +35,7 @@ export class ReplicaInventory {
   readonly #entries: Map<string, Entry>
   readonly #saving = new Semaphore(1)
   #timer: Timer | undefined
+  #refreshTimer: Timer | undefined
   #isChanged = false
   #isClosed = false
 
@@ -86,6 +89,17 @@ export class ReplicaInventory {
     if (endOffset > this.endOffsetOf(log)) this.#setEndOffset(log, endOffset)
   }
 
+  /** Calls `refresh`, which advances the end offsets, and saves them. Calls within about a second are combined. */
+  refreshLater(refresh: () => void): void {
+    if (this.#isClosed) return
+    this.#refreshTimer ??= this.#runtime.timers.after(Math.max(SAVE_DELAY_MS, this.#entries.size * REFRESH_DELAY_MS_PER_LOG), () => {
+      this.#refreshTimer = undefined
+      refresh()
+      this.#cancelSave()
+      void this.#saveOrLog()
+    })
+  }
+
   /** Must precede a truncation, so that it is not mistaken for a loss. */
   async beforeTruncation(log: PresentLog, offset: number): Promise<void> {
     if (offset >= this.endOffsetOf(log)) return
@@ -100,9 +114,13 @@ export class ReplicaInventory {
     this.#saveLater()
   }
 
-  async #saveNow(): Promise<void> {
+  #cancelSave(): void {
     this.#timer?.cancel()
     this.#timer = undefined
+  }
+
+  async #saveNow(): Promise<void> {
+    this.#cancelSave()
     await this.#save().catch((error: unknown) => {
       if (!isDiskFull(error)) throw error
     })
@@ -124,6 +142,7 @@ export class ReplicaInventory {
   abandon(): void {
     this.#isClosed = true
     this.#timer?.cancel()
+    this.#refreshTimer?.cancel()
   }
 
   #entryOf({ topic, partition, topicId }: PresentLog): Entry | undefined {

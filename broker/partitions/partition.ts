@@ -510,7 +510,7 @@ export class Partition implements LogListener, ParkingPlace {
     const { transactions } = this.#log
     const blockedAt = transactions !== undefined && this.stableOffset < this.#highWatermark ? this.stableOffset : undefined
     this.#highWatermark = offset
-    this.#log.noteCommitted(offset)
+    this.#log.noteCommitted(offset, this.#metadata.replicas.length === 1)
     transactions?.committedBelow(offset)
     const bytes = this.#acks.committed(offset)
     // A marker makes the records behind its transaction readable. Their size is not tracked, so let the fetches read again.

@@ -108,11 +108,12 @@ async function recoverSingle(cell: Cell, cluster: SimCluster, operator: Operator
   const difference = await differenceFrom(cell.state.acknowledged, cluster).catch(String)
   if (difference === '') return operator.refusals.length > 0 ? 'remedied' : 'repaired'
   if (isReported()) return 'reported'
-  must(isUndetectable(cell), `the loss is not reported: ${difference}`)
+  // The whole directory includes the saved offsets.
+  must(cell.kind === './', `the loss is not reported: ${difference}`)
   return 'undetectable'
 }
 
-/** Whether the damaged directory is one that an intact node could have left, so that only another replica can reveal the loss. */
+/** Whether the damaged directory is one that an intact node of a cluster could have left, so that only another replica can reveal the loss. */
 function isUndetectable({ kind, damage, stop }: Cell): boolean {
   if (kind === './') return true
   if (stop.how === 'clean') return false

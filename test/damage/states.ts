@@ -115,6 +115,8 @@ async function lastRun(first: SavedCluster, { scope, how }: Stop, print: Print, 
   const acknowledged = await cluster.run(observe(cluster, tm, ROUND_COUNT))
   checkObserved(acknowledged, ROUND_COUNT)
   process.kill()
+  // A single node saves its committed offsets once a second. Damage to later writes looks like a torn write.
+  if (scope === 'single') await cluster.advance(1100)
   await stopNodes(cluster, scope === 'node' ? [cluster.node(DAMAGED)] : cluster.nodes, how)
   return { cluster, acknowledged }
 }

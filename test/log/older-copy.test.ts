@@ -39,3 +39,17 @@ it('a truncation of committed records is not a loss, even if a crash follows at 
   await dir.truncateLog(await openOrders(dir), 1)
   expect(await lossAfterRestart(crashed(world))).toBeUndefined()
 })
+
+it('the only replica saves its committed offset a second after a commit, without a checkpoint', async () => {
+  const world = createWorld()
+  await (await commit(world, 'a')).close()
+  const copy = await readTree(world.files, PARTITION)
+  const log = await openOrders(await openDir(world))
+  log.noteCommitted((await put(log, 'b')) + 1, true)
+  world.time.advance(1000)
+  await expect.poll(async () => String(await readWhole(world.files, `${DATA}/replicas.json`))).toContain('"endOffset":2')
+  const after = crashed(world, () => true)
+  await after.files.removeTree(PARTITION)
+  await writeTree(after.files, PARTITION, copy)
+  expect(await lossAfterRestart(after)).toContain('ended at offset 1, but had reached 2')
+})
