@@ -16,6 +16,8 @@ import { type Probe, probeTopic } from './probe.ts'
 const RELOAD_BACKOFF_MAX_MS = 10_000
 /** The time allowed for a load if `delete.retention.ms` is lower. It doubles with each abandoned load, so that one eventually finishes. */
 const LOAD_TIME_MIN_MS = 1000
+/** After this many abandoned loads, one that may have missed a tombstone is used with a warning, so that the table still opens. */
+const ABANDONED_LOADS_MAX = 3
 
 /** Errors that another load would only repeat. */
 const FINAL_ERRORS: ReadonlySet<ErrorCode> = new Set(['TABLE_TOO_LARGE', 'USAGE'])
@@ -179,6 +181,7 @@ export class Follower {
       signal,
       gaps,
       retrying: (error) => this.#warnStale(error),
+      missedTombstone: (partition) => this.#onMissedTombstone(partition),
       apply: (partition, record) => sink.apply(partition, record),
       advanced: (partition) => {
         if (reader === this.#reader) this.#settleWaiters(reader, partition)
@@ -221,6 +224,18 @@ export class Follower {
     else if (error.retriable) return this.#warnStale(error)
     else this.#fail(error)
     if (isOpen && !isRepeated) this.#parts.report(error)
+  }
+
+  #onMissedTombstone(partition: number): boolean {
+    if (this.#abandonedCount < ABANDONED_LOADS_MAX) return true
+    const { client, topic } = this.#parts
+    const problem = `may contain deleted keys, because tombstones of partition ${partition} expire faster than the table loads`
+    client.warnings.warn(
+      'TIDEMARK_TABLE_ERROR',
+      `table ${topic}`,
+      `${problem}; raise the topic's delete.retention.ms, and open the table again`,
+    )
+    return false
   }
 
   #warnStale(error: TidemarkError): void {

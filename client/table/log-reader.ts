@@ -40,6 +40,8 @@ export interface LogReaderOptions {
   advanced(partition: number): void
   /** Called when the topic's offsets could not be fetched within the request timeout. Reading continues. */
   retrying(error: TidemarkError): void
+  /** Called if a tombstone of this partition may have expired before it was read. Returns true if the topic must be loaded again. */
+  missedTombstone(partition: number): boolean
 }
 
 export class LogReader {
@@ -127,6 +129,9 @@ export class LogReader {
   /** Reads up to the initial end offsets. Returns false if the reader became obsolete first. */
   async load(): Promise<boolean> {
     await this.#readUntil(() => this.#hasFetched && this.#pendingProbe !== this.#initial)
+    const { gaps } = this.#options
+    if (!gaps.isVerified) this.#probeSoon()
+    await this.#readUntil(() => gaps.isVerified)
     this.#isLoaded = !this.#isObsolete
     return this.#isLoaded
   }
@@ -266,6 +271,8 @@ export class LogReader {
     this.checkMetadata(probe.info)
     // Retention or `deleteRecords` has removed records, so their keys must leave the table.
     if (probe.starts.some((start, partition) => start > (this.#initial.starts[partition] ?? 0))) this.#becomeObsolete()
+    const suspect = this.#options.gaps.verify(probe)
+    if (suspect !== undefined && this.#options.missedTombstone(suspect)) this.#becomeObsolete()
     this.#fetcher.followLeaders()
     this.#latestProbe = probe
     this.#pendingProbe ??= probe

@@ -4,7 +4,7 @@ import { untilAborted } from '../../protocol/retry.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { EARLIEST, LATEST, listOffsets, listPartitionOffsets } from '../consumer/positions.ts'
 
-export interface PartitionEnd extends Pick<PartitionOffset, 'gaps'> {
+export interface PartitionEnd extends Pick<PartitionOffset, 'gaps' | 'tombstones' | 'leaderEpoch'> {
   /** The last stable offset. */
   readonly offset: number
   /** Set if an open transaction holds back acknowledged records: the offset at which they end, and the monotonic time since when. */
@@ -38,9 +38,10 @@ export function completeAsOf({ atMs, ends }: Probe): number {
   return ends.reduce((earliestMs, { heldBack }) => Math.min(earliestMs, heldBack?.sinceMs ?? atMs), atMs)
 }
 
-function endOf({ offset, gaps, highWatermark = offset, heldBackMs }: PartitionOffset, atMs: number, previous?: PartitionEnd): PartitionEnd {
-  if (highWatermark === offset || heldBackMs === 0) return { offset, gaps, heldBack: undefined }
+function endOf(result: PartitionOffset, atMs: number, previous?: PartitionEnd): PartitionEnd {
+  const { offset, highWatermark = offset, heldBackMs } = result
+  if (highWatermark === offset || heldBackMs === 0) return { ...result, heldBack: undefined }
   // An older node does not report the time, and one that has restarted may report too little. The earlier probes then give a better bound.
   const knownSinceMs = previous?.offset === offset ? previous.heldBack?.sinceMs : undefined
-  return { offset, gaps, heldBack: { endOffset: highWatermark, sinceMs: Math.min(knownSinceMs ?? atMs, atMs - (heldBackMs ?? 0)) } }
+  return { ...result, heldBack: { endOffset: highWatermark, sinceMs: Math.min(knownSinceMs ?? atMs, atMs - (heldBackMs ?? 0)) } }
 }

@@ -1,9 +1,11 @@
 /** Log operations: ListOffsets, leader epoch end offsets, DeleteRecords and DescribeLogs. */
+import type { LogCompactor } from '../../../log/compaction.ts'
 import type { LogDescription } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { stepBack } from '../../../protocol/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
+import { isCompacted } from '../../../protocol/topic-config.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
@@ -80,6 +82,8 @@ export interface ListOffsetsResult {
   readonly gaps?: Partition['gaps']
   /** For `latest` in a partition that has had transactions. See `Partition.heldBackMs`. */
   readonly heldBackMs?: number | undefined
+  /** For `latest` in a compacted partition. */
+  readonly tombstones?: Pick<LogCompactor, 'appliedBelow' | 'expiredBelow'> | undefined
 }
 
 export interface DeleteRecordsPartition {
@@ -148,7 +152,7 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
   )
 }
 
-type Found = Pick<ListOffsetsResult, 'found' | 'highWatermark' | 'recordCount' | 'gaps' | 'heldBackMs'>
+type Found = Pick<ListOffsetsResult, 'found' | 'highWatermark' | 'recordCount' | 'gaps' | 'heldBackMs' | 'tombstones'>
 
 async function findOffset(
   { offsetLookups, time }: LogsDeps,
@@ -160,15 +164,17 @@ async function findOffset(
   if (target.kind === 'earliest') return atOffset(log.logStartOffset)
   partition.checkWatermarkKnown()
   if (target.kind === 'unknown') throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
+  const { appliedBelow, expiredBelow } = partition.log.compactor
+  const tombstones = isCompacted(partition.log.config) ? { appliedBelow, expiredBelow } : undefined
   if (log.transactions !== undefined) {
     const view = { partition, isUncommitted, endOffset: isUncommitted ? highWatermark : partition.stableOffset }
     if (target.kind === 'latest')
-      return { highWatermark, gaps, heldBackMs: partition.heldBackMs(time.atMost()), ...atOffset(view.endOffset) }
+      return { highWatermark, gaps, tombstones, heldBackMs: partition.heldBackMs(time.atMost()), ...atOffset(view.endOffset) }
     return { highWatermark, ...(await findAmongTransactions(await offsetLookups.transactional.load(), view, target)) }
   }
   switch (target.kind) {
     case 'latest':
-      return { gaps, ...atOffset(highWatermark) }
+      return { gaps, tombstones, ...atOffset(highWatermark) }
     case 'max-timestamp':
       return { found: await offsetLookups.runLimited(() => log.offsetOfMaxTimestamp(highWatermark)) }
     case 'timestamp':

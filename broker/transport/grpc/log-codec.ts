@@ -182,7 +182,7 @@ function encodeTarget(target: OffsetTarget): TargetMessage {
 
 export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]): ListOffsetsResponse {
   return {
-    partitions: results.map(({ topic, partition, error, found, leaderEpoch, highWatermark, recordCount, gaps, heldBackMs }) => ({
+    partitions: results.map(({ topic, partition, error, found, leaderEpoch, ...details }) => ({
       topic,
       partition,
       error: toErrorDetail(error),
@@ -190,10 +190,7 @@ export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]):
       offset: found?.offset ?? 0,
       timestampMs: Math.max(0, found?.timestampMs ?? 0),
       leaderEpoch: leaderEpoch ?? 0,
-      highWatermark,
-      recordCount,
-      gaps,
-      heldBackMs,
+      ...details,
     })),
   }
 }

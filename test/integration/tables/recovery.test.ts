@@ -121,6 +121,43 @@ it('restarts a load that was interrupted for longer than delete.retention.ms', a
   expect([table.size, table.has('deleted')]).toEqual([2, false])
 })
 
+/** Opens a table whose first `count` loads are interrupted until a key that they have read is deleted and its tombstone has expired. */
+async function openWhileTombstonesExpire(name: string, count: number) {
+  const Flags = await compactedTopic(cluster, name, 1, { ...EAGER, 'delete.retention.ms': '1d' })
+  await produce(cluster.tm, Flags, Object.fromEntries(Array.from({ length: count }, (_, n) => [`deleted${n}`, '1'])))
+  for (let n = 0; n < 2; n++) await produce(cluster.tm, Flags, { [`k${n}`]: 'x'.repeat(200_000) })
+  const client = new ControlledClient(cluster)
+  const opening = client.tm.table(Flags)
+  for (let n = 0; n < count; n++) {
+    const interrupted = Promise.withResolvers<void>()
+    client.onFetched = ({ partitions }) => {
+      if (!partitions[0]?.batches.some((batch) => batch.includes(`deleted${n}`))) return
+      client.onFetched = () => {}
+      client.disconnect()
+      interrupted.resolve()
+    }
+    await interrupted.promise
+    // The load has read the longer setting, so its deadline does not pass.
+    await cluster.tm.admin.alterConfigs(Flags, { set: { 'delete.retention.ms': '0ms' } })
+    await produce(cluster.tm, Flags, { [`deleted${n}`]: null })
+    await untilCompactedAway(Flags, `deleted${n}`)
+    await cluster.tm.admin.alterConfigs(Flags, { set: { 'delete.retention.ms': '1d' } })
+    client.reconnect()
+  }
+  return { keys: [...(await opening).keys()].sort(), warnings: client.warnings.filter((text) => text.includes('deleted keys')) }
+}
+
+it('restarts a load during which a tombstone expired ahead of it, even before its deadline', async () => {
+  expect(await openWhileTombstonesExpire('overtaken', 3)).toEqual({ keys: ['k0', 'k1'], warnings: [] })
+})
+
+it('opens with a warning if a tombstone expires ahead of four loads in a row', async () => {
+  expect(await openWhileTombstonesExpire('always-overtaken', 4)).toEqual({
+    keys: ['deleted3', 'k0', 'k1'],
+    warnings: [expect.stringContaining("raise the topic's delete.retention.ms")],
+  })
+})
+
 it('restarts a load that continues in another leader epoch, because that log may have been compacted earlier', async () => {
   const own = await Deployment.open({ settings: { retentionCheckMs: 20, compactionCheckMs: NEVER_MS } })
   const Flags = await compactedTopic(own, 'replaced', 1, { ...EAGER, 'delete.retention.ms': '1d' })

@@ -102,7 +102,8 @@ export class ControlledClient {
   /** While true, fetch responses are dropped without an error. */
   dropsFetchResponses = false
   /** Called after a fetch response has been delivered. */
-  onFetched = (): void => {}
+  onFetched = (_response: Parameters<Parameters<Connection['openFetch']>[0]['message']>[0]): void => {}
+  readonly warnings: string[] = []
   #isDisconnected = false
   readonly #breakStreams = new Set<() => void>()
 
@@ -118,7 +119,8 @@ export class ControlledClient {
     const real = createGrpcTransport(nodeClock, { timers: nodeTimers, bootstrap, tls })
     const controlled: Transport = { connection: (address) => this.#control(real.connection(address)), close: () => real.close() }
     const transport = auth === undefined ? controlled : withAuthentication(controlled, auth, runtime)
-    this.tm = new Tidemark(new ClusterClient({ runtime, transport, bootstrap, requestTimeoutMs: REQUEST_TIMEOUT_MS }))
+    const emitWarning = (message: string): void => void this.warnings.push(message)
+    this.tm = new Tidemark(new ClusterClient({ runtime, transport, bootstrap, requestTimeoutMs: REQUEST_TIMEOUT_MS, emitWarning }))
     clients.push(this.tm)
   }
 
@@ -151,7 +153,7 @@ export class ControlledClient {
         const message: typeof events.message = (response) => {
           if (this.dropsFetchResponses || !this.#breakStreams.has(breakStream)) return
           events.message(response)
-          this.onFetched()
+          this.onFetched(response)
         }
         const stream = connection.openFetch({ message, closed: (error) => breakStream(error) }, authorization)
         const breakStream = (error = unreachable): void => {

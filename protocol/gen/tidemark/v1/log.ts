@@ -288,7 +288,19 @@ export interface PartitionOffset {
    * For the latest offset of a partition that has had transactions: an upper bound on how long an open transaction has held back
    * acknowledged records of other producers, in milliseconds. 0 if it holds back none. Older nodes omit it.
    */
-  heldBackMs?: number | undefined;
+  heldBackMs?:
+    | number
+    | undefined;
+  /** Set for the latest offset of a compacted partition. Older nodes omit it. */
+  tombstones?: TombstoneOffsets | undefined;
+}
+
+/** How far the leader's compaction has processed tombstones. A reader can use it to check that it has missed no deletion. */
+export interface TombstoneOffsets {
+  /** The records that the tombstones below this offset delete have been removed. */
+  appliedBelow: number;
+  /** No tombstone at or above this offset has been removed. */
+  expiredBelow: number;
 }
 
 /** The offsets that restores have skipped in a partition. They have no records, so subtract them when counting records. */
@@ -1894,6 +1906,7 @@ function createBasePartitionOffset(): PartitionOffset {
     recordCount: undefined,
     gaps: undefined,
     heldBackMs: undefined,
+    tombstones: undefined,
   };
 }
 
@@ -1931,6 +1944,9 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
     }
     if (message.heldBackMs !== undefined) {
       writer.uint32(88).uint64(message.heldBackMs);
+    }
+    if (message.tombstones !== undefined) {
+      TombstoneOffsets.encode(message.tombstones, writer.uint32(98).fork()).join();
     }
     return writer;
   },
@@ -2036,6 +2052,14 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
             message.heldBackMs = longToNumber(reader.uint64());
             continue;
           }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.tombstones = TombstoneOffsets.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2068,6 +2092,76 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
       ? OffsetGaps.fromPartial(object.gaps)
       : undefined;
     message.heldBackMs = object.heldBackMs ?? undefined;
+    message.tombstones = (object.tombstones !== undefined && object.tombstones !== null)
+      ? TombstoneOffsets.fromPartial(object.tombstones)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseTombstoneOffsets(): TombstoneOffsets {
+  return { appliedBelow: 0, expiredBelow: 0 };
+}
+
+export const TombstoneOffsets: MessageFns<TombstoneOffsets> = {
+  encode(message: TombstoneOffsets, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.appliedBelow !== 0) {
+      writer.uint32(8).uint64(message.appliedBelow);
+    }
+    if (message.expiredBelow !== 0) {
+      writer.uint32(16).uint64(message.expiredBelow);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): TombstoneOffsets {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTombstoneOffsets();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.appliedBelow = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.expiredBelow = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<TombstoneOffsets>, I>>(base?: I): TombstoneOffsets {
+    return TombstoneOffsets.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<TombstoneOffsets>, I>>(object: I): TombstoneOffsets {
+    const message = createBaseTombstoneOffsets();
+    message.appliedBelow = object.appliedBelow ?? 0;
+    message.expiredBelow = object.expiredBelow ?? 0;
     return message;
   },
 };
