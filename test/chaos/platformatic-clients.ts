@@ -63,6 +63,12 @@ export const PLATFORMATIC: KafkaClients = {
       history.write({ op: 'join', epoch: generationId })
     })
     const close = (): void => void closeForGood(consumer).catch(() => {})
+    // The consumer emits an error when a rejoin has exhausted its retries, as during an outage. It then sends no more heartbeats.
+    let failure: Error | undefined
+    consumer.on('error', (error: Error) => {
+      failure ??= error
+      close()
+    })
     stop.addEventListener('abort', close, { once: true })
     try {
       const stream = await consumer.consume({
@@ -89,6 +95,7 @@ export const PLATFORMATIC: KafkaClients = {
           (caught: unknown) => history.write({ op: 'commit', type: 'info', id, error: codeOf(caught) }),
         )
       }
+      if (failure !== undefined) throw failure
     } finally {
       stop.removeEventListener('abort', close)
       await closeForGood(consumer)
