@@ -18,8 +18,8 @@ const FLUSH_AFTER_MS = 1000
 const CHECKPOINT_EVERY_MS = 60_000
 
 /**
- * If more logs than this are due, their checkpoints are spread over `CHECKPOINT_SPREAD_MS`. A checkpoint pauses its log for several fsyncs,
- * so hundreds of them in a row would stall every request that spans many partitions.
+ * If more logs than this are due, their checkpoints are spread over `CHECKPOINT_SPREAD_MS`. A checkpoint takes several fsyncs, so
+ * hundreds of them in a row would delay the fsyncs that producers wait for.
  */
 const CHECKPOINT_BURST_MAX = 16
 const CHECKPOINT_SPREAD_MS = 50_000

@@ -4,6 +4,13 @@ import type { FileHandle, Runtime } from '../runtime/runtime.ts'
 import { type DirectoryHealth, isDiskFull } from './directory-health.ts'
 import { encodeHeader, encodeSyncMark, type JournalRecord } from './journal-format.ts'
 
+/**
+ * The file is extended ahead of small writes, because an fsync is cheaper if it does not have to store a new file size. A step is an eighth
+ * of the file, up to this size, and is taken only if it has room for `GROWTH_WRITES_MIN` more writes.
+ */
+const GROWTH_BYTES_MAX = 1024 * 1024
+const GROWTH_WRITES_MIN = 8
+
 export interface JournalEntry extends JournalRecord {
   /** Called when the entry is in the page cache. */
   written(): void
@@ -20,6 +27,8 @@ export interface JournalFileParts {
   readonly runtime: Runtime
   readonly health: DirectoryHealth
   readonly handle: FileHandle
+  /** The size of the file, which is not 0 if it is reused. */
+  readonly fileBytes: number
   readonly salt: Buffer
   /** Resolves when the previous file is sealed. */
   readonly previous: Promise<void> | undefined
@@ -29,6 +38,8 @@ export class JournalFile {
   readonly #parts: JournalFileParts
   #previous: Promise<void> | undefined
   #sizeBytes = 0
+  /** Writes below this position do not extend the file. */
+  #fileBytes: number
   #syncedBytes = 0
   #queue: JournalEntry[] = []
   #unsynced: JournalEntry[] = []
@@ -40,6 +51,7 @@ export class JournalFile {
   constructor(parts: JournalFileParts) {
     this.#parts = parts
     this.#previous = parts.previous
+    this.#fileBytes = parts.fileBytes
   }
 
   /** Queues an entry. Entries queued in the same event loop iteration are written together. */
@@ -73,15 +85,22 @@ export class JournalFile {
       this.#queue = []
       const buffers: Buffer[] = this.#syncedBytes > 0 ? [encodeSyncMark(salt, this.#syncedBytes)] : []
       for (const entry of entries) buffers.push(encodeHeader(salt, entry), ...entry.data)
+      const bytes = totalBytes(buffers)
+      const endBytes = this.#sizeBytes + bytes
+      const stepBytes = Math.min(GROWTH_BYTES_MAX, Math.floor(endBytes / 8))
       try {
         health.checkNotFailed()
+        if (endBytes > this.#fileBytes && stepBytes >= GROWTH_WRITES_MIN * bytes) {
+          await handle.truncate(endBytes + stepBytes)
+          this.#fileBytes = endBytes + stepBytes
+        }
         await handle.write(buffers, this.#sizeBytes)
       } catch (error) {
         await this.#writeFailed(error)
         for (const entry of entries) entry.failed(error)
         continue
       }
-      this.#sizeBytes += totalBytes(buffers)
+      this.#sizeBytes = endBytes
       for (const entry of entries) this.#unsynced.push(entry)
       for (const entry of entries) entry.written()
     }
@@ -94,6 +113,7 @@ export class JournalFile {
     try {
       if (!isDiskFull(error)) throw error
       await handle.truncate(this.#sizeBytes)
+      this.#fileBytes = this.#sizeBytes
       await handle.datasync()
     } catch (failure) {
       health.fail(`${handle.path}: writing failed`, failure)

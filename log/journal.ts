@@ -22,6 +22,9 @@ import { ENDED_FILE, JOURNAL_DIRECTORY, journalFileName, SALT_BYTES, SPARE_FILE 
 const ACTIVITY_WINDOW_MS = 50
 const STAY_ON_MS = 1000
 
+/** This many tiny writes within the same interval turn the journal on for tiny writes, even if they are all from one log. */
+const TINY_WRITES_MIN = 10
+
 /** A file is retired at this age even if it is not full, so that the segments of an idle node are complete. */
 const FILE_AGE_MAX_MS = 30_000
 
@@ -64,6 +67,8 @@ interface Generation {
   readonly sources: Set<JournalSource>
   /** Fires when the file has reached its maximum age. */
   readonly timer: Timer
+  /** The monotonic time from which an append starts the next file. */
+  readonly replaceAtMs: number
   bytes: number
   /** Set once the file accepts no more entries. Resolves when they are all durable. */
   sealed: Promise<void> | undefined
@@ -81,6 +86,8 @@ export class Journal {
   readonly #activeNames = new Set<string>()
   #windowEndsMs = Number.NEGATIVE_INFINITY
   #onUntilMs = Number.NEGATIVE_INFINITY
+  #tinyCount = 0
+  #tinyUntilMs = Number.NEGATIVE_INFINITY
   #openAfterMs = Number.NEGATIVE_INFINITY
   #opening: Promise<Generation> | undefined
   #retiring: Promise<void> | undefined
@@ -93,20 +100,22 @@ export class Journal {
   }
 
   /** Notes that a log has a small write, and returns whether it should `append` that write to the journal. */
-  accepts(source: JournalSource): boolean {
+  accepts(source: JournalSource, isTiny: boolean): boolean {
     const { runtime, limits } = this.#parts
     if (this.#isClosed || this.#bytes >= limits.maxBytes) return false
     const nowMs = runtime.clock.monotonic()
     if (nowMs >= this.#windowEndsMs) {
       this.#activeNames.clear()
+      this.#tinyCount = 0
       this.#windowEndsMs = nowMs + ACTIVITY_WINDOW_MS
     }
     if (this.#activeNames.size < limits.logsMin) this.#activeNames.add(source.name)
     if (this.#activeNames.size >= limits.logsMin) this.#onUntilMs = nowMs + STAY_ON_MS
-    if (nowMs >= this.#onUntilMs) return false
+    if (isTiny && ++this.#tinyCount >= TINY_WRITES_MIN) this.#tinyUntilMs = nowMs + STAY_ON_MS
+    if (nowMs >= this.#onUntilMs && !(isTiny && nowMs < this.#tinyUntilMs)) return false
     const current = this.#current
-    // The next file starts at half of the limit, so that appends continue while the previous one is retired.
-    const needsFile = current === undefined || current.bytes * 2 >= limits.maxBytes
+    // The next file starts at half of the limit or shortly before the maximum age, so that appends continue while this one is retired.
+    const needsFile = current === undefined || current.bytes * 2 >= limits.maxBytes || nowMs >= current.replaceAtMs
     if (needsFile && this.#opening === undefined && nowMs >= this.#openAfterMs) this.#open().catch(() => {})
     return current !== undefined
   }
@@ -185,7 +194,9 @@ export class Journal {
       await runtime.files.rename(`${this.#directory}/${SPARE_FILE}`, path)
     }
     const handle = await runtime.files.open(path, 'create')
+    let fileBytes: number
     try {
+      fileBytes = (await handle.stat()).sizeBytes
       await health.syncDirectory(this.#directory)
       // The identity file announces the journal only once it exists, so that a missing journal is a sign of damage.
       await owner.setJournalInUse(true)
@@ -194,12 +205,13 @@ export class Journal {
       throw error
     }
     const last = this.#generations.at(-1)
-    const file = new JournalFile({ runtime, health, handle, salt, previous: last && this.#seal(last) })
+    const file = new JournalFile({ runtime, health, handle, fileBytes, salt, previous: last && this.#seal(last) })
     const timer = runtime.timers.after(FILE_AGE_MAX_MS, () => {
       void this.#seal(generation)
       this.#retireSoon()
     })
-    const generation: Generation = { path, file, sources: new Set(), timer, bytes: 0, sealed: undefined }
+    const replaceAtMs = runtime.clock.monotonic() + FILE_AGE_MAX_MS - STAY_ON_MS
+    const generation: Generation = { path, file, sources: new Set(), timer, replaceAtMs, bytes: 0, sealed: undefined }
     this.#generations.push(generation)
     return generation
   }

@@ -3,7 +3,7 @@
  *
  * The write loop takes the queued batches and writes them with one call, either directly to the active segment or to the data directory's
  * journal. Journaled batches stay in memory until they are stored in the segment. Jobs that change the set of files (`run`) execute between
- * two writes, so they never see a partial write.
+ * two writes, so they never see a partial write. Journal writes continue while the loop stores batches or writes a periodic checkpoint.
  *
  * ```
  * syncedOffset <= storedOffset                            in the segment files: durable, and in the page cache
@@ -33,8 +33,13 @@ const WRITE_BYTES_MAX = 8 * 1024 * 1024
 /** A larger write bypasses the journal, because writing it twice would cost more than its own fsync. */
 const JOURNAL_WRITE_BYTES_MAX = 256 * 1024
 
+/** The cost of a durable write up to this size is its fsync, which is cheaper in the journal. */
+const TINY_WRITE_BYTES = 4096
+
 /** Journaled batches are stored in the segment once they reach this size. */
 const JOURNALED_BYTES_MAX = 512 * 1024
+/** The same for their number. Many small batches in memory prolong garbage collections. */
+const JOURNALED_BATCHES_MAX = 64
 
 /** Bytes between checkpoints, which roughly bounds how much recovery has to scan. */
 const CHECKPOINT_EVERY_BYTES = 64 * 1024 * 1024
@@ -68,6 +73,8 @@ export class LogWriter implements JournalSource {
   #journaled: CachedBatch[] = []
   #journaledBytes = 0
   readonly #jobs: (() => Promise<void>)[] = []
+  /** Wakes `#whileJournaling`. */
+  #onQueued: (() => void) | undefined
   #isWriterDue = false
   #isWriting = false
   #isStopped = false
@@ -133,6 +140,7 @@ export class LogWriter implements JournalSource {
   add(batch: CachedBatch): void {
     this.#queue.push(batch)
     this.#queuedBytes += batch.buffer.length
+    this.#onQueued?.()
     this.#wakeWriter()
   }
 
@@ -141,18 +149,25 @@ export class LogWriter implements JournalSource {
    * no space for the journaled batches. The job still runs then, because it may free space.
    */
   run(job: () => Promise<void>): Promise<void> {
-    return this.#enqueue(async () => {
-      await this.#storeJournaled().catch((error: unknown) => {
-        if (!isDiskFull(error)) throw error
-      })
-      await this.#syncAndRelease()
-      await job()
-    })
+    return this.#enqueue(() => this.#runSynced(job))
   }
 
-  /** Stores the journaled batches in the segment, without syncing it. */
+  /** Writes a checkpoint that covers the data written so far. Unlike `run`, it does not delay appends that can use the journal. */
+  checkpoint(): Promise<void> {
+    return this.#enqueue(() => this.#whileJournaling(this.#runSynced(() => this.#segments.checkpoint(this.storedOffset))))
+  }
+
+  async #runSynced(job: () => Promise<void>): Promise<void> {
+    await this.#storeJournaled().catch((error: unknown) => {
+      if (!isDiskFull(error)) throw error
+    })
+    await this.#syncAndRelease()
+    await job()
+  }
+
+  /** Stores the batches that have been journaled so far in the segment, without syncing it. */
   store(): Promise<void> {
-    return this.#enqueue(() => this.#storeJournaled())
+    return this.#enqueue(() => this.#whileJournaling(this.#storeJournaled()))
   }
 
   /** Makes the journaled batches durable in the segment. Writes continue during the fsync. */
@@ -264,10 +279,31 @@ export class LogWriter implements JournalSource {
       const active = this.#segmentForJournal()
       const isJournaled = active !== undefined && (await this.#writeToJournal(active))
       if (!isJournaled) await this.#writeDirectly()
-      else if (this.#journaledBytes >= JOURNALED_BYTES_MAX) await this.#storeJournaled()
+      else if (this.#journaledBytes >= JOURNALED_BYTES_MAX || this.#journaled.length >= JOURNALED_BATCHES_MAX)
+        await this.#whileJournaling(this.#storeJournaled())
     } catch (error) {
       if (!this.#isStopped) await this.#writeFailed(error)
     }
+  }
+
+  /**
+   * Journals the queued batches until `work` has ended, and then settles like it. `work` must not replace the active segment. Without this,
+   * one log's file I/O would delay every request that includes it, and a follower's whole fetch.
+   */
+  async #whileJournaling(work: Promise<void>): Promise<void> {
+    const state = { hasEnded: false }
+    const ended = (): void => {
+      state.hasEnded = true
+      this.#onQueued?.()
+    }
+    work.then(ended, ended)
+    while (!state.hasEnded) {
+      const active = this.#queue.length > 0 && !this.#isStopped ? this.#segmentForJournal() : undefined
+      const isJournaled = active !== undefined && (await this.#writeToJournal(active))
+      if (!isJournaled && !state.hasEnded) await new Promise<void>((resolve) => (this.#onQueued = resolve))
+    }
+    this.#onQueued = undefined
+    return work
   }
 
   /** Returns the active segment if the whole queue can be journaled: it is small, and will go to that segment with no roll or checkpoint. */
@@ -278,7 +314,9 @@ export class LogWriter implements JournalSource {
       active.sizeBytes + this.#journaledBytes + this.#queuedBytes <= this.#log.config.segmentBytes &&
       isWithin(active, this.#queue[0] as CachedBatch) &&
       isWithin(active, this.#queue.at(-1) as CachedBatch)
-    return fits && !this.#needsCheckpoint() && this.#parts.journal.accepts(this) && !this.isRollDueByAge() ? active : undefined
+    if (!fits || this.#needsCheckpoint()) return undefined
+    const isTiny = this.#queuedBytes <= TINY_WRITE_BYTES && this.#log.config.durability === 'fsync'
+    return this.#parts.journal.accepts(this, isTiny) && !this.isRollDueByAge() ? active : undefined
   }
 
   /** Writes the queue to the journal. Returns false if the journal could not write it. */
@@ -315,11 +353,12 @@ export class LogWriter implements JournalSource {
   async #storeJournaled(): Promise<void> {
     if (this.#journaled.length === 0 || this.#isStopped) return
     const segment = this.#segments.active as Segment
-    await this.#file.write(segment, this.#journaled)
+    const [batches, bytes] = [[...this.#journaled], this.#journaledBytes]
+    await this.#file.write(segment, batches)
     if (this.#isStopped) return
-    this.#file.noteStored(segment, this.#journaled, this.#journaledBytes)
-    this.#journaled = []
-    this.#journaledBytes = 0
+    this.#file.noteStored(segment, batches, bytes)
+    this.#journaled.splice(0, batches.length)
+    this.#journaledBytes -= bytes
     this.#log.notifyProgress(true)
   }
 

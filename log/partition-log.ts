@@ -503,7 +503,7 @@ export class PartitionLog {
 
   /** Writes a checkpoint, which reduces the amount of data that recovery has to scan. */
   checkpoint(): Promise<void> {
-    return this.#writer.run(() => this.#segments.checkpoint(this.#writer.storedOffset))
+    return this.#writer.checkpoint()
   }
 
   /**

@@ -17,6 +17,13 @@ const SLACK_MAX = 64
 /** Estimated memory overhead per cached batch. */
 const ENTRY_BYTES = 256
 
+/**
+ * The cache keeps one written batch for each `BYTES_PER_BATCH` of its size, and at least `BATCH_LIMIT_MIN`. A full garbage collection visits
+ * every batch, so a cache full of small ones would pause the node for about 100 ms.
+ */
+const BYTES_PER_BATCH = 16 * 1024
+const BATCH_LIMIT_MIN = 4096
+
 /** A cached batch with its assigned offsets. */
 export interface CachedBatch {
   readonly owner: LogTail
@@ -27,6 +34,7 @@ export interface CachedBatch {
 
 export class TailCache {
   readonly maxBytes: number
+  readonly #batchesMax: number
   #usedBytes = 0
   /** The eviction queue: written batches of all partitions, in write order. Entries before `#head` have been evicted. */
   #queue: CachedBatch[] = []
@@ -36,6 +44,7 @@ export class TailCache {
 
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes
+    this.#batchesMax = Math.max(BATCH_LIMIT_MIN, maxBytes / BYTES_PER_BATCH)
   }
 
   /** Memory used by the cached batches, including unwritten ones, in bytes. */
@@ -67,9 +76,11 @@ export class TailCache {
     this.#deadCount = 0
   }
 
-  /** Evicts the oldest written batches until the cache is within its limit. */
+  /** Evicts the oldest written batches until the cache is within its limits. */
   evict(): void {
-    while (this.#usedBytes > this.maxBytes && this.#head < this.#queue.length) {
+    while (this.#head < this.#queue.length) {
+      const writtenCount = this.#queue.length - this.#head - this.#deadCount
+      if (this.#usedBytes <= this.maxBytes && writtenCount <= this.#batchesMax) break
       const oldest = this.#queue[this.#head++] as CachedBatch
       if (oldest.buffer === EVICTED) this.#deadCount--
       else oldest.owner.drop(oldest)

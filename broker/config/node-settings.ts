@@ -514,7 +514,7 @@ const ROWS = {
     field: 'limits.tailCacheBytes',
     type: size(0, 64 * GIB),
     defaultText: '64MiB',
-    text: 'Memory for caching the newest batches, which serves consumers at the end of the log.',
+    text: 'Memory for caching the newest batches, which serves consumers at the end of the log. It holds one batch per 16 KiB, or 4,096 if that is more.',
   },
   'limits.journal': {
     field: 'limits.journalBytes',
@@ -526,7 +526,7 @@ const ROWS = {
     field: 'limits.journalPartitionsMin',
     type: integer(1, 1_000_000),
     defaultText: '4',
-    text: 'The journal is used while at least this many partitions are written within 50 ms.',
+    text: 'The journal is used while at least this many partitions are written within 50 ms, and for frequent durable writes of up to 4 KiB.',
   },
   'limits.compaction_memory': {
     field: 'limits.compactionMemoryBytes',

@@ -82,6 +82,67 @@ describe('the journal', () => {
     }
   })
 
+  it('takes the frequent tiny writes of a single log, whose fsyncs then rarely change the file size', async () => {
+    const { world, files, log } = await started(CONFIG, {}, 1)
+    const sizes = new Set<number | undefined>()
+    for (let count = 0; count < 500; count++) {
+      await put(log, 'c')
+      const [file] = await journalFiles(files, DATA)
+      if (count >= 300) sizes.add((await files.stat(file?.path ?? 'no journal'))?.sizeBytes)
+    }
+    expect(sizes.size).toBeLessThan(8)
+    expect(sizes).not.toContain(undefined)
+    expect(await recovered(crashed(world))).toHaveLength(502)
+  })
+
+  it('starts its next file before the current one expires, so that no append needs an fsync of its own', async () => {
+    const { world, files, logs } = await started()
+    world.time.advance(29_500)
+    await putAll(logs, 'c')
+    await turns(100)
+    world.time.advance(600)
+    await turns(100)
+    files.counts.clear()
+    await putAll(logs, 'd')
+    expect(files.counts.get('datasync')).toBe(1)
+  })
+
+  it('acknowledges appends during a checkpoint, and keeps them after a crash during or after it', async () => {
+    const { world, files, logs, log } = await started()
+    await putAll(logs, 'c')
+    const [reached, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const rename = files.rename.bind(files)
+    files.rename = async (from, to) => {
+      if (to.endsWith('checkpoint.json')) {
+        reached.resolve()
+        await released.promise
+      }
+      return rename(from, to)
+    }
+    const checkpointed = log.checkpoint()
+    await reached.promise
+    for (const value of ['d', 'e']) log.append(batchOf([value]), { leaderEpoch: 0 })
+    await turns()
+    expect(log.flushedOffset).toBe(5)
+    expect(await recovered(createWorld(files.imageAfterCrash({ keep: () => false })))).toEqual(['a', 'b', 'c', 'd', 'e'])
+    released.resolve()
+    await checkpointed
+    expect(await recovered(crashed(world))).toEqual(['a', 'b', 'c', 'd', 'e'])
+  })
+
+  it('keeps the order of batches that are journaled while earlier ones are being stored', async () => {
+    const { world, logs, log } = await started()
+    await putAll(logs, 'c')
+    const stored = log.storeJournaled()
+    const values = Array.from({ length: 200 }, (_, at) => String(at))
+    for (const value of values) {
+      log.append(batchOf([value]), { leaderEpoch: 0 })
+      await turns(1)
+    }
+    await Promise.all([stored, log.flush()])
+    expect(await recovered(crashed(world))).toEqual(['a', 'b', 'c', ...values])
+  })
+
   it('keeps unsynced appends when the process is killed, and syncs them within a second', async () => {
     for (const isPowerLoss of [false, true]) {
       const { world, files, log } = await started({ ...CONFIG, durability: 'replicated' })
