@@ -132,14 +132,17 @@ export class Fetcher {
     this.schedule()
   }
 
-  /** Schedules requests for all fetchable partitions at the end of this event loop turn. */
-  schedule(): void {
+  /** Schedules requests for all fetchable partitions: in a microtask if `isUrgent`, and otherwise after the pending I/O events. */
+  schedule(isUrgent = true): void {
     if (this.#isScheduled || this.#isClosed) return
     this.#isScheduled = true
-    queueMicrotask(() => {
-      this.#isScheduled = false
-      if (!this.#isClosed && !this.#isHeld) this.#sendFetches()
-    })
+    if (isUrgent) queueMicrotask(this.#sendScheduled)
+    else this.#client.runtime.timers.nextTurn(this.#sendScheduled)
+  }
+
+  readonly #sendScheduled = (): void => {
+    this.#isScheduled = false
+    if (!this.#isClosed && !this.#isHeld) this.#sendFetches()
   }
 
   /** Call after a metadata refresh. Redirects pending fetches whose partition has a new leader. */
@@ -228,8 +231,9 @@ export class Fetcher {
       },
       onTransfer: (sample) => this.#linkTo(address).fetchSize.onResponse(sample),
       onDone: () => {
+        // A consumer that has caught up lets the process deliver its records, and those of other consumers, before it polls again.
+        this.schedule(this.#partitions.values().some(({ isBehind }) => isBehind))
         this.#events.arrived()
-        this.schedule()
       },
     })
     this.#streams.set(address, [...(this.#streams.get(address) ?? []), stream])

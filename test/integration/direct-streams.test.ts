@@ -1,11 +1,12 @@
 /** Direct streams, with which the tidemark client bypasses HTTP/2. See `OpenStream` in the gRPC API. */
 import { once } from 'node:events'
 import net from 'node:net'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { connect } from '../../client/index.ts'
 import { DIRECT_PREFACE, ENDS_WITH_ERROR, messageFrame } from '../../protocol/direct-stream.ts'
 import { decodeErrorDetail } from '../../protocol/error-wire.ts'
 import { OpenStream } from '../../protocol/gen/tidemark/v1/log.ts'
+import { logService } from '../../protocol/log-codec.ts'
 import { MessageReader } from '../../protocol/message-reader.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { ProxiedNode } from './proxied-node.ts'
@@ -88,4 +89,29 @@ describe('a node', () => {
     const error = decodeErrorDetail(last?.bytes as Buffer)
     expect(error).toMatchObject({ code, message: expect.stringContaining(message) })
   })
+})
+
+it('a parked fetch returns the records of all partitions that are committed together', async () => {
+  await using node = await startTidemark()
+  await using tm = await connect(node.port)
+  await tm.admin.createTopic('t', { partitions: 8, durability: 'none' })
+  const consumer = tm.consumer('t', { start: 'latest' })
+  await consumer.positions()
+  const responses = vi.spyOn(logService.fetchStream, 'responseDeserialize')
+  onTestFinished(() => responses.mockRestore())
+  const messages = consumer[Symbol.asyncIterator]()
+  const producer = tm.producer()
+  for (let round = 0; round < 5; round++) {
+    responses.mockClear()
+    const sent = producer.send(
+      't',
+      Array.from({ length: 8 }, (_, partition) => ({ partition, value: 'x' })),
+    )
+    for (let count = 0; count < 8; count++) await messages.next()
+    await sent
+  }
+  const counts = responses.mock.results.map(
+    ({ value }) => value.partitions.filter(({ batches }: { batches: unknown[] }) => batches.length > 0).length,
+  )
+  expect(counts).toEqual([8])
 })

@@ -415,7 +415,9 @@ class FetchOperation implements PendingFetch {
   #park(places: readonly ParkingPlace[], missingBytes: number, untilMs: number): void {
     this.#parked = this.#broker.purgatory.park(places, missingBytes, untilMs, () => {
       this.#parked = undefined
-      this.#readWhenMemoryAvailable()
+      // One fsync or follower report commits records in many partitions. Let them all reach the same response.
+      if (places.length > 1 || this.#request.session !== undefined) queueMicrotask(() => this.#readWhenMemoryAvailable())
+      else this.#readWhenMemoryAvailable()
     })
   }
 
