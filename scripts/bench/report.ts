@@ -63,7 +63,10 @@ export function readReport(path: string): Report {
 }
 
 /** Stores a complete run in docs/benchmarks/, from which `gen-docs.ts` generates the tables of docs/performance.md. */
-export function publish(name: 'nodes' | 'scale' | 'peers' | 'queues' | 'job-results' | 'cluster' | 'broadcast', report: Machine): void {
+export function publish(
+  name: 'nodes' | 'scale' | 'peers' | 'queues' | 'job-results' | 'single-jobs' | 'cluster' | 'broadcast',
+  report: Machine,
+): void {
   writeReport(publishedPath(name), report)
   console.log('\nRun `node scripts/run.mjs scripts/gen-docs.ts` to update the documentation.')
 }

@@ -5,14 +5,12 @@
  *
  * README.md describes how to install Redis, and the method.
  */
-import { mkdirSync } from 'node:fs'
-import { join } from 'node:path'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { runTool } from '../../tools.ts'
 import { inDirectory, type Result, ratioResult } from '../harness.ts'
 import { beginReport, publish, table, writeReport } from '../report.ts'
 import { type BroadcastLibrary, broadcastClient } from './broadcast-client.ts'
-import { type Peer, turns } from './peer.ts'
+import { type Peer, startPeer, turns } from './peer.ts'
 import { redis } from './redis.ts'
 import { tidemark } from './tidemark.ts'
 
@@ -61,11 +59,7 @@ if (values.publish === true) publish('broadcast', found)
 process.exit()
 
 async function start(library: BroadcastLibrary, directory: string): Promise<Server & { readonly stop: () => Promise<void> }> {
-  mkdirSync(join(directory, library))
-  const launch = await PEERS[library].prepare(join(directory, library), false)
-  const server = launch.start()
-  await server.untilListening(launch.port)
-  return { library, port: launch.port, stop: () => server.stop() }
+  return { library, ...(await startPeer(PEERS[library], directory, false)) }
 }
 
 /** Measures one load on both servers, which take turns. `servers` has tidemark first. */

@@ -1,8 +1,9 @@
 /** The server and client interfaces of the comparison, and control of a server process. */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync, readFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync } from 'node:fs'
 import net from 'node:net'
+import { join } from 'node:path'
 
 export interface Peer {
   readonly name: string
@@ -97,6 +98,14 @@ export class ServerProcess {
     await ended
     clearTimeout(killTimer)
   }
+}
+
+/** Starts a server in a new subdirectory of `directory`, and resolves when it accepts connections. */
+export async function startPeer(peer: Peer, directory: string, isDurable: boolean): Promise<{ port: number; stop(): Promise<void> }> {
+  const { port, start } = await peer.prepare(mkdtempSync(join(directory, 'server-')), isDurable)
+  const server = start()
+  await server.untilListening(port)
+  return { port, stop: () => server.stop() }
 }
 
 const OUTPUT_CHARACTERS_MAX = 2000

@@ -1,6 +1,7 @@
 /**
  * Sends and processes jobs with a Node.js client library in a child process. This file is also that process: `node queue-client.ts
- * <library> <port>`. There are 100 workers with up to ten jobs each, and every job is acknowledged.
+ * <library> <port>`. There are 100 workers with up to ten jobs each, and every job is acknowledged. The `-add` and `-round-trip` variants
+ * have one job in flight instead.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,8 +14,8 @@ const JOB_BYTES = 200
 /** The request timeout. It is long because NATS blocks all requests while it waits for the disk. */
 const TIMEOUT_MS = 60_000
 
-/** Creates a queue, and resolves when `count` jobs have been sent and acknowledged. */
-type Run = (queue: string, count: number) => Promise<void>
+/** Creates a queue, and resolves when `count` jobs are done: with their duration in ms, if it excludes the set-up. */
+type Run = (queue: string, count: number) => Promise<unknown>
 
 const [VALUE = Buffer.alloc(0)] = valuesOf(JOB_BYTES)
 
@@ -164,9 +165,59 @@ async function openBullmqResults(port: number): Promise<Run> {
   }
 }
 
+/** Returns the time in ms that `count` consecutive calls take. A first call, which opens connections, is not measured. */
+async function oneAtATime(count: number, call: () => Promise<unknown>): Promise<number> {
+  await call()
+  const startedMs = performance.now()
+  for (let done = 0; done < count; done++) await call()
+  return performance.now() - startedMs
+}
+
+async function openTidemarkOneAtATime(port: number, awaitsResult: boolean): Promise<Run> {
+  const { connect, json } = await import('../../../client/index.ts')
+  const tm = await connect(`127.0.0.1:${port}`)
+  const producer = tm.producer()
+  return async (name, count) => {
+    await tm.admin.createTopic(name, { partitions: 1, durability: 'fsync' })
+    const add = () => producer.send(name, { value: VALUE })
+    if (!awaitsResult) return oneAtATime(count, add)
+    const queue = tm.queue(name, { group: 'workers', results: json<typeof RESULT>() })
+    const stop = new AbortController()
+    const working = queue.work(() => RESULT, { signal: stop.signal })
+    const ms = await oneAtATime(count, async () => queue.result(await add()))
+    stop.abort()
+    await working
+    return ms
+  }
+}
+
+async function openBullmqOneAtATime(port: number, awaitsResult: boolean): Promise<Run> {
+  const { Queue, QueueEvents, Worker } = await import('bullmq')
+  const connection = { host: '127.0.0.1', port, maxRetriesPerRequest: null }
+  const data = { value: VALUE.toString('latin1') }
+  return async (name, count) => {
+    const queue = new Queue(name, { connection })
+    const add = () => queue.add('job', data)
+    if (!awaitsResult) {
+      const ms = await oneAtATime(count, add)
+      await queue.close()
+      return ms
+    }
+    const events = new QueueEvents(name, { connection, lastEventId: '0' })
+    const worker = new Worker(name, async () => RESULT, { connection })
+    const ms = await oneAtATime(count, async () => (await add()).waitUntilFinished(events))
+    await Promise.all([worker, events, queue].map((one) => one.close()))
+    return ms
+  }
+}
+
 const LIBRARIES = {
   tidemark: openTidemark,
   'tidemark-results': openTidemarkResults,
+  'tidemark-add': (port: number) => openTidemarkOneAtATime(port, false),
+  'tidemark-round-trip': (port: number) => openTidemarkOneAtATime(port, true),
+  'bullmq-add': (port: number) => openBullmqOneAtATime(port, false),
+  'bullmq-round-trip': (port: number) => openBullmqOneAtATime(port, true),
   bullmq: openBullmq,
   'bullmq-results': openBullmqResults,
   nats: openNats,
@@ -204,8 +255,8 @@ if (import.meta.main) {
     const work = async (): Promise<number> => {
       const run = await (opened ??= LIBRARIES[library as QueueLibrary](Number(port)))
       const startedMs = performance.now()
-      await run(queue, count)
-      return performance.now() - startedMs
+      const ms = await run(queue, count)
+      return typeof ms === 'number' ? ms : performance.now() - startedMs
     }
     work().then(
       (ms) => process.send?.({ ms }),
