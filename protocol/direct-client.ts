@@ -38,8 +38,11 @@ export interface DirectStreamOptions<Out, In> {
   readonly watch: Omit<WatchRules, 'isAwaited' | 'ping'>
   readonly maxBytes: number
   readonly events: StreamEvents<In>
-  /** Called if the peer accepts the connection but does not support direct streams. `unsent` has all messages passed to `send`. */
-  onUnsupported(unsent: readonly Out[]): void
+  /**
+   * Called if the peer accepts the connection but does not support direct streams, or (`isOnlyMethod`) not this method. `unsent` has all
+   * messages passed to `send`.
+   */
+  onUnsupported(unsent: readonly Out[], isOnlyMethod: boolean): void
   /** Builds the error for a failed connection from the system's error message. */
   unreachable(details: string): TidemarkError
 }
@@ -130,7 +133,8 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
     const { address, events, onUnsupported } = this.#options
     const unsent = this.#unsent
     // A node without direct streams responds to the preface with plain text and closes the connection.
-    if (unsent !== undefined && this.#isConnected && !this.#hasErrorFrame) onUnsupported(unsent)
+    const isUnsupported = this.#hasErrorFrame ? this.#failure?.code === 'UNSUPPORTED' : this.#isConnected
+    if (unsent !== undefined && isUnsupported) onUnsupported(unsent, this.#hasErrorFrame)
     else events.closed(this.#failure ?? new TidemarkError('UNAVAILABLE', `${address} ended the stream`))
   }
 }

@@ -12,6 +12,7 @@ import { cancelled } from '../../protocol/retry.ts'
 import { formatDuration } from '../../protocol/units.ts'
 import { isError } from '../../runtime/identity.ts'
 import type { ClusterClient } from '../cluster-client.ts'
+import { STREAMED_WAIT_MS_MAX } from '../transport/call-stream.ts'
 import type { QueueName } from './types.ts'
 
 const MAX_WAIT_MS = 20_000
@@ -43,6 +44,8 @@ interface Wait {
   /** The last progress that `onProgress` has received, as JSON text. */
   progress: string
   poll: Poll | undefined
+  /** The monotonic time at which the wait began. */
+  readonly sinceMs: number
   readonly end: (outcome: { readonly status: JobStatus } | { readonly error: Error }) => void
 }
 
@@ -102,7 +105,7 @@ export class JobPolls {
         if ('status' in outcome) resolve(outcome.status)
         else reject(outcome.error)
       }
-      const wait: Wait = { offset, onProgress, progress: '', poll: undefined, end }
+      const wait: Wait = { offset, onProgress, progress: '', poll: undefined, sinceMs: this.#client.runtime.clock.monotonic(), end }
       this.#unpolled.add(wait)
       this.#schedule()
       if (signal?.aborted) onAbort()
@@ -171,7 +174,13 @@ export class JobPolls {
     for (const wait of waits) wait.poll = poll
     this.#polls.add(poll)
     const wantsProgress = waits.some(({ onProgress }) => onProgress !== undefined)
-    const maxWaitMs = wantsProgress ? PROGRESS_WAIT_MS : MAX_WAIT_MS
+    // A short poll is much cheaper than a long one, and enough for a quick job.
+    const recentMs = this.#client.runtime.clock.monotonic() - STREAMED_WAIT_MS_MAX / 2
+    const maxWaitMs = wantsProgress
+      ? PROGRESS_WAIT_MS
+      : waits.some(({ sinceMs }) => sinceMs > recentMs)
+        ? STREAMED_WAIT_MS_MAX
+        : MAX_WAIT_MS
     const request = { ...this.#queue, offsets: waits.map(({ offset }) => offset), maxWaitMs, finishedOnly: !wantsProgress }
     const timeoutMs = maxWaitMs + RESPONSE_GRACE_MS
     try {

@@ -17,6 +17,12 @@ export const CALL_STREAM_CODEC: DirectCodec<StreamedCall, StreamedResult> = {
   responseDeserialize: (bytes) => StreamedResult.decode(bytes),
 }
 
+/** The longest wait of a long poll on the stream. */
+export const STREAMED_WAIT_MS_MAX = 500
+
+/** Further calls use gRPC, because a node stops reading a stream at `limits.requests_per_stream` (1,024) pending calls. */
+const PENDING_MAX = 500
+
 const TEST_CALL: StreamedCall = { correlationId: 1, path: '', request: Buffer.alloc(0) }
 
 interface PendingCall {
@@ -30,6 +36,8 @@ export class CallStream {
   readonly #timers: Timers
   readonly #stream: MessageStream<StreamedCall>
   readonly #pending = new Map<number, PendingCall>()
+  /** The paths that the node has refused, because it is too old to serve them on a stream. */
+  readonly #unsupported = new Set<string>()
   #lastId = TEST_CALL.correlationId
   #state: 'opening' | 'ready' | 'draining' | 'closed' = 'opening'
 
@@ -58,6 +66,10 @@ export class CallStream {
     return this.#state === 'closed'
   }
 
+  accepts({ path }: { readonly path: string }): boolean {
+    return this.#pending.size < PENDING_MAX && !this.#unsupported.has(path)
+  }
+
   /** Requires `isReady`. After a timeout the stream takes no further calls, because its connection may be dead. */
   async call<Request, Response>(method: grpc.MethodDefinition<Request, Response>, request: Request, timeoutMs: number): Promise<Response> {
     const correlationId = ++this.#lastId
@@ -71,8 +83,10 @@ export class CallStream {
       this.#stream.send(message)
     })
     if (TidemarkError.is(result)) throw result
-    if (result.error !== undefined) throw fromErrorDetail(result.error)
-    return method.responseDeserialize(result.response)
+    if (result.error === undefined) return method.responseDeserialize(result.response)
+    const error = fromErrorDetail(result.error)
+    if (error.code === 'UNSUPPORTED') this.#unsupported.add(method.path)
+    throw error
   }
 
   /** Closes the stream once its pending calls have ended. */
@@ -83,8 +97,7 @@ export class CallStream {
 
   #receive(result: StreamedResult): void {
     if (this.#state === 'opening') this.#state = 'ready'
-    // The response may refer to the connection's read buffer, which is reused before the caller resumes.
-    this.#settle(result.correlationId, { ...result, response: Buffer.from(result.response) })
+    this.#settle(result.correlationId, result)
   }
 
   #settle(correlationId: number, result: StreamedResult | TidemarkError): void {

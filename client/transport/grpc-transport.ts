@@ -23,7 +23,7 @@ import {
 import type { ServiceEntry } from '../../protocol/service-table.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'
 import type { TlsClient } from '../../runtime/tls-client.ts'
-import { CALL_STREAM_CODEC, CallStream } from './call-stream.ts'
+import { CALL_STREAM_CODEC, CallStream, STREAMED_WAIT_MS_MAX } from './call-stream.ts'
 import { type DirectCodec, DirectStream } from '../../protocol/direct-client.ts'
 import { securityOf, tlsClientOf } from '../auth/tls.ts'
 import type { TlsOptions } from '../types.ts'
@@ -42,6 +42,8 @@ const STREAMS_PER_CHANNEL_MAX = 100
 
 /** The maximum number of direct streams per node. Each uses its own connection, so further streams are multiplexed over gRPC. */
 const DIRECT_STREAMS_MAX = 8
+/** The same for the streams of queue workers. They are counted separately, so that many workers do not push producers to gRPC. */
+const DIRECT_WORK_STREAMS_MAX = 4
 
 /**
  * How long to use only gRPC after a node turned out not to support direct streams. Direct streams are then tried again, in case the node
@@ -191,10 +193,12 @@ class GrpcConnection implements Connection {
   readonly #tls: TlsClient | undefined
   readonly #tlsFailures: TlsFailureTracker
   readonly #dial: () => GrpcClient
-  readonly #direct = new Set<MessageStream<never>>()
+  readonly #direct = new Map<MessageStream<never>, DirectMethod>()
   #callStream: CallStream | undefined
   /** The monotonic time from which direct streams may be used. */
   #directFromMs: number
+  /** The same for those of workers, which older nodes serve only over gRPC. */
+  #directWorkFromMs = 0
   /** The gRPC channels to this node. The first carries unary calls and stays open until `close`. */
   readonly #channels: [Channel, ...Channel[]]
   #openCalls = 0
@@ -224,8 +228,12 @@ class GrpcConnection implements Connection {
 
   call<Name extends keyof UnaryCalls>(name: Name, request: UnaryCalls[Name][0], options: CallOptions): Promise<UnaryCalls[Name][1]> {
     const known = CALLS[name]
-    const stream = name === 'endTransaction' ? this.#readyCallStream(options.authorization) : undefined
-    if (known !== undefined && stream !== undefined) return stream.call(known, request, options.timeoutMs) as Promise<UnaryCalls[Name][1]>
+    const stream = isStreamable(name, request) ? this.#readyCallStream(options.authorization) : undefined
+    if (known !== undefined && stream?.accepts(known) === true)
+      return (stream.call(known, request, options.timeoutMs) as Promise<UnaryCalls[Name][1]>).catch((error: unknown) => {
+        if (TidemarkError.from(error).code !== 'UNSUPPORTED') throw error
+        return this.#call(known, name, request, options)
+      })
     if (known !== undefined) return this.#call(known, name, request, options)
     return loadServiceOf(name).then(() => this.#call(CALLS[name] as Definition, name, request, options))
   }
@@ -290,15 +298,17 @@ class GrpcConnection implements Connection {
 
   openWork(events: StreamEvents<WorkResponse>, authorization?: string): MessageStream<WorkRequest> {
     const { path, requestSerialize, responseDeserialize } = QueuesService.workStream
-    const channel = this.#channelWithCapacity('work')
-    const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadataOf(authorization))
-    return this.#open(channel, call, events)
+    return this.#openDirect('WorkStream', QueuesService.workStream, events, authorization, () => {
+      const channel = this.#channelWithCapacity('work')
+      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadataOf(authorization))
+      return this.#open(channel, call, events)
+    })
   }
 
   /** Closes all streams and channels. The streams are cancelled first, because closing a channel does not end its calls. */
   close(): void {
     this.#callStream?.close(new TidemarkError('CLOSED', 'the client is closed'))
-    for (const stream of this.#direct) stream.close()
+    for (const stream of this.#direct.keys()) stream.close()
     for (const { client, streams } of this.#channels) {
       for (const call of streams) call.cancel()
       client.close()
@@ -326,7 +336,7 @@ class GrpcConnection implements Connection {
     authorization: string | undefined,
     viaGrpc: () => MessageStream<Out>,
   ): MessageStream<Out> {
-    if (this.#clock.monotonic() < this.#directFromMs || this.#direct.size >= DIRECT_STREAMS_MAX) return viaGrpc()
+    if (!this.#mayOpenDirect(method)) return viaGrpc()
     const ended = (): void => {
       this.#direct.delete(stream)
       this.#usedMs = this.#clock.monotonic()
@@ -350,9 +360,11 @@ class GrpcConnection implements Connection {
           events.closed(error)
         },
       },
-      onUnsupported: (unsent) => {
+      onUnsupported: (unsent, isOnlyMethod) => {
         ended()
-        this.#directFromMs = this.#clock.monotonic() + DIRECT_RETRY_AFTER_MS
+        const retryMs = this.#clock.monotonic() + DIRECT_RETRY_AFTER_MS
+        if (isOnlyMethod && method === 'WorkStream') this.#directWorkFromMs = retryMs
+        else if (!isOnlyMethod) this.#directFromMs = retryMs
         underlying = viaGrpc()
         for (const message of unsent) underlying.send(message)
       },
@@ -365,8 +377,16 @@ class GrpcConnection implements Connection {
         underlying.close()
       },
     }
-    this.#direct.add(stream)
+    this.#direct.set(stream, method)
     return stream
+  }
+
+  #mayOpenDirect(method: DirectMethod): boolean {
+    const nowMs = this.#clock.monotonic()
+    if (nowMs < this.#directFromMs) return false
+    const workCount = [...this.#direct.values()].filter((other) => other === 'WorkStream').length
+    if (method !== 'WorkStream') return this.#direct.size - workCount < DIRECT_STREAMS_MAX
+    return nowMs >= this.#directWorkFromMs && workCount < DIRECT_WORK_STREAMS_MAX
   }
 
   #channelWithCapacity(use: TrafficKind): Channel {
@@ -437,6 +457,12 @@ class GrpcConnection implements Connection {
       return `${this.#address} did not respond within ${(timeoutMs / 1000).toFixed(1)} s`
     return details
   }
+}
+
+/** Whether a call may use the call stream. It cannot be cancelled there, so a long poll must be short. */
+function isStreamable(name: keyof UnaryCalls, request: unknown): boolean {
+  if (name !== 'describeJobs') return name === 'endTransaction'
+  return (request as UnaryCalls['describeJobs'][0]).maxWaitMs <= STREAMED_WAIT_MS_MAX
 }
 
 function metadataOf(authorization: string | undefined): grpc.Metadata {

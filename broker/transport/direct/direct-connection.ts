@@ -19,6 +19,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { FrameReservations } from '../frame-reservations.ts'
 import { FetchStream } from '../grpc/fetch-calls.ts'
+import { loadLazyService } from '../grpc/lazy-handlers.ts'
 import { ProduceStream } from '../grpc/produce-calls.ts'
 import { decodeRequest, notFromNode } from '../grpc/requests.ts'
 import { peerOf } from '../port.ts'
@@ -35,8 +36,8 @@ type Method<Request, Response> = Pick<grpc.MethodDefinition<Request, Response>, 
 
 type Serve = (broker: Broker, connection: DirectConnection) => void
 
-/** The streams that clients may open. */
-const OPEN: Readonly<Record<Exclude<DirectMethod, 'ReplicaStream'>, Serve>> = {
+/** The streams that clients may open, except `WorkStream`, whose code is loaded on demand. */
+const OPEN: Readonly<Record<Exclude<DirectMethod, 'ReplicaStream' | 'WorkStream'>, Serve>> = {
   ProduceStream: (broker, connection) => new ProduceStream(broker, connection.callOf(logService.produceStream)).start(),
   FetchStream: (broker, connection) => new FetchStream(broker, connection.callOf(logService.fetchStream)).start(),
   CallStream: (broker, connection) => serveCalls(broker, connection.callOf(CALL_STREAM)),
@@ -130,6 +131,10 @@ export class DirectConnection {
       this.#beginLater(opening, this.#admitFollower(opening))
       return
     }
+    if (opening.method === 'WorkStream') {
+      this.#beginLater(opening, this.#admitWorker(opening))
+      return
+    }
     if (!Object.hasOwn(OPEN, opening.method))
       throw new TidemarkError('UNSUPPORTED', `unknown direct stream method ${JSON.stringify(opening.method)}`)
     const serve = OPEN[opening.method as keyof typeof OPEN]
@@ -149,6 +154,13 @@ export class DirectConnection {
     const { REPLICA_FETCH, serveFollower } = await import('../grpc/replica-calls.ts')
     this.#isFollower = true
     return [NODE_ACCESS, (broker) => serveFollower(broker, this.callOf(REPLICA_FETCH))]
+  }
+
+  async #admitWorker({ authorization }: OpenStream): Promise<readonly [Access, Serve]> {
+    const access = (await this.#broker.guard?.admit(this.#peer, authorization || undefined)) ?? FULL_ACCESS
+    const { definition, streams } = await loadLazyService(this.#broker, 'Queues')
+    const call = (): StreamCall<unknown, unknown> => this.callOf(definition.workStream as Method<unknown, unknown>)
+    return [access, () => streams?.workStream?.(call() as StreamCall<never, never>)]
   }
 
   #beginLater(opening: OpenStream, admitted: Promise<readonly [Access, Serve]>): void {

@@ -55,7 +55,7 @@ export namespace OffsetPosition {
  */
 export interface OpenStream {
   /**
-   * ProduceStream, FetchStream, or CallStream, which carries StreamedCall and StreamedResult messages. Nodes also open
+   * ProduceStream, FetchStream, WorkStream, or CallStream, which carries StreamedCall and StreamedResult messages. Nodes also open
    * ReplicaStream, which carries the messages of Replica.Fetch.
    */
   method: string;
@@ -73,7 +73,10 @@ export interface OpenStream {
 export interface StreamedCall {
   /** Identifies the result. Start at 1: with 0, a message could be empty, and thus a keepalive. */
   correlationId: number;
-  /** The gRPC path. Only /tidemark.v1.Transactions/EndTransaction is supported. An empty path does nothing, and tests the stream. */
+  /**
+   * The gRPC path. Only /tidemark.v1.Transactions/EndTransaction and /tidemark.v1.Jobs/DescribeJobs are supported, and older nodes
+   * refuse the latter with UNSUPPORTED. An empty path does nothing, and tests the stream.
+   */
   path: string;
   /** The encoded request message. */
   request: Buffer;

@@ -1,0 +1,87 @@
+/** Workers and waits for results use direct streams, and fall back to gRPC with an older node. */
+import { join } from 'node:path'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { json, type Tidemark } from '../../../client/index.ts'
+import { CallStream, STREAMED_WAIT_MS_MAX } from '../../../client/transport/call-stream.ts'
+import { DirectStream } from '../../../protocol/direct-client.ts'
+import { usePlace } from '../../faults/support.ts'
+import { extractVersion } from '../../promises/history.ts'
+import { TOPOLOGIES } from '../topologies.ts'
+
+/** Starts workers whose result is the job's number, after they have awaited `before`. */
+function startWorkers(tm: Tidemark, count: number, before: () => unknown = () => {}) {
+  const queue = tm.queue('jobs', { group: 'g', results: json<number>() })
+  const stop = new AbortController()
+  const handler = async ({ value }: { value: Buffer | null }): Promise<number> => {
+    await before()
+    return Number(value)
+  }
+  const working = Promise.allSettled(Array.from({ length: count }, () => queue.work(handler, { signal: stop.signal })))
+  onTestFinished(async () => {
+    stop.abort()
+    await working
+  })
+  const producer = tm.producer()
+  return { working, run: async (number: number) => queue.result(await producer.send('jobs', { value: String(number) })) }
+}
+
+function spyOnStreams() {
+  const [sends, calls] = [vi.spyOn(DirectStream.prototype, 'send'), vi.spyOn(CallStream.prototype, 'call')]
+  onTestFinished(() => void vi.restoreAllMocks())
+  return {
+    calls,
+    streamsWith: (field: string) => new Set(sends.mock.contexts.filter((_, at) => field in (sends.mock.calls[at]?.[0] ?? {}))).size,
+  }
+}
+
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('carries the requests of four workers, and leaves room for the producer', async () => {
+    const cluster = await deploy()
+    await cluster.createTopic('jobs', { partitions: 1 })
+    const { calls, streamsWith } = spyOnStreams()
+    const { run } = startWorkers(cluster.tm, 12)
+    await expect.poll(() => streamsWith('settlements')).toBe(4)
+    for (let number = 0; calls.mock.calls.length < 3; number++) expect(await run(number)).toBe(number)
+    const numbers = Array.from({ length: 200 }, (_, at) => at)
+    expect(await Promise.all(numbers.map(run))).toEqual(numbers)
+    expect([streamsWith('settlements'), streamsWith('acks')]).toEqual([4, 1])
+  })
+
+  it('returns the result of a job that outlasts the streamed poll, and stops a worker whose token is revoked', async () => {
+    const cluster = await deploy()
+    await cluster.createTopic('jobs', { partitions: 1 })
+    const { calls } = spyOnStreams()
+    let isSlow = false
+    const { run, working } = startWorkers(
+      cluster.tm,
+      1,
+      () => isSlow && vi.waitUntil(() => calls.mock.settledResults[0]?.type === 'fulfilled', 30_000),
+    )
+    while (calls.mock.calls.length === 0) await run(0)
+    calls.mockClear()
+    isSlow = true
+    expect(await run(7)).toBe(7)
+    expect(calls.mock.calls[0]?.[1]).toMatchObject({ maxWaitMs: STREAMED_WAIT_MS_MAX })
+    expect(calls.mock.settledResults[0]?.value).toEqual({ jobs: [] })
+    if (!cluster.isSecured) return
+    await cluster.admin.admin.users.deleteToken('app', 'test')
+    expect(await working).toMatchObject([{ reason: { code: 'UNAUTHENTICATED' } }])
+  })
+})
+
+describe('an older node', () => {
+  const place = usePlace()
+
+  it('serves workers and waits for results over gRPC', async (context) => {
+    const old = await place.node(join(await place.directory(), 'old'))
+    old.sources = extractVersion(context, 'version-0.2.0')
+    await old.start()
+    const tm = await place.connect(old.address)
+    await tm.admin.createTopic('jobs', { partitions: 1 })
+    const { calls } = spyOnStreams()
+    const { run } = startWorkers(tm, 1)
+    while (calls.mock.calls.length === 0) expect(await run(1)).toBe(1)
+    for (const number of [2, 3, 4]) expect(await run(number)).toBe(number)
+    expect(calls.mock.settledResults).toMatchObject([{ type: 'rejected', value: { code: 'UNSUPPORTED' } }])
+  })
+})
