@@ -231,9 +231,9 @@ export class Fetcher {
       },
       onTransfer: (sample) => this.#linkTo(address).fetchSize.onResponse(sample),
       onDone: () => {
+        this.#events.arrived()
         // A consumer that has caught up lets the process deliver its records, and those of other consumers, before it polls again.
         this.schedule(this.#partitions.values().some(({ isBehind }) => isBehind))
-        this.#events.arrived()
       },
     })
     this.#streams.set(address, [...(this.#streams.get(address) ?? []), stream])

@@ -38,6 +38,8 @@ it('is not current while the cluster is unreachable, and catches up afterwards',
   const table = await client.tm.table(Flags)
   await table.set('a', '1')
   const { changes, errors } = eventsOf(table)
+  // The table sends its next fetch in the following turn of the event loop, and only a failed request reveals an outage.
+  await new Promise(setImmediate)
   client.disconnect()
   expect([table.isCurrent, table.get('a')]).toEqual([false, '1'])
   await produce(cluster.tm, Flags, { a: '2' })
