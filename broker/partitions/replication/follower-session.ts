@@ -43,8 +43,11 @@ export class FollowerSession {
   /** The followed partitions, in the order of a full fetch. */
   readonly #followed = new Map<Partition, FetchState>()
   readonly #byId = new PartitionMap<FetchState>()
-  /** The partitions that the next fetch must examine: those that changed, were left out, or may be throttled. */
+  /** The partitions that the next fetch must examine: those that changed, were left out, or are throttled. */
   readonly #changed = new Set<FetchState>()
+  /** The partitions outside the ISR that were not throttled as of `#throttleRevision`. */
+  readonly #unthrottled = new Set<FetchState>()
+  #throttleRevision: unknown
   /** The partitions with appended records that are not written yet. */
   readonly #writing = new Set<FetchState>()
   readonly #unreported = new Set<FetchState>()
@@ -84,7 +87,7 @@ export class FollowerSession {
   remove(state: FetchState): void {
     this.#followed.delete(state.partition)
     if (this.#byId.get(state.partition) === state) this.#byId.delete(state.partition)
-    for (const set of [this.#changed, this.#writing, this.#unreported]) set.delete(state)
+    for (const set of [this.#changed, this.#unthrottled, this.#writing, this.#unreported]) set.delete(state)
     this.#leaveOut(state)
   }
 
@@ -113,7 +116,12 @@ export class FollowerSession {
   }
 
   /** Builds the next fetch, which the caller must send. Returns undefined if no partition can be fetched now. */
-  nextFetch(nowMs: number, grantFor: (partition: Partition) => Grant | undefined): FetchPlan | undefined {
+  nextFetch(nowMs: number, grantFor: (partition: Partition) => Grant | undefined, throttleRevision: unknown): FetchPlan | undefined {
+    if (throttleRevision !== this.#throttleRevision) {
+      this.#throttleRevision = throttleRevision
+      for (const state of this.#unthrottled) this.#changed.add(state)
+      this.#unthrottled.clear()
+    }
     const isFull = !this.#isConfirmed
     const examined = [...(isFull ? this.#followed.values() : this.#changed)]
     const unready = examined.filter((state) => !isReady(state, nowMs))
@@ -130,10 +138,13 @@ export class FollowerSession {
       if (!isReady(state, nowMs)) continue
       const position = positionOf(state)
       if (!state.partition.metadata.isr.includes(this.#nodeId)) {
-        // A throttle can be set at any time, and its allowance changes with every fetch.
-        this.#changed.add(state)
         const grant = grantFor(state.partition)
-        if (grant !== undefined) grants.set(state, grant)
+        if (grant === undefined) this.#unthrottled.add(state)
+        else {
+          // The allowance changes with every fetch.
+          this.#changed.add(state)
+          grants.set(state, grant)
+        }
         position.throttledMaxBytes = grant && Math.min(grant.bytes, THROTTLED_BYTES_MAX)
       }
       if (!isFull && state.sent !== undefined && isSame(state.sent, position)) continue

@@ -27,6 +27,12 @@ import type { Grant, Throttle } from './throttle.ts'
 const WAIT_MS = 500
 const RESPONSE_BYTES = 8 * 1024 * 1024
 
+/**
+ * A full fetch of this many partitions is not abandoned for newly followed ones, and waits only briefly instead. Otherwise a node that opens
+ * thousands of logs would list them all again after each, because only a response confirms the session.
+ */
+const LARGE_FETCH_PARTITIONS = 100
+
 /** The initial backoff after a retriable error or a broken stream. Jitter is added. */
 const RETRY_MS = 50
 const RETRY_MAX_MS = 1000
@@ -45,7 +51,7 @@ export interface FollowerNode {
   readonly nodeEpoch: () => number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
   readonly channel: ReplicaChannel
-  readonly throttle: Pick<Throttle, 'grant'>
+  readonly throttle: Pick<Throttle, 'grant' | 'revision'>
   truncate(partition: Partition, offset: number): Promise<void>
   /** Quarantines the log of a partition and starts an empty one at `offset`. */
   reset(partition: Partition, offset: number, producers?: Buffer, hasDiverged?: boolean): Promise<void>
@@ -128,6 +134,8 @@ interface PendingFetch {
   readonly sentMs: number
   /** The byte allowance of each throttled replica. */
   readonly grants: ReadonlyMap<FetchState, Grant>
+  /** See `LARGE_FETCH_PARTITIONS`. */
+  readonly isAwaited: boolean
 }
 
 /** Fetches from one leader. */
@@ -206,7 +214,7 @@ export class ReplicaFetcher {
     this.#isSendDue = true
     this.#node.runtime.timers.nextTurn(() => {
       this.#isSendDue = false
-      if (this.#isRestartDue) this.#fetch = undefined
+      if (this.#isRestartDue && this.#fetch?.isAwaited !== true) this.#fetch = undefined
       if (this.#fetch === undefined) this.#fetchNext()
       else this.#report()
     })
@@ -216,17 +224,19 @@ export class ReplicaFetcher {
     // Wait until all fetched records are written to the logs. `progressed` then calls this method again.
     if (this.#isClosed || this.#fetch !== undefined || this.isIdle || !this.#session.isWritten) return
     const now = this.#node.runtime.clock.monotonic()
-    const plan = this.#session.nextFetch(now, (partition) => this.#node.throttle.grant(partition, this.#leaderId))
+    const { throttle } = this.#node
+    const plan = this.#session.nextFetch(now, (partition) => throttle.grant(partition, this.#leaderId), throttle.revision)
     if (plan === undefined) {
       this.#fetchLater(RETRY_MS)
       return
     }
     const { request, grants, isPartial } = plan
     const correlationId = ++this.#correlationId
+    const isAwaited = this.#isRestartDue && request.sessionEpoch === 1 && request.partitions.length >= LARGE_FETCH_PARTITIONS
     this.#isRestartDue = false
-    this.#fetch = { correlationId, sentMs: now, grants }
+    this.#fetch = { correlationId, sentMs: now, grants, isAwaited }
     // Shorten the long poll so that it returns when a partition that was left out, or a throttled replica, may fetch again.
-    let maxWaitMs = isPartial ? RETRY_MS : WAIT_MS
+    let maxWaitMs = isPartial || isAwaited ? RETRY_MS : WAIT_MS
     for (const { waitMs } of grants.values()) maxWaitMs = Math.min(maxWaitMs, waitMs || maxWaitMs)
     this.#send(correlationId, request, maxWaitMs, this.#pace.bytes)
     this.#timeout?.cancel()

@@ -51,6 +51,11 @@ export class Throttle {
     return this.#throttledBytes
   }
 
+  /** While this value stays the same, so does the set of throttled replicas. */
+  get revision(): unknown {
+    return this.#parts.view.image
+  }
+
   /** The sum of the throttle rates that are currently in use, in bytes per second. */
   get bytesPerSecond(): number {
     return [...this.#limiters].reduce((sum, [rate, { idleMs }]) => (idleMs > IDLE_MS ? sum : sum + rate), 0)

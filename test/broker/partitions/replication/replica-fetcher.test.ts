@@ -37,7 +37,7 @@ function follower(time: VirtualTime, open: FollowerNode['channel']['open']): Fol
     nodeEpoch: () => 1,
     runtime: { clock: time, timers: time, random: { float: chanceOf(1), bytes: Buffer.alloc }, log: silentLog },
     channel: { open },
-    throttle: { grant: () => undefined },
+    throttle: { grant: () => undefined, revision: 0 },
     truncate: () => Promise.resolve(),
     reset: () => Promise.resolve(),
   }
@@ -68,6 +68,51 @@ it('continues with the other partitions when a partition with a pending write ch
   fetcher.unfollow(goes.partition)
   await time.advance(1)
   expect(sent.slice(1).map(({ partitions }) => partitions.map(({ partition }) => partition))).toEqual([[0]])
+  fetcher.close()
+})
+
+/** A fetcher whose leader confirms the session in responses that take 20 ms, and whose partitions are outside the ISR. */
+function catchingUp() {
+  const time = new VirtualTime()
+  const sent: ReplicaFetchRequest[] = []
+  const throttle = { grantCount: 0, revision: 0, isSet: false }
+  const node = follower(time, (_nodeId, events) => ({
+    send(request) {
+      sent.push(request)
+      time.after(20, () => events.received({ correlationId: request.correlationId, error: undefined, hasSession: true, partitions: [] }))
+    },
+    close() {},
+  }))
+  const grant = () => {
+    throttle.grantCount++
+    return throttle.isSet ? { bytes: 7, waitMs: 0, charge() {} } : undefined
+  }
+  const fetcher = new ReplicaFetcher(2, { ...node, throttle: Object.assign(throttle, { grant }) })
+  const follow = (number: number): void => fetcher.follow(Object.assign(followed(number).partition, { metadata: { leader: 2, isr: [2] } }))
+  return { time, sent, throttle, fetcher, follow }
+}
+
+it('does work in proportion to the number of partitions that are opened one after the other', async () => {
+  const { time, sent, throttle, fetcher, follow } = catchingUp()
+  for (let number = 0; number < 2000; number++) {
+    follow(number)
+    await time.advance(1)
+  }
+  await time.advance(50)
+  const listed = sent.flatMap(({ partitions }) => partitions.map(({ partition }) => partition))
+  expect(new Set(listed).size).toBe(2000)
+  // The first 100 fetches are full ones, which list 5,050 partitions.
+  expect(Math.max(listed.length, throttle.grantCount)).toBeLessThan(8000)
+  fetcher.close()
+})
+
+it('applies a throttle that is set later to an unchanged partition outside the ISR', async () => {
+  const { time, sent, throttle, fetcher, follow } = catchingUp()
+  follow(0)
+  await time.advance(100)
+  Object.assign(throttle, { isSet: true, revision: 1 })
+  await time.advance(100)
+  expect(sent.flatMap(({ partitions }) => partitions.map(({ throttledMaxBytes }) => throttledMaxBytes))).toEqual([undefined, 7])
   fetcher.close()
 })
 
