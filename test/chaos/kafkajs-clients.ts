@@ -126,33 +126,39 @@ class Member {
   readonly #life: Life
   readonly kafka: kafkajs.Kafka
   #generation = -1
+  #assigned: readonly number[] = []
   /** Partitions that have delivered records in this generation. */
   readonly #taken = new Set<number>()
 
   constructor(life: Life) {
     const { addresses, name }: ClientSettings = life.settings
     this.#life = life
-    // kafkajs exposes the generation only in its debug log.
+    // kafkajs exposes the generation and its assignment together only in its debug log.
     this.kafka = new Kafka({
       ...REACH,
       brokers: [...addresses],
       clientId: name,
       logLevel: logLevel.DEBUG,
       logCreator: () => (entry) => {
-        if (entry.log.message === 'Received assignment') this.#joined(entry.log['generationId'] as number)
+        if (entry.log.message !== 'Received assignment') return
+        const assignment = entry.log['memberAssignment'] as Readonly<Record<string, readonly number[]>>
+        this.#joined(entry.log['generationId'] as number, assignment[life.settings.topic] ?? [])
       },
     })
   }
 
-  #joined(generation: number): void {
+  #joined(generation: number, assigned: readonly number[]): void {
     this.#generation = generation
+    this.#assigned = assigned
     this.#taken.clear()
     this.#life.history.write({ op: 'join', epoch: generation })
   }
 
-  /** Records a batch in the history and commits its offset. kafkajs does not rejoin the group until this handler returns. */
+  /** Records a batch in the history and commits its offset. */
   async take({ batch: { partition, messages }, commitOffsetsIfNecessary }: kafkajs.EachBatchPayload): Promise<void> {
     const { history, nextId, settings, stop } = this.#life
+    // After an outage, kafkajs can rejoin while batches of the previous assignment are still queued, and then delivers them.
+    if (!this.#assigned.includes(partition)) return
     const epoch = this.#generation
     const records = messages.map(({ offset, value }) => [Number(offset), String(value)] as const)
     const [first, last] = [records[0]?.[0] ?? -1, records.at(-1)?.[0] ?? -1]
