@@ -8,8 +8,9 @@ import type { Files, Runtime } from '../runtime/runtime.ts'
 import { forEachConcurrently } from '../runtime/concurrently.ts'
 import { isDiskFull } from './directory-health.ts'
 import type { DirectoryOwner } from './directory-owner.ts'
-import { LOG_SUFFIX, segmentOfName } from './file-names.ts'
+import { LOG_SUFFIX, segmentName, segmentOfName } from './file-names.ts'
 import { decodeRecords, ENDED_FILE, JOURNAL_DIRECTORY, type JournalRecord, SPARE_FILE, saltOfName } from './journal-format.ts'
+import { readCheckpoint } from './segment-files.ts'
 
 const CONCURRENCY = 16
 
@@ -82,10 +83,12 @@ async function replayFiles({ files, log }: Runtime, options: ReplayOptions, foun
     for (const record of records) addRecord(runs, record)
     journalBytes += content.length
   }
-  const segments = [...runs].flatMap(([name, byFile]) => [...byFile].map(([file, data]) => ({ path: `${topics}/${name}/${file}`, data })))
+  const segments = [...runs].flatMap(([name, byFile]) =>
+    [...byFile].map(([file, data]) => ({ partition: `${topics}/${name}`, file, data })),
+  )
   const failures: unknown[] = []
-  await forEachConcurrently(segments, CONCURRENCY, ({ path, data }) =>
-    writeRuns(files, path, data).catch((error: unknown) => failures.push(error)),
+  await forEachConcurrently(segments, CONCURRENCY, ({ partition, file, data }) =>
+    writeRuns(files, partition, file, data).catch((error: unknown) => failures.push(error)),
   )
   if (failures.length > 0) {
     const [error] = failures
@@ -117,14 +120,36 @@ function addRecord(runs: Runs, { target, position, data }: JournalRecord): void 
   }
 }
 
-async function writeRuns(files: Files, path: string, runs: readonly Run[]): Promise<void> {
+async function writeRuns(files: Files, directory: string, file: string, runs: readonly Run[]): Promise<void> {
+  const path = `${directory}/${file}`
+  const stat = await files.stat(path)
   // A segment file is durable before the journal refers to it, so a missing one was removed by retention or compaction.
-  if ((await files.stat(path)) === undefined) return
+  if (stat === undefined) return
+  // Checkpointed bytes are final. If a damaged journal has lost a barrier, its records for them are outdated.
+  const markedBytes = await checkpointedBytes(files, directory, file)
+  // A file that has lost some of them is repaired as far as the journal allows.
+  const finalBytes = stat.sizeBytes >= markedBytes ? markedBytes : 0
   const handle = await files.open(path, 'readWrite')
   try {
-    for (const { data, position } of runs) await handle.write(data, position)
+    for (const run of runs) {
+      const { data, position } = partFrom(run, finalBytes)
+      if (data.length > 0) await handle.write(data, position)
+    }
     await handle.datasync()
   } finally {
     await handle.close()
   }
+}
+
+/** The size of a segment according to its log's checkpoint, or 0. An unreadable checkpoint is left for recovery to report. */
+async function checkpointedBytes(files: Files, directory: string, file: string): Promise<number> {
+  const checkpoint = await readCheckpoint({ files }, directory).catch(() => undefined)
+  return checkpoint?.segments.find((mark) => segmentName(mark, LOG_SUFFIX) === file)?.sizeBytes ?? 0
+}
+
+/** The batches of a run that start at or after `from`. */
+function partFrom({ data, position }: Run, from: number): Pick<Run, 'data' | 'position'> {
+  let [count, at] = [0, position]
+  for (; count < data.length && at < from; count++) at += (data[count] as Buffer).length
+  return { data: data.slice(count), position: at }
 }

@@ -28,7 +28,7 @@ import { OffsetIndex } from './offset-index.ts'
 import { RELATIVE_OFFSET_MAX, Segment, type SegmentParts } from './segment.ts'
 
 /** Reads the partition's checkpoint. Returns undefined if there is none. */
-export async function readCheckpoint(parts: SegmentParts, directory: string): Promise<Checkpoint | undefined> {
+export async function readCheckpoint(parts: Pick<SegmentParts, 'files'>, directory: string): Promise<Checkpoint | undefined> {
   const path = `${directory}/${CHECKPOINT_FILE}`
   const content = await readLogFile(parts.files, path)
   return content && parseCheckpoint(content, path)

@@ -1,3 +1,4 @@
+import { basename } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { DataDir, DataDirOptions } from '../../log/data-dir.ts'
 import { parseJsonFile } from '../../log/data-dir-files.ts'
@@ -5,6 +6,7 @@ import { decodeRecords } from '../../log/journal-format.ts'
 import { journalFiles } from '../../log/journal-replay.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
+import { writeFileAtomic } from '../../runtime/atomic-file.ts'
 import { flipsOf } from './flips.ts'
 import {
   batchOf,
@@ -225,6 +227,21 @@ describe('journaled records of a log that is', () => {
       await overwrite(copy, path, flipped)
       expect(await recovered(createWorld(copy)), place).toEqual(['a', 'b', 'replaces'])
     }
+  })
+
+  it('truncated do not overwrite checkpointed records if the journal loses its end, and with it the barrier', async () => {
+    const { world, files, dir, log } = await started()
+    await put(log, 'diverged')
+    const [{ path }] = (await journalFiles(files, DATA)) as [{ path: string; salt: Buffer }]
+    const withoutBarrier = await readWhole(files, path)
+    const truncated = (await dir.truncateLog(log, 2)).log
+    world.time.advance(2000)
+    for (const value of ['c', 'd']) await put(truncated, value)
+    await truncated.checkpoint()
+    const after = crashed(world)
+    await after.files.remove(path)
+    await writeFileAtomic(after.files, `${DATA}/journal`, basename(path), withoutBarrier)
+    expect(await recovered(after)).toEqual(['a', 'b', 'c', 'd'])
   })
 
   it('reset are not replayed into its successor', async () => {
