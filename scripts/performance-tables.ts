@@ -162,8 +162,8 @@ export function publishedQueues(file: 'queues.json' | 'job-results.json'): strin
   return `${runOf(report)}${loadWarning(report)}\n\n${queueTable(report)}`
 }
 
-export function publishedBroadcast(): string {
-  const report = readReport(join(BENCHMARKS, 'broadcast.json'))
+export function publishedComparison(file: 'broadcast.json' | 'single-jobs.json'): string {
+  const report = readReport(join(BENCHMARKS, file))
   return `${runOf(report)}${loadWarning(report)}\n\n${ratioTable(report.results)}`
 }
 
