@@ -78,6 +78,8 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
       this.#failure = error instanceof TidemarkError ? error : options.unreachable(error.message)
     })
     this.#socket.on('close', () => this.#closed())
+    // Like an idle gRPC channel, a call stream must not keep the process alive. The timer of a pending call does.
+    if (method === 'CallStream') this.#socket.unref()
     watchConnection(this.#socket, {
       ...options.watch,
       isAwaited: () => this.#unsent !== undefined || this.#pendingCount > 0,

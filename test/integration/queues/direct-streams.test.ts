@@ -1,9 +1,12 @@
 /** Workers and waits for results use direct streams, and fall back to gRPC with an older node. */
+import { execFile } from 'node:child_process'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { json, type Tidemark } from '../../../client/index.ts'
 import { CallStream, STREAMED_WAIT_MS_MAX } from '../../../client/transport/call-stream.ts'
 import { DirectStream } from '../../../protocol/direct-client.ts'
+import { startTidemark } from '../../../testing/index.ts'
 import { usePlace } from '../../faults/support.ts'
 import { extractVersion } from '../../promises/history.ts'
 import { TOPOLOGIES } from '../topologies.ts'
@@ -67,6 +70,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await cluster.admin.admin.users.deleteToken('app', 'test')
     expect(await working).toMatchObject([{ reason: { code: 'UNAUTHENTICATED' } }])
   })
+})
+
+it('lets a program that only looks up jobs exit without closing its connection', async () => {
+  await using node = await startTidemark()
+  const program = `
+    const { connect } = await import('${new URL('../../../client/index.ts', import.meta.url).href}')
+    const queue = (await connect(${node.port})).queue('missing', { group: 'g' })
+    for (let count = 0; count < 20; count++) await queue.status({ partition: 0, offset: 0 }).catch(() => {})
+    console.log('done')`
+  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], { timeout: 60_000 })
+  expect(stdout).toBe('done\n')
 })
 
 describe('an older node', () => {
