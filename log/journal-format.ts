@@ -94,6 +94,8 @@ function batchesIn(content: Buffer, from: number, end: number): Buffer[] | undef
 export interface DecodedJournal {
   /** The intact records, without sync marks. */
   readonly records: JournalRecord[]
+  /** The indexes of the records that follow skipped bytes. */
+  readonly gaps: ReadonlySet<number>
   /** The number of torn or corrupt bytes before the last intact record. */
   readonly skippedBytes: number
   /** Whether some of the skipped bytes had been durable. */
@@ -102,6 +104,7 @@ export interface DecodedJournal {
 
 export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
   const records: JournalRecord[] = []
+  const gaps = new Set<number>()
   let skippedBytes = 0
   let expectedAt = 0
   let firstSkippedAt = Number.POSITIVE_INFINITY
@@ -114,6 +117,7 @@ export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
     if (isIntact) {
       const target = content.toString('latin1', at + TARGET_AT, dataAt)
       const position = content.readUIntBE(at + POSITION_AT, POSITION_BYTES)
+      if (at > expectedAt) gaps.add(records.length)
       if (target === '') syncedBytes = position
       else records.push({ target, position, data })
       if (at > expectedAt) firstSkippedAt = Math.min(firstSkippedAt, expectedAt)
@@ -122,5 +126,5 @@ export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
     }
     at = content.indexOf(salt, isIntact ? end : at + 1)
   }
-  return { records, skippedBytes, isCorrupt: firstSkippedAt < syncedBytes }
+  return { records, gaps, skippedBytes, isCorrupt: firstSkippedAt < syncedBytes }
 }

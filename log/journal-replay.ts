@@ -1,10 +1,16 @@
 /**
  * Copies the journal that a crashed process left behind to the segment files, and removes it. This runs before any log is opened, so log
  * recovery does not know about the journal. Replay is idempotent: it writes the same bytes to the same positions.
+ *
+ * If damage has removed a barrier, the records that it cancelled are replayed. The log may then return to its state before the truncation,
+ * which replication detects as a divergence. It must not get newer batches after the cancelled ones, because replicas compare only the
+ * leader epochs at their ends.
  */
+import { AT, readBaseOffset, readLeaderEpoch } from '../protocol/batch-header.ts'
+import { totalBytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { readSmallFile } from '../runtime/atomic-file.ts'
-import type { Files, Runtime } from '../runtime/runtime.ts'
+import type { FileHandle, Files, Runtime } from '../runtime/runtime.ts'
 import { forEachConcurrently } from '../runtime/concurrently.ts'
 import { isDiskFull } from './directory-health.ts'
 import type { DirectoryOwner } from './directory-owner.ts'
@@ -73,14 +79,18 @@ async function replayFiles({ files, log }: Runtime, options: ReplayOptions, foun
   const { dataDir, topics, names, damaged } = options
   const directory = `${dataDir}/${JOURNAL_DIRECTORY}`
   const runs: Runs = new Map(names.map((name) => [name, new Map()]))
+  const epochsBeforeGap = new Map<string, number>()
   let journalBytes = 0
   for (const { path, salt } of found) {
     const content = await readSmallFile(files, path)
     if (content === undefined) throw new TidemarkError('DATA_DIR_INVALID', `${path} is too large to be a journal file`)
-    const { records, skippedBytes, isCorrupt } = decodeRecords(content, salt)
+    const { records, gaps, skippedBytes, isCorrupt } = decodeRecords(content, salt)
     if (skippedBytes > 0) log.warn('journal.records-skipped', { path, skippedBytes })
     if (isCorrupt) await damaged(`${skippedBytes} bytes of ${path} were corrupt`)
-    for (const record of records) addRecord(runs, record)
+    for (const [at, record] of records.entries()) {
+      if (gaps.has(at)) noteGap(runs, epochsBeforeGap)
+      if (continuesLog(record, epochsBeforeGap)) addRecord(runs, record)
+    }
     journalBytes += content.length
   }
   const segments = [...runs].flatMap(([name, byFile]) =>
@@ -102,6 +112,23 @@ async function replayFiles({ files, log }: Runtime, options: ReplayOptions, foun
     await files.syncDirectory(directory)
   }
   log.info('journal.replayed', { bytes: journalBytes, segmentCount: segments.length })
+}
+
+/** Notes the leader epoch of each log's last batch before skipped bytes, which may have held a barrier. */
+function noteGap(runs: Runs, epochsBeforeGap: Map<string, number>): void {
+  for (const [name, byFile] of runs) {
+    const last = [...byFile.values()].at(-1)?.at(-1)?.data.at(-1)
+    if (last !== undefined) epochsBeforeGap.set(name, readLeaderEpoch(last))
+  }
+}
+
+/** After skipped bytes, a log continues only with a barrier, or in the same leader epoch, which shows that it was not truncated. */
+function continuesLog({ target, data: [first] }: JournalRecord, epochsBeforeGap: Map<string, number>): boolean {
+  const [name = ''] = target.split('/')
+  const epoch = epochsBeforeGap.get(name)
+  if (epoch !== undefined && first !== undefined && readLeaderEpoch(first) !== epoch) return false
+  epochsBeforeGap.delete(name)
+  return true
 }
 
 function addRecord(runs: Runs, { target, position, data }: JournalRecord): void {
@@ -133,11 +160,30 @@ async function writeRuns(files: Files, directory: string, file: string, runs: re
   try {
     for (const run of runs) {
       const { data, position } = partFrom(run, finalBytes)
-      if (data.length > 0) await handle.write(data, position)
+      if (data.length === 0) continue
+      if (position < stat.sizeBytes) await truncateAtConflict(handle, data, position)
+      await handle.write(data, position)
     }
     await handle.datasync()
   } finally {
     await handle.close()
+  }
+}
+
+/** Truncates the segment where it has another leader's batch in the place of one of `batches`. Its later batches continue that one. */
+async function truncateAtConflict(handle: FileHandle, batches: readonly Buffer[], position: number): Promise<void> {
+  const stored = Buffer.allocUnsafe(totalBytes(batches))
+  const storedBytes = await handle.read(stored, 0, stored.length, position)
+  let at = 0
+  for (const batch of batches) {
+    if (at + AT.attributes > storedBytes) return
+    // A single corrupt field is not a conflict. The replay repairs it.
+    const isConflict =
+      readBaseOffset(stored, at) === readBaseOffset(batch) &&
+      readLeaderEpoch(stored, at) !== readLeaderEpoch(batch) &&
+      stored.readUInt32BE(at + AT.crc) !== batch.readUInt32BE(AT.crc)
+    if (isConflict) return handle.truncate(position + at).then(() => handle.datasync())
+    at += batch.length
   }
 }
 
