@@ -3,7 +3,7 @@
  *
  * The write loop takes the queued batches and writes them with one call, either directly to the active segment or to the data directory's
  * journal. Journaled batches stay in memory until they are stored in the segment. Jobs that change the set of files (`run`) execute between
- * two writes, so they never see a partial write. Journal writes continue while the loop stores batches or writes a periodic checkpoint.
+ * two writes, so they never see a partial write. Journal writes continue while the loop stores batches, checkpoints or applies retention.
  *
  * ```
  * syncedOffset <= storedOffset                            in the segment files: durable, and in the page cache
@@ -73,7 +73,7 @@ export class LogWriter implements JournalSource {
   #journaled: CachedBatch[] = []
   #journaledBytes = 0
   readonly #jobs: (() => Promise<void>)[] = []
-  /** Wakes `#whileJournaling`. */
+  /** Wakes `whileJournaling`. */
   #onQueued: (() => void) | undefined
   #isWriterDue = false
   #isWriting = false
@@ -154,20 +154,36 @@ export class LogWriter implements JournalSource {
 
   /** Writes a checkpoint that covers the data written so far. Unlike `run`, it does not delay appends that can use the journal. */
   checkpoint(): Promise<void> {
-    return this.#enqueue(() => this.#whileJournaling(this.#runSynced(() => this.#segments.checkpoint(this.storedOffset))))
+    return this.#enqueue(() => this.#checkpoint())
+  }
+
+  /**
+   * Runs a `job` that only reads the segments, which end at `storedOffset` and do not change meanwhile. Unlike `run`, it needs no fsync and
+   * does not delay appends that can use the journal.
+   */
+  inspect(job: () => Promise<void>): Promise<void> {
+    return this.#enqueue(() => this.whileJournaling(this.#storeUnlessFull().then(job)))
+  }
+
+  #checkpoint(): Promise<void> {
+    return this.whileJournaling(this.#runSynced(() => this.#segments.checkpoint(this.storedOffset)))
   }
 
   async #runSynced(job: () => Promise<void>): Promise<void> {
-    await this.#storeJournaled().catch((error: unknown) => {
-      if (!isDiskFull(error)) throw error
-    })
+    await this.#storeUnlessFull()
     await this.#syncAndRelease()
     await job()
   }
 
+  #storeUnlessFull(): Promise<void> {
+    return this.#storeJournaled().catch((error: unknown) => {
+      if (!isDiskFull(error)) throw error
+    })
+  }
+
   /** Stores the batches that have been journaled so far in the segment, without syncing it. */
   store(): Promise<void> {
-    return this.#enqueue(() => this.#whileJournaling(this.#storeJournaled()))
+    return this.#enqueue(() => this.whileJournaling(this.#storeJournaled()))
   }
 
   /** Makes the journaled batches durable in the segment. Writes continue during the fsync. */
@@ -279,8 +295,9 @@ export class LogWriter implements JournalSource {
       const active = this.#segmentForJournal()
       const isJournaled = active !== undefined && (await this.#writeToJournal(active))
       if (!isJournaled) await this.#writeDirectly()
+      else if (this.#needsCheckpoint() && !this.#isStopped) await this.#checkpoint()
       else if (this.#journaledBytes >= JOURNALED_BYTES_MAX || this.#journaled.length >= JOURNALED_BATCHES_MAX)
-        await this.#whileJournaling(this.#storeJournaled())
+        await this.whileJournaling(this.#storeJournaled())
     } catch (error) {
       if (!this.#isStopped) await this.#writeFailed(error)
     }
@@ -288,9 +305,9 @@ export class LogWriter implements JournalSource {
 
   /**
    * Journals the queued batches until `work` has ended, and then settles like it. `work` must not replace the active segment. Without this,
-   * one log's file I/O would delay every request that includes it, and a follower's whole fetch.
+   * one log's file I/O would delay every request that includes it, and a follower's whole fetch. Call it only from the write loop or a job.
    */
-  async #whileJournaling(work: Promise<void>): Promise<void> {
+  async whileJournaling(work: Promise<void>): Promise<void> {
     const state = { hasEnded: false }
     const ended = (): void => {
       state.hasEnded = true
@@ -306,7 +323,7 @@ export class LogWriter implements JournalSource {
     return work
   }
 
-  /** Returns the active segment if the whole queue can be journaled: it is small, and will go to that segment with no roll or checkpoint. */
+  /** Returns the active segment if the whole queue can be journaled: it is small, and will go to that segment with no roll or new gaps. */
   #segmentForJournal(): Segment | undefined {
     const { active } = this.#segments
     if (active?.active === undefined || this.#queuedBytes > JOURNAL_WRITE_BYTES_MAX) return undefined
@@ -314,7 +331,7 @@ export class LogWriter implements JournalSource {
       active.sizeBytes + this.#journaledBytes + this.#queuedBytes <= this.#log.config.segmentBytes &&
       isWithin(active, this.#queue[0] as CachedBatch) &&
       isWithin(active, this.#queue.at(-1) as CachedBatch)
-    if (!fits || this.#needsCheckpoint()) return undefined
+    if (!fits || this.#segments.hasUncheckpointedGaps) return undefined
     const isTiny = this.#queuedBytes <= TINY_WRITE_BYTES && this.#log.config.durability === 'fsync'
     return this.#parts.journal.accepts(this, isTiny) && !this.isRollDueByAge() ? active : undefined
   }
@@ -458,6 +475,8 @@ export class LogWriter implements JournalSource {
     await this.#file.whenSynced()
     // Keep the file open while an fsync is running. After a failure, an fsync of rolled-back data may still be in progress.
     if (!this.#file.isSyncing) this.#file.releaseFile()
+    // After a failure, `whenSynced` resolves without an fsync. No checkpoint may follow, because a replay skips the bytes that it covers.
+    this.#parts.health.checkNotFailed()
   }
 
   /** Called when the write loop or an fsync ends, and on `stop`. Once both are idle, it resolves `whenIdle`. */

@@ -54,7 +54,8 @@ export class LogRetention {
   /** Deletes the segments below `highWatermark` that exceed the retention limits, and returns their count. */
   async apply(highWatermark: number): Promise<number> {
     let deleteCount = 0
-    if (this.#segments.active === undefined) return 0
+    // Most checks find nothing to delete, and must not pause the appends.
+    if (this.#segments.active === undefined || (await this.#findExpired(highWatermark, this.#log.config)) === undefined) return 0
     await this.#writer.run(async () => {
       const { config } = this.#log
       if (!isRetentionLimited(config)) return
@@ -72,13 +73,19 @@ export class LogRetention {
   /** The offset below which `apply` would delete records under `config`, with the time and size limits multiplied by `share`. */
   async offsetAt(highWatermark: number, share: number, config: TopicConfig): Promise<number> {
     const { logStartOffset } = this.#log
-    if (this.#segments.active === undefined || !isRetentionLimited(config)) return logStartOffset
+    if (this.#segments.active === undefined) return logStartOffset
     const limits = { ...config, retentionMs: config.retentionMs * share, retentionBytes: config.retentionBytes * share }
-    let offset = logStartOffset
-    await this.#writer.run(async () => {
-      const [segments, endOffset] = [this.#segments.all, this.#writer.writtenOffset]
-      const count = await expiredSegmentCount(segments, limits, highWatermark, endOffset, this.#time.atLeast() ?? 0)
-      offset = Math.max(offset, segments[count]?.baseOffset ?? endOffset)
+    return Math.max(logStartOffset, (await this.#findExpired(highWatermark, limits)) ?? 0)
+  }
+
+  /** The end offset of the segments that exceed the limits of `config`, or undefined if none does. */
+  async #findExpired(highWatermark: number, config: TopicConfig): Promise<number | undefined> {
+    if (!isRetentionLimited(config)) return undefined
+    let offset: number | undefined
+    await this.#writer.inspect(async () => {
+      const [segments, endOffset] = [this.#segments.all, this.#writer.storedOffset]
+      const count = await expiredSegmentCount(segments, config, highWatermark, endOffset, this.#time.atLeast() ?? 0)
+      if (count > 0) offset = segments[count]?.baseOffset ?? endOffset
     })
     return offset
   }
@@ -108,7 +115,8 @@ export class LogRetention {
   }
 
   async #moveStart(offset: number, deleteCount: number): Promise<void> {
-    await this.#segments.moveLogStart(offset, deleteCount, this.#writer.storedOffset, this.#log.config.fileDeleteDelayMs)
+    const { fileDeleteDelayMs } = this.#log.config
+    await this.#writer.whileJournaling(this.#segments.moveLogStart(offset, deleteCount, this.#writer.storedOffset, fileDeleteDelayMs))
     this.#log.notifyProgress(false)
   }
 }

@@ -67,6 +67,20 @@ async function isRefusedByOlderReleases({ files }: TestWorld): Promise<boolean> 
   return parseJsonFile(await readWhole(files, `${DATA}/meta.properties.json`)) === undefined
 }
 
+/** Blocks the next checkpoint before its last step, until `released` is resolved. */
+function holdCheckpoint({ files }: TestWorld) {
+  const [reached, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const rename = files.rename.bind(files)
+  files.rename = async (from, to) => {
+    if (to.endsWith('checkpoint.json')) {
+      reached.resolve()
+      await released.promise
+    }
+    return rename(from, to)
+  }
+  return { reached, released }
+}
+
 describe('the journal', () => {
   it('makes appends to 100 logs durable with one write and one fsync', async () => {
     const { world, files, logs } = await started(CONFIG, {}, 100)
@@ -109,18 +123,45 @@ describe('the journal', () => {
     expect(files.counts.get('datasync')).toBe(1)
   })
 
+  it('needs no fsync for a retention check that deletes nothing', async () => {
+    const { files, logs, log } = await started()
+    await putAll(logs, 'c')
+    files.counts.clear()
+    expect([await log.applyRetention(3), await log.retentionOffset(3, 0.5)]).toEqual([0, 0])
+    expect(files.counts.get('datasync')).toBeUndefined()
+  })
+
+  it('acknowledges appends while the log start offset advances, and keeps them after a crash', async () => {
+    const { world, files, logs, log } = await started()
+    await putAll(logs, 'c')
+    const { reached, released } = holdCheckpoint(world)
+    const deleted = log.deleteRecordsBefore(1)
+    await reached.promise
+    log.append(batchOf(['d']), { leaderEpoch: 0 })
+    await turns()
+    expect(log.flushedOffset).toBe(4)
+    expect(await recovered(createWorld(files.imageAfterCrash({ keep: () => false })))).toEqual(['a', 'b', 'c', 'd'])
+    released.resolve()
+    await deleted
+    expect(await recovered(crashed(world))).toEqual(['b', 'c', 'd'])
+  })
+
+  it('acknowledges appends during the checkpoint that follows 64 MiB', async () => {
+    const { world, log } = await started(configOf({ segmentBytes: 1 << 28, maxMessageBytes: 1 << 24 }))
+    const { reached, released } = holdCheckpoint(world)
+    for (let count = 0; count < 8; count++) await put(log, 'x'.repeat(1 << 23))
+    log.append(batchOf(['c']), { leaderEpoch: 0 })
+    await reached.promise
+    log.append(batchOf(['d']), { leaderEpoch: 0 })
+    await turns()
+    expect(log.flushedOffset).toBe(12)
+    released.resolve()
+  })
+
   it('acknowledges appends during a checkpoint, and keeps them after a crash during or after it', async () => {
     const { world, files, logs, log } = await started()
     await putAll(logs, 'c')
-    const [reached, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-    const rename = files.rename.bind(files)
-    files.rename = async (from, to) => {
-      if (to.endsWith('checkpoint.json')) {
-        reached.resolve()
-        await released.promise
-      }
-      return rename(from, to)
-    }
+    const { reached, released } = holdCheckpoint(world)
     const checkpointed = log.checkpoint()
     await reached.promise
     for (const value of ['d', 'e']) log.append(batchOf([value]), { leaderEpoch: 0 })
@@ -244,6 +285,26 @@ describe('journaled records of a log that is', () => {
     expect(await recovered(after)).toEqual(['a', 'b', 'c', 'd'])
   })
 
+  it.each(['its end', 'a block'])('truncated are not joined with later records if the journal loses %s with the barrier', async (part) => {
+    const { world, files, dir, log } = await started()
+    await put(log, 'X')
+    const [{ path }] = (await journalFiles(files, DATA)) as [{ path: string; salt: Buffer }]
+    const barrierAt = (await readWhole(files, path)).length
+    const truncated = (await dir.truncateLog(log, 2)).log
+    // Without the journal, the new records are only in the segment.
+    if (part === 'its end') world.time.advance(2000)
+    let lastAt = 0
+    for (const value of ['c', 'd']) {
+      lastAt = (await readWhole(files, path)).length
+      truncated.append(batchOf([value]), { leaderEpoch: 1 })
+      await truncated.flush()
+    }
+    const after = crashed(world)
+    await overwrite(after.files, path, Buffer.alloc(lastAt - barrierAt), barrierAt)
+    const reopened = await openLog(await openDir(after), 0)
+    expect([await valuesOf(reopened), reopened.latestEpoch]).toEqual([['a', 'b', 'X'], 0])
+  })
+
   it('reset are not replayed into its successor', async () => {
     const { world, dir, log } = await started()
     await put(log, 'old')
@@ -353,6 +414,21 @@ describe('the journal on a faulty disk', () => {
     expect(files.openHandleCount).toBe(0)
     const reopened = await openDir(crashed(world))
     for (const { partition } of logs) expect(await valuesOf(await openLog(reopened, partition))).toEqual(['a', 'b', 'c'])
+  })
+
+  it('writes no checkpoint for unsynced batches if the disk fails while later ones are being stored', async () => {
+    const { world, files, dir, logs, log } = await started()
+    await putAll(logs, 'c')
+    await log.storeJournaled()
+    await putAll(logs, 'd')
+    const takeFault = files.takeFault.bind(files)
+    files.takeFault = (operation, path) => {
+      if (operation === 'write' && path.endsWith(SEGMENT)) dir.health.fail('the fsync of another log failed', new Error('EIO'))
+      return takeFault(operation, path)
+    }
+    await expect(log.checkpoint()).rejects.toMatchObject({ code: 'STORAGE_FAILED' })
+    expect(await files.stat(`${log.directory}/checkpoint.json`)).toBeUndefined()
+    expect(await recovered(crashed(world))).toEqual(['a', 'b', 'c', 'd'])
   })
 
   it('falls back to the segments while no journal file can be created', async () => {
