@@ -1,8 +1,12 @@
 /**
  * Delays the removal of deleted files that may still have readers. Files are renamed immediately and removed later, or at the next start.
+ *
+ * Delayed removals delete one file at a time. Deleting a large file can take seconds, so the partitions of a deleted topic would otherwise
+ * occupy all I/O threads, and every write of the node would wait for them.
  */
 import { isError } from '../runtime/identity.ts'
 import type { Files, Log, Timer, Timers } from '../runtime/runtime.ts'
+import { LOG_SUFFIX } from './file-names.ts'
 
 /** The backoff after a delayed removal has failed. */
 const RETRY_MS = 60_000
@@ -16,7 +20,8 @@ export class Trash {
   readonly #log: Log
   readonly #onRemoval: OnRemoval | undefined
   readonly #pending = new Set<Timer>()
-  readonly #removing = new Set<Promise<void>>()
+  /** Resolves when the removals that are due have ended. */
+  #removing: Promise<void> = Promise.resolve()
   #isClosed = false
 
   constructor(files: Files, timers: Timers, log: Log, onRemoval?: OnRemoval) {
@@ -57,18 +62,28 @@ export class Trash {
     this.#isClosed = true
     for (const timer of this.#pending) timer.cancel()
     this.#pending.clear()
-    await Promise.all(this.#removing)
+    await this.#removing
   }
 
   #removeAfter(trashPath: string, delayMs: number): void {
     const timer = this.#timers.after(delayMs, () => {
       this.#pending.delete(timer)
-      const removing = this.removeNow(trashPath).then((isRemoved) => {
-        this.#removing.delete(removing)
-        if (!isRemoved && !this.#isClosed) this.#removeAfter(trashPath, RETRY_MS)
-      })
-      this.#removing.add(removing)
+      this.#removing = this.#removing.then(() => this.#removeDue(trashPath))
     })
     this.#pending.add(timer)
+  }
+
+  async #removeDue(trashPath: string): Promise<void> {
+    // `removeNow` reports the error if it persists.
+    await this.#removeSegments(trashPath).catch(() => {})
+    if (this.#isClosed) return
+    if (!(await this.removeNow(trashPath)) && !this.#isClosed) this.#removeAfter(trashPath, RETRY_MS)
+  }
+
+  /** Removes the large files of a partition directory in sequence, because `removeTree` would remove them concurrently. */
+  async #removeSegments(path: string): Promise<void> {
+    if (this.#isClosed || (await this.#files.stat(path))?.isDirectory !== true) return
+    for (const name of await this.#files.list(path))
+      if (name.includes(LOG_SUFFIX) && !this.#isClosed) await this.#files.remove(`${path}/${name}`)
   }
 }
