@@ -80,6 +80,7 @@ export interface PendingSettlement {
   mayBeApplied: boolean
   /** The error of the last failed request. */
   lastError?: TidemarkError
+  readonly promise: Promise<void>
   readonly resolve: () => void
   readonly reject: (error: TidemarkError) => void
 }

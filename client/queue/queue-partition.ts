@@ -37,6 +37,11 @@ export class QueuePartition {
     this.partition = partition
   }
 
+  /** The settlements that the node has not confirmed yet. */
+  get pending(): PendingSettlement[] {
+    return [...(this.immediate?.settlements ?? []), ...this.unsent]
+  }
+
   get isSettled(): boolean {
     return this.unsent.length === 0 && this.immediate === undefined && !this.mustLeave
   }

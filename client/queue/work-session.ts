@@ -156,7 +156,8 @@ export class WorkSession<K, V> {
     for (let [lease] = this.#suspects; lease !== undefined; [lease] = this.#suspects) {
       await this.#worker.startAlone(lease)
       await this.#handle(lease)
-      await this.#settled()
+      await this.#committer?.idle()
+      await this.#worker.confirmed()
       this.#suspects.shift()
     }
     this.#worker.schedule()

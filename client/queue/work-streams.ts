@@ -11,6 +11,9 @@ import type { InFlightRequest } from './queue-partition.ts'
  */
 const PARTITIONS_PER_STREAM = 250
 
+/** Deadlines are polled, because that of a settlement is much earlier than that of a long poll which was sent before it. */
+const TIMEOUT_CHECK_MS = 1000
+
 export interface WorkStreamEvents {
   onResponse(request: InFlightRequest, response: WorkResponse): void
   onLost(request: InFlightRequest, error: TidemarkError): void
@@ -55,7 +58,7 @@ export class WorkStreams {
       onLost: (requests, error) => {
         for (const request of requests) this.#events.onLost(request, error)
       },
-      nextCheckMs: () => Math.min(...[...stream.pendingRequests.values()].map(({ deadlineMs }) => deadlineMs)) - clock.monotonic(),
+      nextCheckMs: () => TIMEOUT_CHECK_MS,
       checkTimeouts: () => {
         const nowMs = clock.monotonic()
         if (stream.pendingRequests.values().some(({ deadlineMs }) => deadlineMs <= nowMs)) stream.timeOut()

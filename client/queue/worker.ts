@@ -23,7 +23,7 @@ import { BlockDetector } from '../block-detector.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import { partitionError } from '../leader-calls.ts'
-import { backoffMs, cancelled, withRetries } from '../../protocol/retry.ts'
+import { backoffMs, cancelled, waitAtMost, withRetries } from '../../protocol/retry.ts'
 import type { Codec } from '../topic.ts'
 import { encodeProgress, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
@@ -169,9 +169,27 @@ export class Worker {
    * node cannot be notified, the job is released.
    */
   async startAlone(lease: Lease): Promise<void> {
-    await this.drained()
+    await this.confirmed()
     if (lease.state !== 'waiting') return
-    await this.settle(lease, JobOutcome.EXTEND, { afterMs: this.#settings.leaseMs, isStart: true }).catch(() => this.release(lease))
+    const started = this.settle(lease, JobOutcome.EXTEND, { afterMs: this.#settings.leaseMs, isStart: true })
+    if (!(await this.#succeedsWithinLease(lease, started))) this.release(lease)
+  }
+
+  /**
+   * Waits for the pending settlements, but for each only until its lease expires. Unlike `drained`, it ignores later requests, so that one
+   * busy or unavailable partition does not block the others.
+   */
+  async confirmed(): Promise<void> {
+    const settlements = this.#partitions.flatMap(({ pending }) => pending)
+    await Promise.all(settlements.map(({ lease, promise }) => this.#succeedsWithinLease(lease, promise)))
+  }
+
+  async #succeedsWithinLease({ untilMs }: Lease, settled: Promise<void>): Promise<boolean> {
+    const { clock, timers } = this.#client.runtime
+    let hasSucceeded = false
+    const ended = settled.then(() => (hasSucceeded = true)).catch(() => {})
+    await waitAtMost(timers, Math.max(0, untilMs - clock.monotonic()), ended)
+    return hasSucceeded
   }
 
   /** Releases the jobs that have not started, except suspect jobs, which are waiting to run alone. */
@@ -192,7 +210,20 @@ export class Worker {
     const { promise, resolve, reject } = createDeferred<void>()
     const nowMs = this.#client.runtime.clock.monotonic()
     const deadlineMs = Math.max(nowMs + this.#client.requestTimeoutMs, lease.untilMs)
-    const settlement = { lease, outcome, afterMs, reason, isStart, transaction, signal, deadlineMs, mayBeApplied: false, resolve, reject }
+    const settlement = {
+      lease,
+      outcome,
+      afterMs,
+      reason,
+      isStart,
+      transaction,
+      signal,
+      deadlineMs,
+      mayBeApplied: false,
+      promise,
+      resolve,
+      reject,
+    }
     this.#partitions.find(({ partition }) => partition === lease.partition)?.unsent.push(settlement)
     this.schedule()
     return promise
@@ -255,8 +286,7 @@ export class Worker {
     for (const timer of this.#timers) timer.cancel()
     this.#streams.close()
     const closed = new TidemarkError('CLOSED', 'the worker was closed')
-    for (const partition of this.#partitions)
-      for (const settlement of [...(partition.immediate?.settlements ?? []), ...partition.unsent]) settlement.reject(closed)
+    for (const partition of this.#partitions) for (const settlement of partition.pending) settlement.reject(closed)
     for (const lease of [...this.#leases]) {
       if (!lease.isInTransaction) this.warnings.unfinished(lease, false)
       lease.abort(closed)

@@ -26,7 +26,7 @@ export interface RequestStreamOwner<Request, Response> {
   onResponse(request: Request, response: Response): void
   /** No response will arrive for these requests. The node may have executed them. */
   onLost(requests: readonly Request[], error: TidemarkError): void
-  /** The delay until the next call to `checkTimeouts`. Called only while requests are pending. */
+  /** The delay until the next call to `checkTimeouts`. Called only while requests are pending. A new request does not shorten it. */
   nextCheckMs(): number
   /** Checks the pending requests, and calls `timeOut` if one is overdue. */
   checkTimeouts(): void

@@ -61,6 +61,20 @@ describe('a worker', () => {
       expect(begun).toEqual(['b 0 2'])
     }))
 
+  it('resends a lost acknowledgement within the lease, although a long poll on its stream has a later deadline', () =>
+    play({}, async (s) => {
+      const { begun, work } = crewOf(s, 9000)
+      work('a')
+      await until(s, () => s.cluster.leaderOf('__queue_state') !== undefined)
+      await s.advance(1000)
+      let sentCount = 0
+      s.cluster.network.hold(({ from, path }) => from === 'a' && path.endsWith('/WorkStream') && begun.length > 0 && sentCount++ === 0)
+      await s.send(1)
+      await s.advance(6000)
+      expect(await s.cluster.run(s.admin.queues.describe({ topic: TOPIC }))).toMatchObject([{ completed: 1 }])
+      expect(begun).toEqual(['a 0 1'])
+    }))
+
   it('that starts during an outage waits for longer than the request timeout', () =>
     play({}, async (s) => {
       const { begun, work } = crewOf(s)
@@ -121,6 +135,73 @@ describe('a job that crashes its worker', () => {
       const queues = await s.cluster.run(s.admin.queues.describe({ topic: 'wide' }))
       expect(queues.map(({ completed, deadLettered }) => [completed, deadLettered]).join(' ')).toBe('3,0 2,1 3,0 3,0')
       expect(crashCount).toBe(2)
+    }))
+})
+
+describe.each(['work', 'receive'] as const)('suspects in %s', (method) => {
+  /** Creates a topic in which partition 0 has `count` suspects. */
+  async function withSuspects(s: Scenario, count: number) {
+    await s.cluster.run(s.admin.createTopic('wide', { partitions: 3, replicas: 3 }))
+    const producer = s.cluster.openClient('p').tm.producer()
+    const send = (partition: number, length: number) =>
+      s.cluster.run(
+        producer.send(
+          'wide',
+          Array.from({ length }, () => ({ value: 'job', partition })),
+        ),
+      )
+    await send(0, count)
+    for (const name of ['x', 'y']) {
+      const { tm, process } = s.cluster.openClient(name)
+      const started: unknown[] = []
+      void tm.queue('wide', { group: 'crew' }).work((job) => started.push(job) && forever(), { concurrency: 100, lease: LEASE_MS })
+      await until(s, () => started.length === count)
+      process.kill()
+    }
+    return send
+  }
+
+  /** Starts the worker `a`, whose jobs take 100 ms, and returns the partitions of the jobs that it has finished. */
+  function startWorker(s: Scenario, onJob: (partition: number) => void): number[] {
+    const { tm, process } = s.cluster.openClient('a')
+    const queue = tm.queue('wide', { group: 'crew' })
+    const finished: number[] = []
+    const handle = async ({ partition }: Job<Buffer, Buffer>): Promise<void> => {
+      onJob(partition)
+      await new Promise<void>((resolve) => void process.timers.after(100, resolve))
+      finished.push(partition)
+    }
+    const receive = async (): Promise<void> => {
+      for await (const job of queue.receive({ max: 10, lease: LEASE_MS })) await handle(job).then(() => void job.ack().catch(() => {}))
+    }
+    void (method === 'work' ? queue.work(handle, { concurrency: 10, lease: LEASE_MS, onError() {} }) : receive())
+    return finished
+  }
+
+  function cutOff(s: Scenario, partition: number): void {
+    const leader = s.cluster.leaderOf('wide', partition)?.host
+    s.cluster.network.hold(({ from, to, path }) => from === 'a' && to === leader && path === '/tidemark.v1.Queues/WorkStream')
+  }
+
+  it('wait for an acknowledgement to an unreachable leader only until its lease has expired', () =>
+    play({}, async (s) => {
+      const send = await withSuspects(s, 5)
+      await send(1, 1)
+      const finished = startWorker(s, (partition) => partition === 1 && cutOff(s, 1))
+      await s.advance(3 * LEASE_MS)
+      expect(finished).toEqual([1, 0, 0, 0, 0, 0])
+    }))
+
+  it('whose leader is unreachable delay other jobs only until their leases have expired', () =>
+    play({}, async (s) => {
+      const send = await withSuspects(s, 5)
+      const finished = startWorker(s, () => {})
+      await s.advance(LEASE_MS / 2)
+      cutOff(s, 0)
+      await s.advance(LEASE_MS)
+      await send(1, 3)
+      await s.advance(2 * LEASE_MS)
+      expect(finished).toEqual([1, 1, 1])
     }))
 })
 
