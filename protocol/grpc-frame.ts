@@ -33,6 +33,7 @@ export function writeFrame(
   frame: readonly Buffer[],
   written: (error?: Error | null) => void,
 ): boolean {
+  if (frame.length === 1) return stream.write(frame[0], written)
   let isBelowHighWaterMark = true
   stream.cork()
   for (const [index, buffer] of frame.entries())

@@ -2,12 +2,13 @@
  * Zero-copy codecs for the messages that carry record batches.
  *
  * `ProduceRequest` and `FetchResponse` have handwritten codecs: decoding returns slices of the received message, and encoding passes the
- * batches as separate pieces. The wire format is identical to that of the generated code, which a property test verifies. All other
- * messages use the generated code.
+ * batches as separate pieces. A streamed `FetchRequest` has a handwritten encoder, because a consumer at the end of the log sends one per
+ * batch. Property tests verify compatibility with the generated code, which all other messages use.
  */
 import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
 import type * as grpc from '@grpc/grpc-js'
 import { thrownMessage } from '../runtime/identity.ts'
+import { totalBytes } from './buffers.ts'
 import { TidemarkError } from './errors.ts'
 import { ErrorDetail } from './gen/tidemark/v1/errors.ts'
 import {
@@ -16,12 +17,13 @@ import {
   type DeleteRecordsResponse,
   type DescribeLogsRequest,
   type DescribeLogsResponse,
-  FetchRequest,
+  type FetchRequest,
   type ListOffsetsRequest,
   type ListOffsetsResponse,
   LogService,
   ProduceResponse,
 } from './gen/tidemark/v1/log.ts'
+import { FieldWriter } from './protobuf-fields.ts'
 import { FIELDS_MAX } from './request-bounds.ts'
 import { scatter } from './scatter-message.ts'
 
@@ -62,6 +64,8 @@ export type FetchRequestMessage = FetchRequest
 
 const WIRE = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const
 
+/** The typical encoded size of a message's own fields, and of each partition's. */
+const ENTRY_BYTES = 48
 const NO_BYTES: Buffer = Buffer.alloc(0)
 
 export function encodeProduceRequest(message: ProduceRequestMessage): Buffer {
@@ -124,26 +128,49 @@ function decodePartitionProduce(bytes: Buffer): PartitionProduceMessage {
   return { topic, topicId, partition, leaderEpochPlusOne, batch, expectedOffset }
 }
 
-export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
-  const pieces: Uint8Array[] = []
-  let head = new BinaryWriter()
-  if (message.correlationId !== 0) head.uint32(8).uint64(message.correlationId)
-  for (const result of message.partitions) {
-    const body = new BinaryWriter()
-    if (result.topic !== '') body.uint32(10).string(result.topic)
-    if (result.partition !== 0) body.uint32(16).int32(result.partition)
-    if (result.error !== undefined) ErrorDetail.encode(result.error, body.uint32(26).fork()).join()
-    if (result.highWatermark !== 0) body.uint32(32).uint64(result.highWatermark)
-    if (result.logStartOffset !== 0) body.uint32(40).uint64(result.logStartOffset)
-    let batchesBytes = 0
-    for (const batch of result.batches) batchesBytes += batch.length
-    if (batchesBytes > 0) body.uint32(50).uint32(batchesBytes)
-    const bodyBytes = body.finish()
-    head.uint32(18).uint32(bodyBytes.length + batchesBytes)
-    pieces.push(head.finish(), bodyBytes, ...result.batches)
-    head = new BinaryWriter()
+export function encodeFetchRequest(message: FetchRequest): Buffer {
+  const writer = new FieldWriter(ENTRY_BYTES * (1 + message.partitions.length))
+  writer.uint(1, message.correlationId)
+  writer.uint(2, message.maxWaitMs)
+  writer.uint(3, message.minBytes)
+  writer.uint(4, message.maxBytes)
+  for (const entry of message.partitions) {
+    const start = writer.beginMessage(5)
+    writer.string(1, entry.topic)
+    if (entry.topicId.length > 0) writer.bytes(2, entry.topicId)
+    writer.int32(3, entry.partition)
+    writer.int32(4, entry.leaderEpochPlusOne)
+    writer.uint(5, entry.offset)
+    writer.uint(6, entry.maxBytes)
+    writer.int32(7, entry.lastEpochPlusOne)
+    writer.uint(8, Number(entry.suspect))
+    writer.endMessage(start)
   }
-  pieces.push(head.finish())
+  if (message.uncommitted !== undefined) writer.optionalUint(6, Number(message.uncommitted))
+  return writer.slice()
+}
+
+export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
+  const writer = new FieldWriter(ENTRY_BYTES * (1 + message.partitions.length))
+  const pieces: Uint8Array[] = []
+  let pieceStart = 0
+  writer.uint(1, message.correlationId)
+  for (const result of message.partitions) {
+    const start = writer.beginMessage(2)
+    writer.string(1, result.topic)
+    writer.int32(2, result.partition)
+    if (result.error !== undefined) writer.bytes(3, ErrorDetail.encode(result.error).finish())
+    writer.uint(4, result.highWatermark)
+    writer.uint(5, result.logStartOffset)
+    const batchesBytes = totalBytes(result.batches)
+    if (batchesBytes > 0) writer.bytesHead(6, batchesBytes)
+    writer.endMessage(start, batchesBytes)
+    if (batchesBytes === 0) continue
+    pieces.push(writer.slice(pieceStart))
+    for (const batch of result.batches) pieces.push(batch)
+    pieceStart = writer.position
+  }
+  pieces.push(writer.slice(pieceStart))
   return scatter(pieces)
 }
 
@@ -222,7 +249,12 @@ export const logService = {
   produce: { ...LogService.produce, requestSerialize: encodeProduceRequest, requestDeserialize: decodeProduceRequest },
   produceStream: { ...LogService.produceStream, requestSerialize: encodeProduceRequest, requestDeserialize: decodeProduceRequest },
   fetch: { ...LogService.fetch, responseSerialize: encodeFetchResponse, responseDeserialize: decodeFetchResponse },
-  fetchStream: { ...LogService.fetchStream, responseSerialize: encodeFetchResponse, responseDeserialize: decodeFetchResponse },
+  fetchStream: {
+    ...LogService.fetchStream,
+    requestSerialize: encodeFetchRequest,
+    responseSerialize: encodeFetchResponse,
+    responseDeserialize: decodeFetchResponse,
+  },
 } as const
 
 /** The server-side handlers of `logService`. */

@@ -1,7 +1,13 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { FetchResponse, ProduceRequest } from '../../protocol/gen/tidemark/v1/log.ts'
-import { decodeFetchResponse, decodeProduceRequest, encodeFetchResponse, encodeProduceRequest } from '../../protocol/log-codec.ts'
+import { FetchRequest, FetchResponse, ProduceRequest } from '../../protocol/gen/tidemark/v1/log.ts'
+import {
+  decodeFetchResponse,
+  decodeProduceRequest,
+  encodeFetchRequest,
+  encodeFetchResponse,
+  encodeProduceRequest,
+} from '../../protocol/log-codec.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 const bytes = fc.uint8Array({ maxLength: 60 }).map((array) => Buffer.from(array))
@@ -19,6 +25,27 @@ const produceRequest = fc.record({
   partitions: fc.array(fc.record({ topic: fc.string(), topicId: bytes, partition: int32, leaderEpochPlusOne: int32, batch: bytes }), {
     maxLength: 4,
   }),
+})
+
+const fetchRequest = fc.record({
+  correlationId: uint53,
+  maxWaitMs: fc.nat(),
+  minBytes: fc.nat(),
+  maxBytes: fc.nat(),
+  uncommitted: fc.option(fc.boolean(), { nil: undefined }),
+  partitions: fc.array(
+    fc.record({
+      topic: fc.string(),
+      topicId: bytes,
+      partition: int32,
+      leaderEpochPlusOne: int32,
+      offset: uint53,
+      maxBytes: fc.nat(),
+      lastEpochPlusOne: int32,
+      suspect: fc.boolean(),
+    }),
+    { maxLength: 4 },
+  ),
 })
 
 const fetchResponse = fc.record({
@@ -51,6 +78,14 @@ describe('the codec for hot-path messages', () => {
         expect(ProduceRequest.decode(ours)).toEqual(message)
         expect(decodeProduceRequest(Buffer.from(ProduceRequest.encode(message).finish()))).toEqual(message)
         expect(ours).toEqual(Buffer.from(ProduceRequest.encode(message).finish()))
+      }),
+    )
+  })
+
+  it('writes fetch requests that the generated code reads', () => {
+    fc.assert(
+      fc.property(fetchRequest, (message) => {
+        expect(FetchRequest.decode(encodeFetchRequest(message))).toEqual(message)
       }),
     )
   })
