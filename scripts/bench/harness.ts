@@ -55,6 +55,11 @@ export function median(values: readonly number[]): number {
   return (below + above) / 2
 }
 
+/** The value at `rank` (0 to 100) of values in ascending order. */
+export function percentile(sorted: readonly number[], rank: number): number {
+  return sorted[Math.min(sorted.length - 1, Math.floor((sorted.length * rank) / 100))] as number
+}
+
 export async function timed(work: () => Promise<unknown>): Promise<number> {
   const startedMs = performance.now()
   await work()

@@ -40,6 +40,7 @@ public class ClusterLoad {
           case "delete" -> delete(words[1], words[2]);
           case "controller" -> System.out.println(controller(words[1]));
           case "load" -> System.out.println(CLIENTS.get(words[1] + words[2]).run(Integer.parseInt(words[3]), Integer.parseInt(words[4])));
+          case "samples" -> System.out.println(CLIENTS.get(words[1] + words[2]).samples());
           default -> throw new IllegalArgumentException(line);
         }
         System.out.println("done");
@@ -90,6 +91,8 @@ public class ClusterLoad {
     private final KafkaProducer<byte[], byte[]> producer;
     private final KafkaConsumer<byte[], byte[]> consumer;
     private final byte[] value = new byte[RECORD_BYTES];
+    /** For each record of the last run, when it was due and when it was consumed. */
+    private long[] times = new long[0];
 
     Clients(String servers, String topic, int partitions) throws Exception {
       this.topic = topic;
@@ -134,28 +137,36 @@ public class ClusterLoad {
       total.set(count);
       producer.flush();
       if (failure.get() != null) throw failure.get();
-      long[] latencies = consumed.get();
+      times = consumed.get();
       double elapsed = (System.nanoTime() - start) / 1e9;
+      long[] latencies = new long[times.length / 2];
+      Arrays.setAll(latencies, at -> times[2 * at + 1] - times[2 * at]);
       Arrays.sort(latencies);
       return "{\"records\":" + count + ",\"mbs\":" + count * RECORD_BYTES / 1e6 / elapsed
           + ",\"p50\":" + latencies[latencies.length / 2] / 1e6 + ",\"p99\":" + latencies[(int) (latencies.length * 0.99)] / 1e6
           + ",\"longestAckMs\":" + longestAck.get() / 1e6 + "}";
     }
 
-    /** Returns the end-to-end latency of each record in nanoseconds. */
+    /** Returns `times` as a JSON array of microseconds on the machine's monotonic clock. */
+    String samples() {
+      return Arrays.toString(Arrays.stream(times).map(time -> time / 1000).toArray());
+    }
+
+    /** Returns the new value of `times`. */
     private long[] consume(AtomicLong total) {
-      long[] latencies = new long[1024];
+      long[] pairs = new long[1024];
       int count = 0;
       while (count < total.get()) {
         var records = consumer.poll(Duration.ofMillis(100));
         long now = System.nanoTime();
         for (var record : records) {
-          if (count == latencies.length) latencies = Arrays.copyOf(latencies, count * 2);
-          latencies[count++] = now - ByteBuffer.wrap(record.value()).getLong();
+          if (2 * count == pairs.length) pairs = Arrays.copyOf(pairs, 4 * count);
+          pairs[2 * count] = ByteBuffer.wrap(record.value()).getLong();
+          pairs[2 * count++ + 1] = now;
         }
       }
       if (count != total.get()) throw new IllegalStateException(count + " records were consumed, but " + total + " were sent");
-      return Arrays.copyOf(latencies, count);
+      return Arrays.copyOf(pairs, 2 * count);
     }
 
     void close() {

@@ -15,6 +15,12 @@ export interface LoadResult {
   readonly cpuMicros: number
 }
 
+/** A period on the machine's monotonic clock. */
+export interface Span {
+  readonly startMs: number
+  readonly endMs: number
+}
+
 export class JavaCluster {
   readonly #launches: readonly Launch[]
   readonly #nodes: ServerProcess[]
@@ -61,6 +67,13 @@ export class JavaCluster {
     // Flush dirty pages now, so that they are not written during the next measurement.
     execFileSync('sync')
     return { ...result, cpuMicros }
+  }
+
+  /** For each record of the topic's last `load`, the time from when it was due until it was consumed. */
+  async samples(topic: string): Promise<Span[]> {
+    const micros = JSON.parse(await this.#client.run('samples', this.#servers, topic)) as number[]
+    const msAt = (at: number): number => (micros[at] as number) / 1000
+    return Array.from({ length: micros.length / 2 }, (_, at) => ({ startMs: msAt(2 * at), endMs: msAt(2 * at + 1) }))
   }
 
   async kill(nodeId: number): Promise<void> {
