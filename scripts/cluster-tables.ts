@@ -1,6 +1,6 @@
-/** Generates the table and the chart of the cluster comparison, from the results of `bench/peers/cluster.ts`. */
+/** Generates the table and the charts of the cluster comparison, from the results of `bench/peers/cluster.ts`. */
 import { median } from './bench/harness.ts'
-import { barsOf } from './bench/plot.ts'
+import { barsOf, percentilesOf } from './bench/plot.ts'
 import { type Machine, markdown, show, textOfRange } from './bench/report.ts'
 
 const SUBJECTS = {
@@ -21,6 +21,9 @@ const METRICS = {
   peakMib: { label: 'Peak resident memory of a node', unit: 'MiB' },
 } as const
 
+/** The percentiles of the latency chart. */
+export const LATENCY_RANKS: readonly number[] = [50, 75, 90, 95, 98, 99, 99.5, 99.9]
+
 export type ClusterSubject = keyof typeof SUBJECTS
 export type ClusterMetric = keyof typeof METRICS
 
@@ -32,10 +35,13 @@ export interface ClusterReport extends Machine {
   /** How long each cluster was loaded before its performance levelled off. */
   readonly warmUpSeconds: Partial<Record<ClusterSubject, number>>
   readonly results: ClusterResults
+  /** The latency in ms at each of `LATENCY_RANKS`, over all rounds with 48 partitions. */
+  readonly percentiles?: Partial<Record<ClusterSubject, readonly number[]>>
 }
 
 const subjects = Object.keys(SUBJECTS) as ClusterSubject[]
 const metrics = Object.keys(METRICS) as ClusterMetric[]
+const series = subjects.map((subject) => ({ ...SUBJECTS[subject], label: SUBJECTS[subject].label.replaceAll('`', '') }))
 
 export function clusterTable({ results }: ClusterReport): string {
   const rows = metrics.flatMap((metric) => {
@@ -54,7 +60,6 @@ export function clusterTable({ results }: ClusterReport): string {
 }
 
 export function clusterChart({ results }: ClusterReport): string {
-  const series = subjects.map((subject) => ({ ...SUBJECTS[subject], label: SUBJECTS[subject].label.replaceAll('`', '') }))
   const panels = metrics.flatMap((metric) => {
     const described = METRICS[metric]
     if (!('chart' in described)) return []
@@ -62,4 +67,9 @@ export function clusterChart({ results }: ClusterReport): string {
     return [{ title: described.chart, unit: described.unit, values }]
   })
   return barsOf(series, panels)
+}
+
+export function latencyChart({ percentiles }: ClusterReport): string {
+  const lines = subjects.map((subject) => percentiles?.[subject] ?? [])
+  return percentilesOf('End-to-end latency at 2,000 records/s over 48 partitions (lower is better)', series, LATENCY_RANKS, lines)
 }

@@ -15,17 +15,8 @@ import { KEPT_SETTINGS } from '../protocol/kept-settings.ts'
 import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
 import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from '../test/support/figures.ts'
 import { CLIENTS } from '../test/kafka-clients/clients.ts'
-import { clusterChart } from './cluster-tables.ts'
-import {
-  nodeTable,
-  publishedApplications,
-  publishedArchive,
-  publishedComparison,
-  publishedCluster,
-  publishedPeers,
-  publishedQueues,
-  readCluster,
-} from './performance-tables.ts'
+import { clusterChart, latencyChart } from './cluster-tables.ts'
+import { performanceBlocks, readCluster } from './performance-tables.ts'
 
 const root = dirname(import.meta.dirname)
 const pages: Readonly<Record<string, string>> = {
@@ -34,6 +25,7 @@ const pages: Readonly<Record<string, string>> = {
   'docs/configuration.md': configurationPage(),
   'docs/performance.md': performancePage(),
   'docs/benchmarks/cluster.svg': clusterChart(readCluster()),
+  ...(readCluster().percentiles && { 'docs/benchmarks/latency.svg': latencyChart(readCluster()) }),
   'docs/security.md': withBlock('docs/security.md', 'permissions', permissionsTable()),
   'docs/reliability.md': withBlock('docs/reliability.md', 'figures', figuresOfLongRuns()),
 }
@@ -57,17 +49,7 @@ function withBlock(path: string, name: string, text: string, page = readFileSync
 
 function performancePage(): string {
   const path = 'docs/performance.md'
-  const blocks = {
-    cluster: publishedCluster(),
-    peers: publishedPeers(),
-    queues: publishedQueues('queues.json'),
-    'job-results': publishedQueues('job-results.json'),
-    'single-jobs': publishedComparison('single-jobs.json'),
-    broadcast: publishedComparison('broadcast.json'),
-    applications: publishedApplications(),
-    archive: publishedArchive(),
-    nodes: nodeTable(),
-  }
+  const blocks = performanceBlocks()
   return Object.entries(blocks).reduce((page, [name, text]) => withBlock(path, name, text, page), readFileSync(join(root, path), 'utf8'))
 }
 

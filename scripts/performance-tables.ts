@@ -1,64 +1,28 @@
-/** Generates the tables of docs/performance.md from the runs that `--publish` stores in docs/benchmarks/. */
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { median, type Result } from './bench/harness.ts'
-import { type Machine, markdown, type Report, readReport, show, textOfRange } from './bench/report.ts'
+/** Generates the tables of docs/performance.md from the runs that `bench/publish.ts` stores in docs/benchmarks/. */
+import { median } from './bench/harness.ts'
+import { type Machine, markdown, PAGE_REPORTS, type PageReport, type Report, readPublished, show, textOfRange } from './bench/report.ts'
 import { type ClusterReport, clusterTable } from './cluster-tables.ts'
 
-const BENCHMARKS = join(import.meta.dirname, '../docs/benchmarks')
+/** The results of nodes.json that the page shows as features. */
+const FEATURES = /^(send with keys.*partitions$|transaction in|effectively-once|table:|route, 1000|consume with.*filter, 1% matching$)/
 
-interface NodeRow {
-  /** The name of the result in nodes.json. */
-  readonly name: string
-  readonly label: string
-  /** Describes the baseline. Omitted if the result has a budget instead of a measured baseline. */
-  readonly baseline?: string
-}
-
-/** The results of nodes.json that docs/performance.md shows. Those that peers.json measures too are shown only from there. */
-const NODE_ROWS: readonly NodeRow[] = [
-  {
-    name: 'send with keys, replicated, 100 B records, 12 partitions',
-    label: '`send` with keys, 100 B records, 12 partitions, no fsync',
-    baseline: '`enqueue` of the same records',
-  },
-  {
-    name: 'CPU time of a send to 3 nodes beside 2000 idle partitions',
-    label: 'CPU time of three nodes per send, beside 2,000 idle partitions',
-    baseline: 'without them',
-  },
-  { name: 'consume, files on the disk, 1 KiB records', label: 'Consume throughput, from disk', baseline: 'file reads' },
-  {
-    name: 'end to end at 1,000 records/s of 1 KiB, p50',
-    label: 'End-to-end latency at 1,000 records/s, p50',
-    baseline: 'fsync + gRPC round trip at the same rate',
-  },
-  {
-    name: 'end to end at 1,000 records/s of 1 KiB, p99',
-    label: 'End-to-end latency at 1,000 records/s, p99',
-    baseline: 'fsync + gRPC round trip at the same rate',
-  },
-  { name: 'transaction in two partitions, p50', label: 'Transaction latency, two partitions, p50', baseline: 'one send' },
-  { name: 'transaction in one batch, p50', label: 'Transaction latency, one batch, p50', baseline: 'one send' },
-  { name: 'transactions in two partitions, 50 callers', label: 'Transaction throughput, two partitions, 50 callers' },
-  { name: 'effectively-once run', label: 'Consumer group with `effectively-once` delivery', baseline: 'at-least-once with awaited sends' },
-  {
-    name: 'ready after kill -9, 1024 MiB',
-    label: 'Restart after `kill -9`, 1 GiB of data',
-    baseline: 'restart after a clean shutdown',
-  },
-  { name: 'clean restart with 10,000 partitions', label: 'Restart with 10,000 partitions' },
-]
-
-export function nodeTable(): string {
-  const report = readReport(join(BENCHMARKS, 'nodes.json'))
-  const rows = NODE_ROWS.map((row) => {
-    const { ours, baseline, unit, code } = resultOf(report, row)
-    const comparison =
-      row.baseline === undefined ? ['–', '–'] : [`${show(baseline)} ${unit} (${row.baseline})`, (ours / baseline).toFixed(2)]
-    return [`${row.label}${code === undefined ? '' : ` (commit \`${code}\`)`}`, `${show(ours)} ${unit}`, ...comparison]
-  })
-  return `${runOf(report)}\n\n${markdown(['Benchmark', 'tidemark', 'Baseline', 'tidemark ÷ baseline'], rows)}`
+/** The generated blocks of docs/performance.md, by name. */
+export function performanceBlocks(): Record<string, string> {
+  const cluster = readCluster()
+  const minutes = (subject: 'kafka' | 'fsync'): number => (cluster.warmUpSeconds[subject] ?? 0) / 60
+  const warmUp = `Apache Kafka ${cluster.kafkaVersion} was warmed up for ${minutes('kafka')} minutes, and tidemark for ${minutes('fsync')}.`
+  const chart = cluster.percentiles === undefined ? '' : '\n\n![End-to-end latency by percentile](benchmarks/latency.svg)'
+  return {
+    run: runOf(PAGE_REPORTS.map(readPublished)),
+    cluster: `${clusterTable(cluster)}\n\n${warmUp}${chart}`,
+    peers: peerTable(readPublished('peers') as PeerReport),
+    queues: queueTable(readPublished('queues') as QueueReport),
+    'job-results': queueTable(readPublished('job-results') as QueueReport),
+    'single-jobs': ratioTable('single-jobs'),
+    broadcast: ratioTable('broadcast'),
+    features: ratioTable('nodes', FEATURES),
+    archive: ratioTable('nodes', /^archive: (durable|consume|restore)/),
+  }
 }
 
 /** The measurements of one benchmark (`row`) for one server and client (`column`). */
@@ -103,7 +67,7 @@ const PEER_COLUMNS: Readonly<Record<string, readonly [server: string, client: st
   'Redis Streams, node-redis': ['Redis Streams', 'node-redis'],
 }
 
-/** Two tables of medians, the results and the server's CPU time, with a column for each combination of server and client. */
+/** The medians, with a column for each combination of server and client. With ranges, a table of the server's CPU time follows. */
 export function peerTable({ servers, figures }: PeerReport, ranges?: 'with ranges'): string {
   const unlabelled = figures.find(({ row }) => !PEER_ROWS.some(([name]) => name === row))
   if (unlabelled !== undefined) throw new Error(`the benchmark "${unlabelled.row}" has no label: add it to PEER_ROWS`)
@@ -114,9 +78,11 @@ export function peerTable({ servers, figures }: PeerReport, ranges?: 'with range
   const cells = (row: string, series: 'rounds' | 'cpuPerGb'): string[] =>
     servers.map(({ column }) => cellOf(figures.find((one) => one.row === row && one.column === column)?.[series] ?? [], ranges))
   const results = PEER_ROWS.map(([row, label, unit]) => [label, unit, ...cells(row, 'rounds')])
+  const table = markdown(['Benchmark', 'Unit', ...headings], results)
+  if (ranges === undefined) return table
   const cpuTimes = PEER_ROWS.filter(([, , unit]) => unit === 'MB/s').map(([row, label]) => [label, 's/GB', ...cells(row, 'cpuPerGb')])
   return [
-    markdown(['Benchmark', 'Unit', ...headings], results),
+    table,
     'Server CPU time in the same runs, in seconds per GB of record values (lower is better):',
     markdown(['Benchmark', 'Unit', ...headings], cpuTimes),
   ].join('\n\n')
@@ -125,11 +91,6 @@ export function peerTable({ servers, figures }: PeerReport, ranges?: 'with range
 function cellOf(values: readonly number[], ranges: 'with ranges' | undefined): string {
   if (values.length === 0) return '–'
   return `${show(median(values))}${ranges === undefined ? '' : textOfRange([Math.min(...values), Math.max(...values)])}`
-}
-
-export function publishedPeers(): string {
-  const report = readPeers()
-  return `${runOf(report)}\n\n${peerTable(report)}`
 }
 
 /** The results of `bench/peers/queues.ts`. */
@@ -157,33 +118,8 @@ export function queueTable({ figures }: QueueReport, ranges?: 'with ranges'): st
   return markdown(['Server', 'fsync enabled by', 'Throughput (100 workers, 200 B jobs)', 'Server CPU time per job'], rows)
 }
 
-export function publishedQueues(file: 'queues.json' | 'job-results.json'): string {
-  const report = JSON.parse(readFileSync(join(BENCHMARKS, file), 'utf8')) as QueueReport
-  return `${runOf(report)}${loadWarning(report)}\n\n${queueTable(report)}`
-}
-
-export function publishedComparison(file: 'broadcast.json' | 'single-jobs.json'): string {
-  const report = readReport(join(BENCHMARKS, file))
-  return `${runOf(report)}${loadWarning(report)}\n\n${ratioTable(report.results)}`
-}
-
-/** The results of tables, job result lookups, filters and routes, from nodes.json. */
-export function publishedApplications(): string {
-  return publishedRatios(/^(table:|job result lookup|route,)|filter, 1% matching$/)
-}
-
-export function publishedArchive(): string {
-  return publishedRatios(/^archive:/)
-}
-
-function publishedRatios(names: RegExp): string {
-  const report = readReport(join(BENCHMARKS, 'nodes.json'))
-  const results = report.results.filter(({ name }) => names.test(name))
-  const commits = new Set(results.map(({ code = report.code }) => `\`${code}\``))
-  return `Commit ${[...commits].join(', ')}, on one node.\n\n${ratioTable(results)}`
-}
-
-function ratioTable(results: readonly Result[]): string {
+function ratioTable(report: PageReport, names?: RegExp): string {
+  const results = (readPublished(report) as Report).results.filter(({ name }) => names?.test(name) ?? true)
   const rows = results.map(({ name, ours, baseline, unit, against }) => [
     `${name.charAt(0).toUpperCase()}${name.slice(1)}`,
     `${show(ours)} ${unit}`,
@@ -194,29 +130,17 @@ function ratioTable(results: readonly Result[]): string {
 }
 
 export function readCluster(): ClusterReport {
-  return JSON.parse(readFileSync(join(BENCHMARKS, 'cluster.json'), 'utf8')) as ClusterReport
+  return readPublished('cluster') as ClusterReport
 }
 
-export function publishedCluster(): string {
-  const report = readCluster()
-  return `${runOf(report)} Apache Kafka ${report.kafkaVersion}.\n\n${clusterTable(report)}`
-}
-
-function readPeers(): PeerReport {
-  return JSON.parse(readFileSync(join(BENCHMARKS, 'peers.json'), 'utf8')) as PeerReport
-}
-
-function resultOf({ results }: Report, { name }: NodeRow): Result {
-  const result = results.find((one) => one.name === name)
-  if (result === undefined) throw new Error(`docs/benchmarks/nodes.json has no "${name}": publish a whole run`)
-  return result
-}
-
-function loadWarning({ load, cores }: Machine): string {
-  return load.before > cores ? ' The machine was under other load, so the results are only comparable with each other.' : ''
-}
-
-/** Describes the commit, date and hardware of a run. */
-function runOf({ code, at, node, cores, processor }: Machine): string {
-  return `Commit \`${code}\`, ${at.slice(0, 10)}, Node ${node.slice(1)}, ${cores} cores of ${processor}.`
+/** Describes the commit, date and hardware of the reports. */
+function runOf(reports: readonly Machine[]): string {
+  const runs = reports.map(
+    ({ code, at, node, cores, processor }) =>
+      `Commit \`${code}\`, ${at.slice(0, 10)}, Node ${node.slice(1)}, ${cores} cores of ${processor}.`,
+  )
+  const steal = reports.flatMap(({ stealPercent }) => stealPercent ?? [])
+  if (steal.some((percent) => percent > 0))
+    runs.push(`The hypervisor took ${Math.min(...steal)} to ${Math.max(...steal)} % of the CPU time (steal time), depending on the table.`)
+  return [...new Set(runs)].join('\n')
 }

@@ -25,8 +25,6 @@ export interface Result {
   /** Additional measurements. Each name includes the unit. */
   readonly figures?: Readonly<Record<string, number>>
   readonly note?: string
-  /** The commit that was measured, if it differs from that of the report. */
-  readonly code?: string
 }
 
 export interface Case {

@@ -4,7 +4,7 @@
  *   npm run bench                    all benchmarks, about half an hour
  *   npm run bench -- produce         only those with this word in their name
  *   npm run bench -- --json out.json
- *   npm run bench -- --publish       write docs/benchmarks/nodes.json; with a word, replace only those results
+ *   npm run bench -- --publish       those of docs/performance.md; see `publish.ts`
  *
  * Each benchmark measures a baseline in the same run and prints the ratio, which varies less between machines than absolute values.
  * `compare.ts` compares two result files.
@@ -24,7 +24,7 @@ import { produceCompressed, produceFsync, produceReplicated, produceWithSend } f
 import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
 import { idlePartitions, replication } from './replication.ts'
-import { beginReport, line, publish, publishPart, table, writeReport } from './report.ts'
+import { beginReport, line, publish, table, writeReport } from './report.ts'
 import { restorePoint } from './restore-points.ts'
 import { routes } from './routes.ts'
 import { tableLoad } from './tables.ts'
@@ -64,8 +64,13 @@ const CASES: readonly Case[] = [
   manyPartitions,
 ]
 
+const PUBLISHED: readonly Case[] = [produceWithSend, transactions, tableLoad, filters, routes, archiveProduce, archiveReads]
+
 const { values, positionals } = flagsOf({ options: { json: { type: 'string' }, publish: { type: 'boolean' } }, allowPositionals: true })
-const chosen = CASES.filter(({ name }) => positionals.length === 0 || positionals.some((word) => name.includes(word)))
+if (values.publish === true && positionals.length > 0) refuse('--publish runs a fixed set of benchmarks, and takes no names')
+const chosen = (values.publish === true ? PUBLISHED : CASES).filter(
+  ({ name }) => positionals.length === 0 || positionals.some((word) => name.includes(word)),
+)
 if (chosen.length === 0) refuse(`no benchmark matches; the benchmarks are: ${CASES.map(({ name }) => name).join('; ')}`)
 const report = beginReport()
 const results: Result[] = []
@@ -80,5 +85,4 @@ for (const { name, run } of chosen) {
 const found = report.finish({ results })
 console.log(`\n${table(results)}`)
 if (values.json !== undefined) writeReport(values.json, found)
-if (values.publish === true && chosen.length === CASES.length) publish('nodes', found)
-else if (values.publish === true) publishPart(found)
+if (values.publish === true) publish('nodes', found)

@@ -42,6 +42,11 @@ export function svgOf({ title, x, y, points }: Plot): string {
   return documentOf(WIDTH, HEIGHT, parts)
 }
 
+interface Series {
+  readonly label: string
+  readonly color: string
+}
+
 export interface BarPanel {
   readonly title: string
   readonly unit: string
@@ -52,11 +57,9 @@ export interface BarPanel {
 const PANEL = { columns: 2, width: 360, height: 100, barWidth: 260, barStep: 20, margin: 20, top: 40, legendWidth: 220 }
 
 /** Draws a legend and a grid of horizontal bar charts. Each panel has its own linear scale, which starts at zero. */
-export function barsOf(series: readonly { readonly label: string; readonly color: string }[], panels: readonly BarPanel[]): string {
-  const { columns, width, height, barWidth, barStep, margin, top, legendWidth } = PANEL
-  const bar = (x: number, y: number, length: number, color: string, label: string): string =>
-    `<rect x="${x}" y="${y}" width="${length.toFixed(1)}" height="14" fill="${color}"/>${text(x + length + 6, y + 11, 'start', label)}`
-  const parts = series.map(({ label, color }, at) => bar(margin + at * legendWidth, 12, 14, color, label))
+export function barsOf(series: readonly Series[], panels: readonly BarPanel[]): string {
+  const { columns, width, height, barWidth, barStep, margin, top } = PANEL
+  const parts = legendOf(series)
   for (const [at, { title, unit, values }] of panels.entries()) {
     const [x, y] = [margin + (at % columns) * width, top + Math.floor(at / columns) * height]
     const bars = series.flatMap(({ color }, index) => (values[index] === undefined ? [] : [{ color, value: values[index] }]))
@@ -65,6 +68,42 @@ export function barsOf(series: readonly { readonly label: string; readonly color
     parts.push(...bars.map(({ color, value }, row) => bar(x, y + 26 + row * barStep, value * scale, color, `${show(value)} ${unit}`)))
   }
   return documentOf(margin + columns * width, top + Math.ceil(panels.length / columns) * height, parts)
+}
+
+/** Draws a line of latencies in ms for each series. On the x axis, p90, p99 and p99.9 are equally far apart. */
+export function percentilesOf(
+  title: string,
+  series: readonly Series[],
+  ranks: readonly number[],
+  lines: readonly (readonly number[])[],
+): string {
+  const [width, top] = [PANEL.margin + PANEL.columns * PANEL.width, PANEL.top + TOP]
+  const nines = ranks.map((rank) => Math.log((100 - (ranks[0] as number)) / (100 - rank)))
+  const across = (at: number): number => LEFT + ((nines[at] as number) / Math.max(...nines)) * (width - LEFT - 2 * RIGHT)
+  const maxMs = TICKS * niceAbove(Math.max(...lines.flat()) / TICKS)
+  const up = (ms: number): number => HEIGHT - (ms / maxMs) * (HEIGHT - top)
+  const parts = [...legendOf(series), `<g font-weight="bold">${text(PANEL.margin, PANEL.top + 16, 'start', title)}</g>`]
+  for (let tick = 0; tick <= TICKS; tick++) {
+    const ms = (maxMs / TICKS) * tick
+    parts.push(
+      `<path d="M${LEFT} ${up(ms).toFixed(1)}H${width - RIGHT}" stroke="#ddd"/>`,
+      text(LEFT - 8, up(ms) + 4, 'end', `${short(ms)} ms`),
+    )
+  }
+  parts.push(...ranks.map((rank, at) => text(across(at), HEIGHT + 18, 'middle', `p${rank}`)))
+  for (const [index, { color }] of series.entries()) {
+    const points = (lines[index] ?? []).map((ms, at) => `${across(at).toFixed(1)},${up(ms).toFixed(1)}`)
+    parts.push(`<polyline points="${points.join(' ')}" fill="none" stroke="${color}" stroke-width="2.5"/>`)
+  }
+  return documentOf(width, HEIGHT + TOP, parts)
+}
+
+function legendOf(series: readonly Series[]): string[] {
+  return series.map(({ label, color }, at) => bar(PANEL.margin + at * PANEL.legendWidth, 12, 14, color, label))
+}
+
+function bar(x: number, y: number, length: number, color: string, label: string): string {
+  return `<rect x="${x}" y="${y}" width="${length.toFixed(1)}" height="14" fill="${color}"/>${text(x + length + 6, y + 11, 'start', label)}`
 }
 
 function text(x: number, y: number, anchor: string, content: string): string {

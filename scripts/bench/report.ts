@@ -16,6 +16,8 @@ export interface Machine {
   readonly cores: number
   /** One-minute load average before and after the run. `after` includes the benchmark's own load. */
   readonly load: { readonly before: number; readonly after: number }
+  /** The share of the run's CPU time that the hypervisor gave to other machines. Undefined if the system does not report it. */
+  readonly stealPercent?: number | undefined
 }
 
 export interface Report extends Machine {
@@ -25,6 +27,7 @@ export interface Report extends Machine {
 /** Starts a report. `finish` adds the measurements and the final load average. */
 export function beginReport(): { readonly heading: string; finish<T>(found: T): Machine & T } {
   const before = loadavg()[0] ?? 0
+  const stealPercent = watchSteal()
   const machine = {
     code: codeThatRuns(),
     node: process.version,
@@ -34,7 +37,25 @@ export function beginReport(): { readonly heading: string; finish<T>(found: T): 
   }
   return {
     heading: `${machine.code}, Node ${machine.node}, ${machine.platform}, ${machine.cores} cores of ${machine.processor}, load ${before.toFixed(1)}`,
-    finish: (found) => ({ at: new Date().toISOString(), ...machine, load: { before, after: loadavg()[0] ?? 0 }, ...found }),
+    finish: (found) => ({
+      at: new Date().toISOString(),
+      ...machine,
+      load: { before, after: loadavg()[0] ?? 0 },
+      stealPercent: stealPercent(),
+      ...found,
+    }),
+  }
+}
+
+/** Returns a function that gives `Machine.stealPercent` for the time since this call. */
+export function watchSteal(): () => number | undefined {
+  if (platform() !== 'linux') return () => undefined
+  // Steal time is the last of the eight counters that add up to the total.
+  const read = (): number[] => readFileSync('/proc/stat', 'utf8').split(/\s+/, 9).slice(1).map(Number)
+  const before = read()
+  return () => {
+    const ticks = read().map((count, at) => count - (before[at] as number))
+    return Math.round((100 * (ticks[7] as number)) / (ticks.reduce((sum, count) => sum + count) || 1))
   }
 }
 
@@ -62,28 +83,17 @@ export function readReport(path: string): Report {
   return JSON.parse(readFileSync(path, 'utf8')) as Report
 }
 
-/** Stores a complete run in docs/benchmarks/, from which `gen-docs.ts` generates the tables of docs/performance.md. */
-export function publish(
-  name: 'nodes' | 'scale' | 'peers' | 'queues' | 'job-results' | 'single-jobs' | 'cluster' | 'broadcast',
-  report: Machine,
-): void {
+/** The reports that docs/performance.md shows, in the order in which `publish.ts` measures them. */
+export const PAGE_REPORTS = ['queues', 'job-results', 'single-jobs', 'broadcast', 'peers', 'nodes', 'cluster'] as const
+export type PageReport = (typeof PAGE_REPORTS)[number]
+
+/** Stores a complete run in docs/benchmarks/. */
+export function publish(name: PageReport | 'scale', report: Machine): void {
   writeReport(publishedPath(name), report)
-  console.log('\nRun `node scripts/run.mjs scripts/gen-docs.ts` to update the documentation.')
 }
 
-/**
- * Merges the results of a partial run into the published nodes.json: replaces results with the same name, and appends new ones. Each result
- * records the commit that it measured.
- */
-export function publishPart({ code, results }: Report): void {
-  const published = readReport(publishedPath('nodes'))
-  const fresh = new Map(results.map((result) => [result.name, { ...result, code }]))
-  const kept = published.results.map((result) => {
-    const newer = fresh.get(result.name)
-    fresh.delete(result.name)
-    return newer ?? result
-  })
-  publish('nodes', { ...published, results: [...kept, ...fresh.values()] } as Report)
+export function readPublished(name: PageReport): Machine {
+  return readReport(publishedPath(name))
 }
 
 function publishedPath(name: string): string {

@@ -7,7 +7,7 @@
  */
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { runTool } from '../../tools.ts'
-import { inDirectory, type Result, ratioResult } from '../harness.ts'
+import { inDirectory, percentile, type Result, ratioResult } from '../harness.ts'
 import { beginReport, publish, table, writeReport } from '../report.ts'
 import { type BroadcastLibrary, broadcastClient } from './broadcast-client.ts'
 import { type Peer, startPeer, turns } from './peer.ts'
@@ -30,7 +30,7 @@ interface Server {
 
 const LOADS: readonly Load[] = [
   { subscribers: 1, perSecond: 500, count: 500, warmUpCount: 3000 },
-  { subscribers: 100, perSecond: 50, count: 75, warmUpCount: 200 },
+  { subscribers: 100, perSecond: 50, count: 75, warmUpCount: 1000 },
 ]
 const PEERS: Readonly<Record<BroadcastLibrary, Peer>> = { tidemark, redis }
 
@@ -70,15 +70,15 @@ async function compare(servers: readonly Server[], load: Load): Promise<Result[]
     for (const { run, latenciesMs } of turns(channels, round)) latenciesMs.push(...(await run(load.count, load.perSecond)))
   for (const { close } of channels) close()
   const [ours = [], theirs = []] = channels.map(({ latenciesMs }) => latenciesMs.sort((a, b) => a - b))
-  return [50, 99].map((percentile) =>
+  return [50, 99].map((rank) =>
     ratioResult({
-      name: `broadcast to ${load.subscribers} subscriber${load.subscribers === 1 ? '' : 's'}, ${load.perSecond} messages/s, p${percentile}`,
-      ours: ours[Math.floor((ours.length * percentile) / 100)] as number,
-      baseline: theirs[Math.floor((theirs.length * percentile) / 100)] as number,
+      name: `broadcast to ${load.subscribers} subscriber${load.subscribers === 1 ? '' : 's'}, ${load.perSecond} messages/s, p${rank}`,
+      ours: percentile(ours, rank),
+      baseline: percentile(theirs, rank),
       unit: 'ms',
       against: `Redis ${redis.version()} pub/sub`,
-      budget: '≤ 3 ×',
-      atMost: 3,
+      budget: `≤ ${rank === 50 ? 2 : 3} ×`,
+      atMost: rank === 50 ? 2 : 3,
     }),
   )
 }

@@ -7,10 +7,10 @@
  */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type ClusterMetric, type ClusterResults, type ClusterSubject, clusterTable } from '../../cluster-tables.ts'
+import { type ClusterMetric, type ClusterResults, type ClusterSubject, clusterTable, LATENCY_RANKS } from '../../cluster-tables.ts'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { runTool } from '../../tools.ts'
-import { inDirectory } from '../harness.ts'
+import { inDirectory, percentile } from '../harness.ts'
 import { beginReport, publish } from '../report.ts'
 import { warmUp } from '../warm-up.ts'
 import { JavaCluster } from './java-cluster.ts'
@@ -56,8 +56,9 @@ const report = beginReport()
 console.log(`${report.heading}\nApache Kafka: ${kafkaVersion}`)
 const results: ClusterResults = {}
 const warmUpSeconds: Partial<Record<ClusterSubject, number>> = {}
+const percentiles: Partial<Record<ClusterSubject, number[]>> = {}
 await inDirectory(measureAll)
-const found = report.finish({ kafkaVersion, warmUpSeconds, results })
+const found = report.finish({ kafkaVersion, warmUpSeconds, results, percentiles })
 console.log(`\n${clusterTable(found)}`)
 if (values.publish === true) publish('cluster', found)
 process.exit()
@@ -115,6 +116,7 @@ async function warmUpCluster({ name, cluster }: Subject): Promise<void> {
 
 async function measureFewPartitions(subjects: readonly Subject[], topicOf: TopicOf): Promise<void> {
   for (const subject of subjects) await subject.cluster.load(topicOf(subject), FULL_SPEED, WARM_STEP_SECONDS)
+  const latencies = new Map(subjects.map(({ name }) => [name, [] as number[]]))
   await inRounds(subjects, async (subject) => {
     const { mbs, cpuMicros } = await subject.cluster.load(topicOf(subject), FULL_SPEED, seconds)
     record('throughput', subject, mbs)
@@ -122,7 +124,12 @@ async function measureFewPartitions(subjects: readonly Subject[], topicOf: Topic
     const { p50, p99 } = await subject.cluster.load(topicOf(subject), RATE, seconds)
     record('p50', subject, p50)
     record('p99', subject, p99)
+    for (const { startMs, endMs } of await subject.cluster.samples(topicOf(subject))) latencies.get(subject.name)?.push(endMs - startMs)
   })
+  for (const [name, all] of latencies) {
+    all.sort((a, b) => a - b)
+    percentiles[name] = LATENCY_RANKS.map((rank) => percentile(all, rank))
+  }
 }
 
 async function measureManyPartitions(subjects: readonly Subject[], topicOf: TopicOf): Promise<void> {

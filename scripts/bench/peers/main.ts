@@ -34,6 +34,8 @@ const columns = COLUMNS.filter(({ name }) => name.toLowerCase().includes(values.
 for (const { name, peer } of columns) console.log(`${name}: ${peer.version() ?? 'not installed'}`)
 
 const installed = columns.filter(({ peer }) => peer.version() !== undefined)
+if (values.publish === true && installed.length < columns.length)
+  refuse('--publish requires all servers; see scripts/bench/peers/README.md')
 const figures = await inDirectory((directory) => new Comparison(installed, directory, seconds).run(rounds))
 const servers = installed.map(({ name, peer }) => ({ column: name, version: peer.version() ?? '', syncing: peer.syncing }))
 const found = report.finish({ servers, figures })

@@ -8,7 +8,6 @@
  * README.md describes how to install the servers. Those that are not installed are reported and skipped.
  */
 import { mkdirSync } from 'node:fs'
-import net from 'node:net'
 import { join } from 'node:path'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { queueTable } from '../../performance-tables.ts'
@@ -38,7 +37,6 @@ const RESULT_COLUMNS: readonly Column[] = [
   { name: 'tidemark', peer: tidemark, library: 'tidemark-results' },
   { name: 'BullMQ on Redis', peer: redis, library: 'bullmq-results' },
 ]
-const READY_TIMEOUT_MS = 300_000
 
 const { values } = flagsOf({
   options: {
@@ -63,6 +61,8 @@ const columns = (values.results === true ? RESULT_COLUMNS : COLUMNS).filter(({ n
 )
 for (const { name, peer } of columns) console.log(`${name}: ${peer.version() ?? 'not installed'}`)
 const installed = columns.filter(({ peer }) => peer.version() !== undefined)
+if (values.publish === true && installed.length < columns.length)
+  refuse('--publish requires all servers; see scripts/bench/peers/README.md')
 
 const figures = installed.map(({ name, peer }) => ({
   column: name,
@@ -78,7 +78,7 @@ await inDirectory(async (directory) => {
     mkdirSync(own)
     const launch = await peer.prepare(own, true)
     const server = launch.start()
-    await ready(server, launch.port)
+    await server.untilListening(launch.port)
     opened.push({ server, client: await queueClient(library, launch.port) })
     process.stderr.write(`${name} is ready\n`)
   }
@@ -88,7 +88,7 @@ await inDirectory(async (directory) => {
       const at = (round + turn) % opened.length
       const [{ server, client }, figure] = [opened[at] as (typeof opened)[0], figures[at] as (typeof figures)[0]]
       const before = server.processorSeconds
-      const rate = await client.run(`q${round}`, round === 0 ? Math.ceil(jobs / 10) : jobs)
+      const rate = await client.run(`q${round}`, jobs)
       if (round === 0) continue
       figure.jobsPerSecond.push(rate)
       figure.cpuMicros.push(((server.processorSeconds - before) / jobs) * 1e6)
@@ -104,23 +104,3 @@ console.log(`\nload ${found.load.before.toFixed(1)} before, ${found.load.after.t
 if (values.json !== undefined) writeReport(values.json, found)
 if (values.publish === true) publish(values.results === true ? 'job-results' : 'queues', found)
 process.exit()
-
-async function ready(server: ServerProcess, port: number): Promise<void> {
-  const deadlineMs = performance.now() + READY_TIMEOUT_MS
-  while (!(await isListening(port))) {
-    server.checkAlive()
-    if (performance.now() > deadlineMs) throw new Error(`timed out waiting for a server to listen on port ${port}`)
-    await new Promise((resolve) => setTimeout(resolve, 100))
-  }
-}
-
-function isListening(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = net.connect(port, '127.0.0.1')
-    const settle = (isThere: boolean): void => {
-      socket.destroy()
-      resolve(isThere)
-    }
-    socket.once('connect', () => settle(true)).once('error', () => settle(false))
-  })
-}

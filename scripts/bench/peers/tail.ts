@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { runTool } from '../../tools.ts'
 import { inDirectory, MIB, percentile } from '../harness.ts'
-import { markdown, show } from '../report.ts'
+import { markdown, show, watchSteal } from '../report.ts'
 import { JavaCluster, type Span } from './java-cluster.ts'
 import { JavaProgram, kafka } from './kafka.ts'
 import type { Cause, Delay } from './tail-probe.ts'
@@ -45,7 +45,9 @@ const partitions = countOf('partitions', values.partitions, 1)
 if (kafka.version() === undefined) refuse("Kafka's Java client is not installed; see scripts/bench/peers/README.md")
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+const stealPercent = watchSteal()
 print(await inDirectory(trace))
+console.log(`steal time: ${stealPercent()} %`)
 process.exit()
 
 interface Trace {
@@ -57,7 +59,7 @@ async function trace(directory: string): Promise<Trace> {
   const file = join(directory, 'delays')
   const environment = [`TAIL_PROBE_FILE=${file}`, `NODE_OPTIONS=--import=${import.meta.resolve('./tail-probe.ts')}`]
   const directories = [1, 2, 3].map((nodeId) => join(directory, `node-${nodeId}`))
-  const cluster = await JavaCluster.start(await tidemarkNodes(directories, { environment }), new JavaProgram('ClusterLoad.java'))
+  const cluster = await JavaCluster.start(await tidemarkNodes(directories, environment), new JavaProgram('ClusterLoad.java'))
   try {
     const settings = [`durability=${values.durability}`, `segment.bytes=${SEGMENT_BYTES}`, `retention.bytes=${SEGMENT_BYTES / 8}`]
     await cluster.createTopic('tail', partitions, settings)

@@ -17,25 +17,17 @@ export const tidemark: Peer = {
   },
 }
 
-interface NodeOptions {
-  /** The checkout whose built package runs. */
-  readonly checkout?: string
-  /** Variables as `NAME=value`. */
-  readonly environment?: readonly string[]
-}
-
-/** Prepares a cluster with default settings and one node in each of `directories`. */
-export async function tidemarkNodes(directories: readonly string[], options: NodeOptions = {}): Promise<Launch[]> {
+/** Prepares a cluster with default settings and one node in each of `directories`. `environment` has `NAME=value` entries. */
+export async function tidemarkNodes(directories: readonly string[], environment: readonly string[] = []): Promise<Launch[]> {
   const ports = await Promise.all(directories.map(() => freePort()))
   const voters = ports.map((port, at) => `${at + 1}@127.0.0.1:${port}`).join(',')
-  return ports.map((port, at) => {
-    const environment = [`TIDEMARK_NODE_ID=${at + 1}`, `TIDEMARK_VOTERS=${voters}`, ...(options.environment ?? [])]
-    return launchOf(port, directories[at] as string, { ...options, environment })
-  })
+  return ports.map((port, at) =>
+    launchOf(port, directories[at] as string, `TIDEMARK_NODE_ID=${at + 1}`, `TIDEMARK_VOTERS=${voters}`, ...environment),
+  )
 }
 
-function launchOf(port: number, directory: string, { checkout = root, environment = [] }: NodeOptions = {}): Launch {
-  const program = join(checkout, 'dist/cli/tidemark.mjs')
+function launchOf(port: number, directory: string, ...environment: readonly string[]): Launch {
+  const program = join(root, 'dist/cli/tidemark.mjs')
   const args = ['serve', '--listen', `127.0.0.1:${port}`, '--data-dir', directory, '--log-level', 'warn']
   return { port, start: () => new ServerProcess('env', ...environment, process.execPath, program, ...args) }
 }
