@@ -66,10 +66,11 @@ const CODE_OF_STATUS: Readonly<Record<number, ErrorCode>> = {
 
 /**
  * Matches the messages that grpc-js gives for a broken connection, so that all of them can be mapped to `UNAVAILABLE`. grpc-js itself uses
- * that status only for ECONNRESET and ETIMEDOUT, and reports an internal error otherwise.
+ * that status only for ECONNRESET and ETIMEDOUT, and reports an internal error otherwise. "Call cancelled" means that the peer or a
+ * closing connection reset the call. A cancellation by the caller has another message.
  */
 const BROKEN_CONNECTION =
-  /triggered by internal client error: (?:(?:read|write|connect) E[A-Z]+|Session closed with error code \d+)$|^Bandwidth exhausted|^Received RST_STREAM with code [02] \(/
+  /triggered by internal client error: (?:(?:read|write|connect) E[A-Z]+|Session closed with error code \d+)$|^Call cancelled$|^Bandwidth exhausted|^Received RST_STREAM with code [02] \(/
 
 export function errorOfStatus(status: number, details: string, cause?: unknown): TidemarkError {
   const code = BROKEN_CONNECTION.test(details) ? 'UNAVAILABLE' : (CODE_OF_STATUS[status] ?? 'INTERNAL')
