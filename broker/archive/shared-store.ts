@@ -15,12 +15,19 @@ const RETRY_MS = 2000
 /** A broker that has just started needs time to write its marker, so a missing one is reported only after this many checks. */
 const QUIET_CHECKS = 5
 
+/**
+ * A late request of a node's previous process can overwrite its marker, which the other brokers would then wait for indefinitely. The node
+ * therefore reads its marker again at these times after it has written it.
+ */
+const REREAD_AFTER_MS = [20_000, 120_000, 1_200_000]
+
 export class SharedStore {
   readonly #services: ArchiveServices
   /** The node epoch in each broker's marker, by node id. */
   readonly #seen = new Map<number, number>()
   #failedChecks = 0
   #checkAtMs = 0
+  #rereadAtMs: number[] = []
   #isChecking = false
 
   constructor(services: ArchiveServices) {
@@ -41,12 +48,13 @@ export class SharedStore {
     return new TidemarkError('ARCHIVE_MISCONFIGURED', message)
   }
 
-  /** Makes no request until a broker starts. Ignores errors of the store, which the uploads report. */
+  /** Makes requests only for a while after a broker has started. Ignores errors of the store, which the uploads report. */
   async checkIfDue(): Promise<void> {
     const { runtime, config } = this.#services.node
-    if (this.#isChecking || this.isConfirmed || runtime.clock.monotonic() < this.#checkAtMs) return
+    const dueMs = Math.max(this.#checkAtMs, this.isConfirmed ? (this.#rereadAtMs[0] ?? Number.POSITIVE_INFINITY) : 0)
+    if (this.#isChecking || runtime.clock.monotonic() < dueMs) return
     this.#isChecking = true
-    this.#failedChecks = await this.#check().then(
+    this.#failedChecks = await (this.isConfirmed ? this.#reread() : this.#check()).then(
       () => (this.isConfirmed ? 0 : this.#failedChecks + 1),
       () => 0,
     )
@@ -67,9 +75,18 @@ export class SharedStore {
     const store = await stores.at()
     // Every check writes the marker, because the store may have lost it before the new broker has seen it.
     if (own !== undefined) await store.put(nodeKey(clusterId, own.nodeId), [Buffer.from(`${own.nodeEpoch}`)], stores.signal)
-    await inParallel(this.#unconfirmed, async ({ nodeId }) => {
-      const marker = await store.get(nodeKey(clusterId, nodeId), undefined, stores.signal)
-      if (marker !== undefined) this.#seen.set(nodeId, Number(marker.toString()))
-    })
+    this.#rereadAtMs = REREAD_AFTER_MS.map((ms) => node.runtime.clock.monotonic() + ms)
+    await inParallel(this.#unconfirmed, ({ nodeId }) => this.#read(nodeId))
+  }
+
+  async #reread(): Promise<void> {
+    await this.#read(this.#services.node.config.nodeId)
+    this.#rereadAtMs.shift()
+  }
+
+  async #read(nodeId: number): Promise<void> {
+    const { node, stores } = this.#services
+    const marker = await (await stores.at()).get(nodeKey(node.view.image.clusterId, nodeId), undefined, stores.signal)
+    if (marker !== undefined) this.#seen.set(nodeId, Number(marker.toString()))
   }
 }

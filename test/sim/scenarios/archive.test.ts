@@ -1,5 +1,6 @@
 /** The archive with deposed leaders, outages of the object store, lost replicas and compaction. `archive-checks.ts` watches each scenario. */
 import { describe, expect, it } from 'vitest'
+import { nodeKey } from '../../../broker/archive/layout.ts'
 import { PAGE_OBJECTS } from '../../../broker/archive/manifest-writer.ts'
 import { type ArchiveState, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import { ArchiveChecks, checkLatestValues } from '../archive-checks.ts'
@@ -432,3 +433,16 @@ it('a new replica recognizes the retry of an archived batch', () =>
     await s.cluster.run(sent)
     s.node(2).start()
   }))
+
+describe("a node's marker in the store", () => {
+  it('is written again if a late request of its previous process has overwritten it', () =>
+    playArchived({}, async (s) => {
+      const { bucket, image } = s.cluster
+      await sendToArchive(s, 5)
+      await s.advance(2000)
+      const key = nodeKey(image.clusterId, 1)
+      bucket.store(key, Buffer.from('0'))
+      await s.advance(30_000)
+      expect(String(bucket.objects.get(key)?.content)).toBe(String(image.nodes.get(1)?.nodeEpoch))
+    }))
+})
