@@ -62,7 +62,14 @@ export const PLATFORMATIC: KafkaClients = {
       taken.clear()
       history.write({ op: 'join', epoch: generationId })
     })
-    const close = (): void => void closeForGood(consumer).catch(() => {})
+    // Without an active membership, `close` leaves the stream open, and its next fetch throws a TypeError.
+    let opened: { destroy(): void } | undefined
+    let isClosed = false
+    const close = (): void => {
+      isClosed = true
+      opened?.destroy()
+      void closeForGood(consumer).catch(() => {})
+    }
     // The consumer emits an error when a rejoin has exhausted its retries, as during an outage. It then sends no more heartbeats.
     let failure: Error | undefined
     consumer.on('error', (error: Error) => {
@@ -78,6 +85,8 @@ export const PLATFORMATIC: KafkaClients = {
         autocommit: false,
         maxWaitTime: 200,
       })
+      opened = stream
+      if (isClosed) stream.destroy()
       for await (const message of stream) {
         const { partition, value, metadata } = message
         const epoch = (metadata as { readonly consumer: { readonly generationId: number } }).consumer.generationId
@@ -95,10 +104,12 @@ export const PLATFORMATIC: KafkaClients = {
           (caught: unknown) => history.write({ op: 'commit', type: 'info', id, error: codeOf(caught) }),
         )
       }
-      if (failure !== undefined) throw failure
+    } catch (error) {
+      if (!isClosed || (error as NodeJS.ErrnoException).code !== 'ERR_STREAM_PREMATURE_CLOSE') throw error
     } finally {
       stop.removeEventListener('abort', close)
       await closeForGood(consumer)
     }
+    if (failure !== undefined) throw failure
   },
 }
