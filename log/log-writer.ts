@@ -162,7 +162,18 @@ export class LogWriter implements JournalSource {
    * does not delay appends that can use the journal.
    */
   inspect(job: () => Promise<void>): Promise<void> {
-    return this.#enqueue(() => this.whileJournaling(this.#storeUnlessFull().then(job)))
+    return this.#enqueue(() => this.#inspect(job))
+  }
+
+  /** Evaluates `isNeeded` like `inspect`, and then runs `job` like `run`. They are queued together, so that `whenIdle` waits for both. */
+  runIf(isNeeded: () => Promise<boolean>, job: () => Promise<void>): Promise<void> {
+    return this.#enqueue(async () => {
+      if (await this.#inspect(isNeeded)) await this.#runSynced(job)
+    })
+  }
+
+  #inspect<T>(job: () => Promise<T>): Promise<T> {
+    return this.whileJournaling(this.#storeUnlessFull().then(job))
   }
 
   #checkpoint(): Promise<void> {
@@ -307,7 +318,7 @@ export class LogWriter implements JournalSource {
    * Journals the queued batches until `work` has ended, and then settles like it. `work` must not replace the active segment. Without this,
    * one log's file I/O would delay every request that includes it, and a follower's whole fetch. Call it only from the write loop or a job.
    */
-  async whileJournaling(work: Promise<void>): Promise<void> {
+  async whileJournaling<T>(work: Promise<T>): Promise<T> {
     const state = { hasEnded: false }
     const ended = (): void => {
       state.hasEnded = true

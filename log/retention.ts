@@ -54,9 +54,10 @@ export class LogRetention {
   /** Deletes the segments below `highWatermark` that exceed the retention limits, and returns their count. */
   async apply(highWatermark: number): Promise<number> {
     let deleteCount = 0
+    if (this.#segments.active === undefined || !isRetentionLimited(this.#log.config)) return 0
     // Most checks find nothing to delete, and must not pause the appends.
-    if (this.#segments.active === undefined || (await this.#findExpired(highWatermark, this.#log.config)) === undefined) return 0
-    await this.#writer.run(async () => {
+    const hasExpired = async (): Promise<boolean> => (await this.#findExpired(highWatermark, this.#log.config)) !== undefined
+    await this.#writer.runIf(hasExpired, async () => {
       const { config } = this.#log
       if (!isRetentionLimited(config)) return
       const segments = this.#segments.all
@@ -73,21 +74,20 @@ export class LogRetention {
   /** The offset below which `apply` would delete records under `config`, with the time and size limits multiplied by `share`. */
   async offsetAt(highWatermark: number, share: number, config: TopicConfig): Promise<number> {
     const { logStartOffset } = this.#log
-    if (this.#segments.active === undefined) return logStartOffset
+    if (this.#segments.active === undefined || !isRetentionLimited(config)) return logStartOffset
     const limits = { ...config, retentionMs: config.retentionMs * share, retentionBytes: config.retentionBytes * share }
-    return Math.max(logStartOffset, (await this.#findExpired(highWatermark, limits)) ?? 0)
-  }
-
-  /** The end offset of the segments that exceed the limits of `config`, or undefined if none does. */
-  async #findExpired(highWatermark: number, config: TopicConfig): Promise<number | undefined> {
-    if (!isRetentionLimited(config)) return undefined
-    let offset: number | undefined
+    let offset = logStartOffset
     await this.#writer.inspect(async () => {
-      const [segments, endOffset] = [this.#segments.all, this.#writer.storedOffset]
-      const count = await expiredSegmentCount(segments, config, highWatermark, endOffset, this.#time.atLeast() ?? 0)
-      if (count > 0) offset = segments[count]?.baseOffset ?? endOffset
+      offset = Math.max(offset, (await this.#findExpired(highWatermark, limits)) ?? 0)
     })
     return offset
+  }
+
+  /** The end offset of the segments that exceed the limits of `config`, or undefined if none does. Call it only from a job of the writer. */
+  async #findExpired(highWatermark: number, config: TopicConfig): Promise<number | undefined> {
+    const [segments, endOffset] = [this.#segments.all, this.#writer.storedOffset]
+    const count = await expiredSegmentCount(segments, config, highWatermark, endOffset, this.#time.atLeast() ?? 0)
+    return count === 0 ? undefined : (segments[count]?.baseOffset ?? endOffset)
   }
 
   /**

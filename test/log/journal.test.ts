@@ -22,14 +22,11 @@ import {
   readWhole,
   type TestWorld,
   TOPIC_ID,
+  turns,
 } from './support.ts'
 
 const CONFIG = configOf({ segmentBytes: 1 << 24 })
 const SEGMENT = '00000000000000000000.log'
-
-async function turns(count = 20): Promise<void> {
-  for (let turn = 0; turn < count; turn++) await new Promise(setImmediate)
-}
 
 function openLog(dir: DataDir, partition: number, config = CONFIG): Promise<PartitionLog> {
   return dir.openLog({ topic: 'orders', topicId: TOPIC_ID, partition, config })
@@ -129,6 +126,18 @@ describe('the journal', () => {
     files.counts.clear()
     expect([await log.applyRetention(3), await log.retentionOffset(3, 0.5)]).toEqual([0, 0])
     expect(files.counts.get('datasync')).toBeUndefined()
+  })
+
+  it('changes no file after a log was closed during a retention check', async () => {
+    const { files, log } = await started(configOf({ segmentBytes: 100, retentionBytes: 1 }))
+    await log.checkpoint()
+    const applied = log.applyRetention(2)
+    // The check is queued after a few microtasks, and runs in the next turn.
+    for (let tick = 0; tick < 20; tick++) await Promise.resolve()
+    await log.close()
+    files.counts.clear()
+    await applied
+    expect([...files.counts]).toEqual([])
   })
 
   it('acknowledges appends while the log start offset advances, and keeps them after a crash', async () => {

@@ -174,3 +174,7 @@ export async function flipBit(files: MemoryFiles, path: string, position: number
   content[position] = (content[position] as number) ^ 1
   await overwrite(files, path, content)
 }
+
+export async function turns(count = 20): Promise<void> {
+  for (let turn = 0; turn < count; turn++) await new Promise(setImmediate)
+}

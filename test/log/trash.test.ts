@@ -1,5 +1,5 @@
 import { describe, expect, it, vi } from 'vitest'
-import { configOf, createWorld, DATA, openDir, put, TOPIC_ID } from './support.ts'
+import { configOf, createWorld, DATA, openDir, put, TOPIC_ID, turns } from './support.ts'
 
 /** Deletes three logs of three segments each. Every removal of a file or directory then waits in `blocked` until it is called. */
 async function deletedLogs() {
@@ -25,10 +25,6 @@ async function deletedLogs() {
   return { world, dir, blocked, remaining: () => files.list(`${DATA}/topics`) }
 }
 
-async function turns(): Promise<void> {
-  for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
-}
-
 describe('the files of deleted logs', () => {
   it('are removed one segment at a time, so that they occupy one I/O thread', async () => {
     const { blocked, remaining } = await deletedLogs()
@@ -43,7 +39,7 @@ describe('the files of deleted logs', () => {
   it('delay a shutdown by one removal, and the next start removes the rest', async () => {
     const { world, dir, blocked, remaining } = await deletedLogs()
     const closed = dir.close()
-    for (let count = 0; count < 10; count++) await turns()
+    await turns(200)
     expect(blocked).toHaveLength(1)
     blocked.pop()?.()
     await closed
