@@ -8,7 +8,6 @@
 import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
 import type * as grpc from '@grpc/grpc-js'
 import { thrownMessage } from '../runtime/identity.ts'
-import { totalBytes } from './buffers.ts'
 import { TidemarkError } from './errors.ts'
 import { ErrorDetail } from './gen/tidemark/v1/errors.ts'
 import {
@@ -152,8 +151,6 @@ export function encodeFetchRequest(message: FetchRequest): Buffer {
 
 export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
   const writer = new FieldWriter(ENTRY_BYTES * (1 + message.partitions.length))
-  const pieces: Uint8Array[] = []
-  let pieceStart = 0
   writer.uint(1, message.correlationId)
   for (const result of message.partitions) {
     const start = writer.beginMessage(2)
@@ -162,16 +159,9 @@ export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
     if (result.error !== undefined) writer.bytes(3, ErrorDetail.encode(result.error).finish())
     writer.uint(4, result.highWatermark)
     writer.uint(5, result.logStartOffset)
-    const batchesBytes = totalBytes(result.batches)
-    if (batchesBytes > 0) writer.bytesHead(6, batchesBytes)
-    writer.endMessage(start, batchesBytes)
-    if (batchesBytes === 0) continue
-    pieces.push(writer.slice(pieceStart))
-    for (const batch of result.batches) pieces.push(batch)
-    pieceStart = writer.position
+    writer.endMessageWith(start, 6, result.batches)
   }
-  pieces.push(writer.slice(pieceStart))
-  return scatter(pieces)
+  return scatter(writer.pieces())
 }
 
 export function decodeFetchResponse(bytes: Buffer): FetchResponseMessage {

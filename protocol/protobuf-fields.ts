@@ -3,6 +3,7 @@
  * allocate nothing per field, and reuse a string that repeats. Integers above 2^53 are rejected.
  */
 import { BinaryReader } from '@bufbuild/protobuf/wire'
+import { totalBytes } from './buffers.ts'
 
 const VARINT_BYTES_MAX = 10
 /** The length of a nested message is written afterwards, as a varint that is padded to this size. */
@@ -127,13 +128,11 @@ export class FieldWriter {
   #position = 0
   #lastString = ''
   #lastStringBytes = NO_BYTES
+  readonly #pieces: Uint8Array[] = []
+  #pieceStart = 0
 
   constructor(expectedBytes: number) {
     this.#buffer = Buffer.allocUnsafe(expectedBytes)
-  }
-
-  get position(): number {
-    return this.#position
   }
 
   uint(field: number, value: number): void {
@@ -166,15 +165,10 @@ export class FieldWriter {
 
   /** Writes bytes or an encoded message, even if it is empty. */
   bytes(field: number, value: Uint8Array): void {
-    this.bytesHead(field, value.length)
+    this.#head(bytesTag(field), value.length)
     this.#reserve(value.length)
     this.#buffer.set(value, this.#position)
     this.#position += value.length
-  }
-
-  /** Writes the tag and length of a field whose content the caller sends separately. */
-  bytesHead(field: number, length: number): void {
-    this.#head(bytesTag(field), length)
   }
 
   /** Starts a nested message. Returns the value to pass to `endMessage`. */
@@ -192,9 +186,25 @@ export class FieldWriter {
     this.#buffer[start - 1] = left
   }
 
-  /** The bytes from `start` to the current position. They must not include the start of an unfinished nested message. */
-  slice(start = 0): Buffer {
-    return this.#buffer.subarray(start, this.#position)
+  /** Ends a nested message with a last field whose content is `buffers`. They are not copied, so read the result with `pieces`. */
+  endMessageWith(start: number, field: number, buffers: readonly Uint8Array[]): void {
+    const bytes = totalBytes(buffers)
+    if (bytes > 0) this.#head(bytesTag(field), bytes)
+    this.endMessage(start, bytes)
+    if (bytes === 0) return
+    this.#pieces.push(this.slice())
+    for (const buffer of buffers) this.#pieces.push(buffer)
+    this.#pieceStart = this.#position
+  }
+
+  /** The whole message, including the buffers of `endMessageWith`. */
+  pieces(): Uint8Array[] {
+    return [...this.#pieces, this.slice()]
+  }
+
+  /** The bytes after the last buffer of `endMessageWith`, or the whole message if there is none. */
+  slice(): Buffer {
+    return this.#buffer.subarray(this.#pieceStart, this.#position)
   }
 
   #head(tag: number, value: number): void {

@@ -3,7 +3,6 @@
  * as separate pieces, and decoding returns slices of the received message. A property test verifies compatibility with the generated code.
  */
 import type * as grpc from '@grpc/grpc-js'
-import { totalBytes } from './buffers.ts'
 import { ErrorDetail } from './gen/tidemark/v1/errors.ts'
 import {
   EpochEnd,
@@ -122,8 +121,6 @@ function readPosition(reader: FieldReader): ReplicaFetchPartition {
 
 export function encodeReplicaFetchResponse(response: ReplicaFetchResponseMessage): Buffer {
   const writer = new FieldWriter(ENTRY_BYTES * (1 + response.partitions.length))
-  const pieces: Uint8Array[] = []
-  let pieceStart = 0
   writer.uint(1, response.correlationId)
   if (response.error !== undefined) writer.bytes(2, ErrorDetail.encode(response.error).finish())
   writer.uint(4, Number(response.hasSession))
@@ -140,16 +137,9 @@ export function encodeReplicaFetchResponse(response: ReplicaFetchResponseMessage
     writer.optionalUint(10, result.lateAppendMs)
     if (result.producers !== undefined) writer.bytes(11, result.producers)
     writer.optionalUint(12, result.expiredBelow)
-    const batchesBytes = totalBytes(result.batches)
-    if (batchesBytes > 0) writer.bytesHead(7, batchesBytes)
-    writer.endMessage(start, batchesBytes)
-    if (batchesBytes === 0) continue
-    pieces.push(writer.slice(pieceStart))
-    for (const batch of result.batches) pieces.push(batch)
-    pieceStart = writer.position
+    writer.endMessageWith(start, 7, result.batches)
   }
-  pieces.push(writer.slice(pieceStart))
-  return scatter(pieces)
+  return scatter(writer.pieces())
 }
 
 export function decodeReplicaFetchResponse(bytes: Buffer): ReplicaFetchResponseMessage {
