@@ -4,7 +4,14 @@ import { type Machine, markdown, PAGE_REPORTS, type PageReport, type Report, rea
 import { type ClusterReport, clusterTable } from './cluster-tables.ts'
 
 /** The results of nodes.json that the page shows as features. */
-const FEATURES = /^(send with keys.*partitions$|transaction in|effectively-once|table:|route, 1000|consume with.*filter, 1% matching$)/
+const FEATURES = [
+  /^transaction in/,
+  /^effectively-once/,
+  /^send with keys.*partitions$/,
+  /^table:/,
+  /^consume with.*filter, 1% matching$/,
+  /^route, 1000/,
+]
 
 /** The generated blocks of docs/performance.md, by name. */
 export function performanceBlocks(): Record<string, string> {
@@ -16,12 +23,12 @@ export function performanceBlocks(): Record<string, string> {
     run: runOf(PAGE_REPORTS.map(readPublished)),
     cluster: `${clusterTable(cluster)}\n\n${warmUp}${chart}`,
     peers: peerTable(readPublished('peers') as PeerReport),
-    queues: queueTable(readPublished('queues') as QueueReport),
-    'job-results': queueTable(readPublished('job-results') as QueueReport),
-    'single-jobs': ratioTable('single-jobs'),
-    broadcast: ratioTable('broadcast'),
+    queues: loadWarning('queues') + queueTable(readPublished('queues') as QueueReport),
+    'job-results': loadWarning('job-results') + queueTable(readPublished('job-results') as QueueReport),
+    'single-jobs': loadWarning('single-jobs') + ratioTable('single-jobs'),
+    broadcast: loadWarning('broadcast') + ratioTable('broadcast'),
     features: ratioTable('nodes', FEATURES),
-    archive: ratioTable('nodes', /^archive: (durable|consume|restore)/),
+    archive: ratioTable('nodes', [/^archive: durable/, /^archive: consume/, /^archive: restore/]),
   }
 }
 
@@ -118,8 +125,13 @@ export function queueTable({ figures }: QueueReport, ranges?: 'with ranges'): st
   return markdown(['Server', 'fsync enabled by', 'Throughput (100 workers, 200 B jobs)', 'Server CPU time per job'], rows)
 }
 
-function ratioTable(report: PageReport, names?: RegExp): string {
-  const results = (readPublished(report) as Report).results.filter(({ name }) => names?.test(name) ?? true)
+function ratioTable(report: PageReport, patterns: readonly RegExp[] = [/./]): string {
+  const published = (readPublished(report) as Report).results
+  const results = patterns.flatMap((pattern) => {
+    const matching = published.filter(({ name }) => pattern.test(name))
+    if (matching.length === 0) throw new Error(`docs/benchmarks/${report}.json has no result that matches ${pattern}: publish a whole run`)
+    return matching
+  })
   const rows = results.map(({ name, ours, baseline, unit, against }) => [
     `${name.charAt(0).toUpperCase()}${name.slice(1)}`,
     `${show(ours)} ${unit}`,
@@ -131,6 +143,11 @@ function ratioTable(report: PageReport, names?: RegExp): string {
 
 export function readCluster(): ClusterReport {
   return readPublished('cluster') as ClusterReport
+}
+
+function loadWarning(report: PageReport): string {
+  const { load, cores } = readPublished(report)
+  return load.before > cores ? 'The machine was under other load, so the results are only comparable with each other.\n\n' : ''
 }
 
 /** Describes the commit, date and hardware of the reports. */
