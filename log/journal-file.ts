@@ -2,7 +2,7 @@
 import { totalBytes } from '../protocol/buffers.ts'
 import type { FileHandle, Runtime } from '../runtime/runtime.ts'
 import { type DirectoryHealth, isDiskFull } from './directory-health.ts'
-import { encodeHeader, encodeSyncMark, type JournalRecord } from './journal-format.ts'
+import { encodeHeader, encodeLink, encodeSyncMark, type JournalRecord } from './journal-format.ts'
 
 /**
  * The file is extended ahead of small writes, because an fsync is cheaper if it does not have to store a new file size. A step is an eighth
@@ -32,6 +32,8 @@ export interface JournalFileParts {
   readonly salt: Buffer
   /** Resolves when the previous file is sealed. */
   readonly previous: Promise<void> | undefined
+  /** The `endBytes` of the previous file. */
+  readonly previousBytes: Promise<number> | undefined
 }
 
 export class JournalFile {
@@ -77,13 +79,20 @@ export class JournalFile {
     await this.#parts.handle.close().catch(() => {})
   }
 
+  /** The end of the records, or that of the previous file if this one has none. Nothing may be appended afterwards. */
+  async endBytes(): Promise<number> {
+    await this.#writing
+    return this.#sizeBytes > 0 ? this.#sizeBytes : ((await this.#parts.previousBytes) ?? 0)
+  }
+
   async #writeLoop(): Promise<void> {
-    const { runtime, health, handle, salt } = this.#parts
+    const { runtime, health, handle, salt, previousBytes } = this.#parts
     while (this.#queue.length > 0) {
       await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
       const entries = this.#queue
       this.#queue = []
       const buffers: Buffer[] = this.#syncedBytes > 0 ? [encodeSyncMark(salt, this.#syncedBytes)] : []
+      if (this.#sizeBytes === 0 && previousBytes !== undefined) buffers.push(encodeLink(salt, await previousBytes))
       for (const entry of entries) buffers.push(encodeHeader(salt, entry), ...entry.data)
       const bytes = totalBytes(buffers)
       const endBytes = this.#sizeBytes + bytes

@@ -14,6 +14,9 @@
  * A record without a target is a sync mark: the journal file was durable up to its position. Invalid bytes below a mark are corruption,
  * and those after the last mark can be a torn write.
  *
+ * A file that continues another starts with a link: a record with the target `/`, whose position is the end of the previous file's records.
+ * It reveals a lost end of that file. Versions that do not know links skip them, like the records of a deleted log.
+ *
  * The salt is random, so record values cannot imitate a journal record. A reader can therefore skip damage by searching for the salt.
  * A reused file gets a new salt, which invalidates its old content.
  */
@@ -30,6 +33,8 @@ export const SPARE_FILE = 'spare'
  */
 export const ENDED_FILE = 'ended'
 export const SALT_BYTES = 8
+
+const LINK_TARGET = '/'
 
 const CRC_AT = SALT_BYTES
 const DATA_LENGTH_AT = CRC_AT + 4
@@ -72,6 +77,10 @@ export function encodeSyncMark(salt: Buffer, syncedBytes: number): Buffer {
   return encodeHeader(salt, { target: '', position: syncedBytes, data: [] })
 }
 
+export function encodeLink(salt: Buffer, previousBytes: number): Buffer {
+  return encodeHeader(salt, { target: LINK_TARGET, position: previousBytes, data: [] })
+}
+
 /** A batch's own checksum covers everything from its attributes on, so that part is not checksummed again. */
 function checksumOf(header: Buffer, batches: readonly Buffer[]): number {
   let crc = crc32c(header, DATA_LENGTH_AT)
@@ -92,7 +101,7 @@ function batchesIn(content: Buffer, from: number, end: number): Buffer[] | undef
 }
 
 export interface DecodedJournal {
-  /** The intact records, without sync marks. */
+  /** The intact records, without sync marks and the link. */
   readonly records: JournalRecord[]
   /** The indexes of the records that follow skipped bytes. */
   readonly gaps: ReadonlySet<number>
@@ -100,6 +109,12 @@ export interface DecodedJournal {
   readonly skippedBytes: number
   /** Whether some of the skipped bytes had been durable. */
   readonly isCorrupt: boolean
+  /** The end of the last intact record. */
+  readonly endBytes: number
+  /** The position of the last sync mark. If it is not 0, the previous file was completely durable too. */
+  readonly syncedBytes: number
+  /** The `endBytes` of the previous file with records, according to the link. */
+  readonly previousBytes: number | undefined
 }
 
 export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
@@ -109,6 +124,7 @@ export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
   let expectedAt = 0
   let firstSkippedAt = Number.POSITIVE_INFINITY
   let syncedBytes = 0
+  let previousBytes: number | undefined
   for (let at = content.indexOf(salt); at >= 0 && at + TARGET_AT <= content.length; ) {
     const dataAt = at + TARGET_AT + content.readUInt16BE(at + TARGET_LENGTH_AT)
     const end = dataAt + content.readUInt32BE(at + DATA_LENGTH_AT)
@@ -119,6 +135,7 @@ export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
       const position = content.readUIntBE(at + POSITION_AT, POSITION_BYTES)
       if (at > expectedAt) gaps.add(records.length)
       if (target === '') syncedBytes = position
+      else if (target === LINK_TARGET) previousBytes = position
       else records.push({ target, position, data })
       if (at > expectedAt) firstSkippedAt = Math.min(firstSkippedAt, expectedAt)
       skippedBytes += at - expectedAt
@@ -126,5 +143,5 @@ export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
     }
     at = content.indexOf(salt, isIntact ? end : at + 1)
   }
-  return { records, gaps, skippedBytes, isCorrupt: firstSkippedAt < syncedBytes }
+  return { records, gaps, skippedBytes, isCorrupt: firstSkippedAt < syncedBytes, endBytes: expectedAt, syncedBytes, previousBytes }
 }

@@ -81,16 +81,23 @@ async function replayFiles({ files, log }: Runtime, options: ReplayOptions, foun
   const runs: Runs = new Map(names.map((name) => [name, new Map()]))
   const epochsBeforeGap = new Map<string, number>()
   let journalBytes = 0
+  let lastEndBytes = 0
   for (const { path, salt } of found) {
     const content = await readSmallFile(files, path)
     if (content === undefined) throw new TidemarkError('DATA_DIR_INVALID', `${path} is too large to be a journal file`)
-    const { records, gaps, skippedBytes, isCorrupt } = decodeRecords(content, salt)
+    const { records, gaps, skippedBytes, isCorrupt, endBytes, syncedBytes, previousBytes } = decodeRecords(content, salt)
+    if (lastEndBytes > 0 && previousBytes !== undefined && previousBytes !== lastEndBytes) {
+      noteGap(runs, epochsBeforeGap)
+      if (syncedBytes > 0) await damaged(`the journal records before ${path} were missing`)
+    }
+    if (endBytes > 0) lastEndBytes = endBytes
     if (skippedBytes > 0) log.warn('journal.records-skipped', { path, skippedBytes })
     if (isCorrupt) await damaged(`${skippedBytes} bytes of ${path} were corrupt`)
     for (const [at, record] of records.entries()) {
       if (gaps.has(at)) noteGap(runs, epochsBeforeGap)
       if (continuesLog(record, epochsBeforeGap)) addRecord(runs, record)
     }
+    if (gaps.has(records.length)) noteGap(runs, epochsBeforeGap)
     journalBytes += content.length
   }
   const segments = [...runs].flatMap(([name, byFile]) =>

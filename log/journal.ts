@@ -205,7 +205,8 @@ export class Journal {
       throw error
     }
     const last = this.#generations.at(-1)
-    const file = new JournalFile({ runtime, health, handle, fileBytes, salt, previous: last && this.#seal(last) })
+    const previous = last && this.#seal(last)
+    const file = new JournalFile({ runtime, health, handle, fileBytes, salt, previous, previousBytes: last?.file.endBytes() })
     const timer = runtime.timers.after(FILE_AGE_MAX_MS, () => {
       void this.#seal(generation)
       this.#retireSoon()

@@ -314,6 +314,32 @@ describe('journaled records of a log that is', () => {
     expect([await valuesOf(reopened), reopened.latestEpoch]).toEqual([['a', 'b', 'X'], 0])
   })
 
+  it.each([
+    { state: 'intact', values: ['a', 'b', 'c', 'd', 'e', 'f'], isReported: false },
+    { state: 'cut off', values: ['a', 'b', 'X', 'Y'], isReported: true },
+  ])('truncated are not joined with those of the next file if the barrier is $state', async ({ state, values, isReported }) => {
+    const { world, files, dir, log } = await started(CONFIG, { journal: { maxBytes: 1 << 22, logsMin: 1 } })
+    for (const value of ['X', 'Y']) await put(log, value)
+    const [{ path }] = (await journalFiles(files, DATA)) as [{ path: string; salt: Buffer }]
+    const barrierAt = (await readWhole(files, path)).length
+    const truncated = (await dir.truncateLog(log, 2)).log
+    // The second file starts with `e`. The first one is not retired before the crash.
+    world.time.advance(29_500)
+    const rename = files.rename.bind(files)
+    files.rename = (from, to) => (from === path ? new Promise(() => {}) : rename(from, to))
+    for (const value of ['c', 'd', 'e', 'f']) {
+      truncated.append(batchOf([value]), { leaderEpoch: 1 })
+      await truncated.flush()
+      await turns()
+    }
+    const zeros = Buffer.alloc((await readWhole(files, path)).length - barrierAt)
+    const after = crashed(world)
+    expect(await journalFiles(after.files, DATA)).toHaveLength(2)
+    if (state === 'cut off') await overwrite(after.files, path, zeros, barrierAt)
+    const reopened = await openDir(after)
+    expect([await valuesOf(await openLog(reopened, 0)), reopened.inventory.lossOf(log) !== undefined]).toEqual([values, isReported])
+  })
+
   it('reset are not replayed into its successor', async () => {
     const { world, dir, log } = await started()
     await put(log, 'old')
