@@ -1,12 +1,33 @@
 /** Restore points of a busy cluster. `point-checks.ts` checks each point, and `restored-cluster.ts` restores and resumes them. */
 import { expect, it } from 'vitest'
+import { EMPTY_REQUEST, HOLD_MAX_MS } from '../../../broker/archive/points/steps.ts'
 import { compactInternalTopics } from '../../support/internal-compaction.ts'
 import { ArchiveChecks } from '../archive-checks.ts'
 import { ARCHIVE_CONFIG, untilArchiving } from '../archive-workload.ts'
 import type { Point, StoreCopy } from '../point-checks.ts'
 import { checkRestore } from '../restored-cluster.ts'
 import { TRANSACTION_CONFIG, TransactionWorkload } from '../transaction-workload.ts'
-import { play } from './scenario.ts'
+import { play, TOPIC } from './scenario.ts'
+
+it('a broker acknowledges a replicated write only after its hold has ended', async () => {
+  await play({ config: ARCHIVE_CONFIG }, async (s) => {
+    await untilArchiving(s.cluster)
+    await s.send(1)
+    await s.cluster.run(s.admin.archive.createPoint())
+    const participant = s.leader.life?.inside?.broker()?.lazyArchive.present?.points.participant
+    if (participant === undefined) throw new Error('the leader has no archive')
+    const { lastNumber } = await participant.run({ ...EMPTY_REQUEST, step: 'prepare' })
+    const attempt = { ...EMPTY_REQUEST, number: lastNumber + 1, holdMs: HOLD_MAX_MS }
+    await participant.run({ ...attempt, step: 'hold' })
+    const sending = s.producer().send(TOPIC)
+    await s.until('all replicas have the record', () => s.cluster.nodes.every((node) => s.replicaOn(node).log.flushedOffset === 2))
+    await s.advance(100)
+    expect(s.replicaOn(s.leader).highWatermark).toBe(1)
+    expect(await participant.run({ ...attempt, step: 'release' })).toMatchObject({ expired: false })
+    expect(s.replicaOn(s.leader).highWatermark).toBe(2)
+    expect(await s.cluster.run(sending)).toMatchObject({ outcome: 'ok' })
+  })
+})
 
 it('each point is one instant, also on a slow network, during compaction and after a failover', async () => {
   using _ = compactInternalTopics()
