@@ -4,7 +4,7 @@
  */
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { Anomaly } from './anomalies.ts'
-import type { Entry } from './history.ts'
+import type { Entry, KafkaLibrary } from './history.ts'
 
 /** Errors allowed for a send of the tidemark producer, which retries every failure until its deadline. */
 const OF_SENDS: readonly ErrorCode[] = ['DELIVERY_TIMED_OUT', 'REQUEST_TIMED_OUT', 'UNAVAILABLE', 'BUFFER_FULL', 'CLOSED', 'CANCELLED']
@@ -38,6 +38,12 @@ const OF_KAFKA_CONSUMERS: readonly ErrorCode[] = [
   'ILLEGAL_GENERATION',
   'UNKNOWN_MEMBER_ID',
 ]
+/**
+ * @platformatic/kafka repeats ListOffsets with the same leader epoch, and refreshes its metadata only once. Two elections during that call
+ * end its stream with this error, at most `STALE_EPOCH_MS` after the cluster has recovered.
+ */
+const STALE_EPOCH: ErrorCode = 'FENCED_LEADER_EPOCH'
+const STALE_EPOCH_MS = 15_000
 /**
  * Errors allowed for commits, jobs and topic changes alike: a call fails with its last error if a node is unresponsive or shutting down.
  */
@@ -74,16 +80,20 @@ export function checkErrors(history: readonly Entry[]): Anomaly[] {
   const anomalies: Anomaly[] = []
   /** Non-idempotent producers. */
   const withoutSequences = new Set<string>()
-  const ofKafka = new Set<string>()
+  const ofKafka = new Map<string, KafkaLibrary>()
   const verbs = new Map<string, keyof typeof OF_CHANGES>()
   let isDiskFull = false
+  let staleUntil = Number.NEGATIVE_INFINITY
   const expect = (what: string, error: string, codes: readonly string[]): void => {
     if (!codes.includes(error)) anomalies.push({ kind: 'wrong-error', what: `${what} ended with ${error}` })
   }
   for (const entry of history) {
     const { process } = entry
     if (entry.op === 'start' && entry.role === 'producer' && !entry.idempotent) withoutSequences.add(process)
-    if (entry.op === 'start' && 'library' in entry && entry.library !== undefined) ofKafka.add(process)
+    if (entry.op === 'start' && 'library' in entry && entry.library !== undefined) ofKafka.set(process, entry.library)
+    if (entry.op === 'fault') staleUntil = Number.POSITIVE_INFINITY
+    if (entry.op === 'whole') staleUntil = Math.min(staleUntil, entry.t + STALE_EPOCH_MS)
+    if (entry.op === 'break' && entry.error === STALE_EPOCH && ofKafka.get(process) === 'platformatic' && entry.t < staleUntil) continue
     if (entry.op === 'break') expect(`${process}`, entry.error, isDiskFull ? [...OF_KAFKA_CONSUMERS, ...OF_FULL_DISKS] : OF_KAFKA_CONSUMERS)
     if (entry.op === 'die') anomalies.push({ kind: 'wrong-error', what: `${process} ended with ${entry.error}` })
     if (entry.op === 'change' && entry.type === 'invoke') verbs.set(`${process} ${entry.id}`, entry.verb)

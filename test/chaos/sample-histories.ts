@@ -323,6 +323,13 @@ export const ANOMALOUS: Readonly<Partial<Record<AnomalyKind, readonly (() => Wri
   ],
   'wrong-error': [
     () => ofKafka().say('c.1', { op: 'break', error: 'OFFSET_OUT_OF_RANGE' }).final(A, B),
+    // A stale leader epoch needs a fault, and is expected of one library only.
+    () => ofKafka().say('d.1', { op: 'break', error: 'FENCED_LEADER_EPOCH' }).final(A, B),
+    () =>
+      ofKafka()
+        .say('nemesis.1', { op: 'fault', kind: 'stop', target: 'node-1' })
+        .say('c.1', { op: 'break', error: 'FENCED_LEADER_EPOCH' })
+        .final(A, B),
     () => ofKafka().notCommitted('c.1', 1, 2, 'info', 'INTERNAL').final(A, B),
     () => twoSent().notSent('p.1', 'c', 'info', 'OUT_OF_ORDER_SEQUENCE').final(A, B),
     () => twoSent().notSent('p.1', 'c', 'info', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND').final(A, B),
