@@ -114,6 +114,7 @@ async function measure(checkout: string): Promise<Figures> {
     }
     await one(1000)
     await note('send and wait, one by one', { count: 4000, bytes: 1 }, () => one(4000))
-    return figures
+    const { residentMib } = await import('./harness.ts')
+    return { ...figures, 'peak memory of the node: MiB': residentMib(node.pid, 'peak') }
   })
 }

@@ -117,10 +117,10 @@ export async function cpuPercent(...pids: readonly number[]): Promise<number[]> 
   return pids.map((pid, at) => ((cpuSeconds(pid) - (before[at] as number)) / WATCH_SECONDS) * 100)
 }
 
-/** Resident memory of a process in MiB (Linux). */
-export function residentMib(pid: number): number {
+/** Current or peak resident memory of a process in MiB (Linux). */
+export function residentMib(pid: number, which: 'current' | 'peak' = 'current'): number {
   const text = readFileSync(`/proc/${pid}/status`, 'utf8')
-  return Number(/VmRSS:\s+(\d+)/.exec(text)?.[1]) / 1024
+  return Number((which === 'peak' ? /VmHWM:\s+(\d+)/ : /VmRSS:\s+(\d+)/).exec(text)?.[1]) / 1024
 }
 
 type Parts = Omit<Result, 'compare' | 'isMet'>

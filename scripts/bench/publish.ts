@@ -5,6 +5,8 @@
  *
  * `--resume` keeps the results that an interrupted run has published for this commit. peers/README.md describes how to install the servers.
  */
+import { availableParallelism, loadavg } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { findWeed, S3_SERVER_MISSING } from '../../test/support/s3-server.ts'
 import { codeThatRuns } from '../../test/support/figures.ts'
 import { flagsOf, refuse } from '../flags.ts'
@@ -21,6 +23,8 @@ const COMMANDS: Readonly<Record<PageReport, readonly [script: string, ...flags: 
   cluster: ['peers/cluster.ts'],
 }
 
+const SETTLE_SECONDS_MAX = 120
+
 const { values } = flagsOf({ options: { resume: { type: 'boolean' } } })
 const code = codeThatRuns()
 if (!/^[\da-f]+$/.test(code)) refuse(`the results must name a commit, but the checkout is "${code}"; commit your changes first`)
@@ -28,6 +32,8 @@ if (findWeed() === undefined) refuse(S3_SERVER_MISSING)
 for (const name of PAGE_REPORTS) {
   if (values.resume === true && readPublished(name).code === code) continue
   const [script, ...flags] = COMMANDS[name]
+  // A report would take the previous benchmark's load average for other load on the machine.
+  for (let left = SETTLE_SECONDS_MAX; left > 0 && (loadavg()[0] ?? 0) > 0.9 * availableParallelism(); left--) await sleep(1000)
   console.log(`\n== ${name}, after ${Math.round(performance.now() / 60_000)} min`)
   if (!runTool(`scripts/bench/${script}`, ...flags, '--publish')) refuse(`${script} failed; fix the cause, and continue with --resume`)
 }

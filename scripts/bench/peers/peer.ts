@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { mkdtempSync, readdirSync, readFileSync } from 'node:fs'
 import net from 'node:net'
 import { join } from 'node:path'
+import { residentMib } from '../harness.ts'
 
 export interface Peer {
   readonly name: string
@@ -86,7 +87,7 @@ export class ServerProcess {
 
   /** The largest resident memory so far, in MiB. */
   get peakMib(): number {
-    return Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${this.#child.pid}/status`, 'utf8'))?.[1]) / 1024
+    return residentMib(this.#child.pid as number, 'peak')
   }
 
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {

@@ -13,21 +13,25 @@ export const tidemark: Peer = {
   version: () => VERSION,
   syncing: undefined,
   async prepare(directory) {
-    return launchOf(await freePort(), directory)
+    return launchOf(root, await freePort(), directory)
   },
 }
 
 /** Prepares a cluster with default settings and one node in each of `directories`. `environment` has `NAME=value` entries. */
-export async function tidemarkNodes(directories: readonly string[], environment: readonly string[] = []): Promise<Launch[]> {
+export async function tidemarkNodes(
+  directories: readonly string[],
+  environment: readonly string[] = [],
+  checkout: string = root,
+): Promise<Launch[]> {
   const ports = await Promise.all(directories.map(() => freePort()))
   const voters = ports.map((port, at) => `${at + 1}@127.0.0.1:${port}`).join(',')
   return ports.map((port, at) =>
-    launchOf(port, directories[at] as string, `TIDEMARK_NODE_ID=${at + 1}`, `TIDEMARK_VOTERS=${voters}`, ...environment),
+    launchOf(checkout, port, directories[at] as string, `TIDEMARK_NODE_ID=${at + 1}`, `TIDEMARK_VOTERS=${voters}`, ...environment),
   )
 }
 
-function launchOf(port: number, directory: string, ...environment: readonly string[]): Launch {
-  const program = join(root, 'dist/cli/tidemark.mjs')
+function launchOf(checkout: string, port: number, directory: string, ...environment: readonly string[]): Launch {
+  const program = join(checkout, 'dist/cli/tidemark.mjs')
   const args = ['serve', '--listen', `127.0.0.1:${port}`, '--data-dir', directory, '--log-level', 'warn']
   return { port, start: () => new ServerProcess('env', ...environment, process.execPath, program, ...args) }
 }
