@@ -144,7 +144,9 @@ export class Attempt {
   async #cause(): Promise<TidemarkError> {
     const error = this.failed.reason as TidemarkError
     const isFenced = error.code === 'INVALID_PRODUCER_EPOCH' || error.code === 'PRODUCER_FENCED'
-    return (isFenced ? await this.#coordinator?.heartbeat() : undefined) ?? error
+    if (!isFenced) return error
+    const detail = `the coordinator has aborted the transaction, but did not report the cause: ${error.message}`
+    return (await this.#coordinator?.heartbeat()) ?? new TidemarkError('TRANSACTION_ABORTED', detail, { cause: error, outcome: 'failed' })
   }
 
   /** Returns the producer to the pool. It is reused only if every participant has applied the outcome. */

@@ -195,6 +195,24 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect([watched.steps, await values(name)]).toEqual([['init', 'commit', 'abort'], []])
   })
 
+  it('reports an abort if a partition rejects the epoch and the coordinator does not say why', async () => {
+    const name = await newTopic()
+    const watched = new InterceptedClient(cluster)
+    let producer = {}
+    watched.intercept = async (call, send) => {
+      if (call.name === 'heartbeatTransaction') return lost()
+      return call.commit === undefined ? (producer = await send()) : send()
+    }
+    const work = async (tx: Transaction): Promise<void> => {
+      await sendPair(tx, name, 'partial')
+      await expect.poll(() => written(name)).toHaveLength(2)
+      await rawCall(cluster, TransactionAdminService.abortTransaction, { transactionalId: '', ...producer })
+      await expectAborted(name)
+      await sendPair(tx, name, 'late')
+    }
+    await expect(watched.tm.transaction(work, { bufferBytes: 0 })).rejects.toMatchObject(failed('TRANSACTION_ABORTED', 'epoch'))
+  })
+
   it.runIf(topology.isSecured)('aborts if a permission is missing or is revoked', async () => {
     const [allowed, revoked] = [await newTopic(), await newTopic()]
     const grant = { operation: 'write', topic: revoked } as const
