@@ -190,6 +190,8 @@ export class LogCompactor {
     try {
       return await work()
     } catch (error) {
+      // The writer and the files of a closed or deleted log reject with errors of their own.
+      this.#stop.signal.throwIfAborted()
       const failure = TidemarkError.from(asStorageError(error, this.#parts.directory))
       if (failure.code === 'CORRUPT_LOG') this.#failure = failure
       throw failure

@@ -57,6 +57,14 @@ describe('interference with compaction', () => {
     }
   })
 
+  it('a compaction that starts after its log was deleted is cancelled', async () => {
+    const { log, world, dir } = await openFresh()
+    await putAll(log, `a=${BIG}`, `a=${BIG}`)
+    await roll(log, world)
+    await dir.deleteLog('orders', 0)
+    await expect(compact(log, world)).rejects.toMatchObject({ code: 'CANCELLED' })
+  })
+
   it('a disk without space for the copy leaves the log unchanged', async () => {
     const { log, world } = await openFresh()
     for (let n = 0; n < 20; n++) await putKeyed(log, [[`k${n % 3}`, `${n}${BIG}`]])
