@@ -49,6 +49,7 @@ type Placement = 'correct' | 'former' | 'wrong'
 /** The evidence from one sequence of records. */
 class Evidence {
   hasCorrectKey = false
+  hasFormerKey = false
   hasWrongKey = false
   provesPartitioner = false
   /** The hashes of the distinct keys since the last one that was not placed correctly. */
@@ -58,6 +59,7 @@ class Evidence {
     const hash = partitionForKey(config.partitioner, key, HASH_RANGE)
     const placement = placementOf(hash, partition, partitions.length)
     this.hasCorrectKey ||= placement === 'correct'
+    this.hasFormerKey ||= placement === 'former'
     this.hasWrongKey ||= placement === 'wrong'
     if (placement !== 'correct') this.#run.clear()
     else this.provesPartitioner ||= partitions.length ** this.#run.add(hash).size >= RUN_ODDS_MIN
@@ -139,10 +141,11 @@ export class KeyPlacement {
     const hasNativeWriter = all.some(({ native }) => native.hasCorrectKey) && !all.some(({ native }) => native.hasWrongKey)
     if (isKafkaMisplaced && hasNativeWriter) return true
     const isMisplaced = isKafkaMisplaced || all.some(({ native, stored }) => isRecent(native) || stored.hasWrongKey)
-    if (!isMisplaced) return false
+    // Without growth, a `former` key is misplaced too. It counts only if it is split, because earlier versions did not record growth.
+    if (!isMisplaced && (topic.hasGrown || !all.some(({ stored }) => stored.hasFormerKey))) return false
     // The writers that follow the partitioner may use only partitions that other nodes lead.
     for (const partition of partitions) this.#scanIfDue(topic, partition)
-    if (all.some(({ kafka, native, stored }) => [kafka, native, stored].some((one) => one.provesPartitioner))) return true
+    if (isMisplaced && all.some(({ kafka, native, stored }) => [kafka, native, stored].some((one) => one.provesPartitioner))) return true
     return !topic.hasGrown && hasSplitKey(all.map(({ stored }) => stored))
   }
 

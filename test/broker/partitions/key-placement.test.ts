@@ -76,3 +76,13 @@ it('finds a key in two partitions of a small table, although another node leads 
   await expect.poll(() => placement.isMixed(topic, [partition, follower])).toBe(true)
   expect(placement.isMixed({ ...topic, hasGrown: true }, [partition, follower])).toBe(false)
 })
+
+it('finds a split key without samples if its misplaced record is in partition 0', async () => {
+  const { log, partition, topic, placement } = await start()
+  const first = await (await openDir(createWorld())).openLog({ topic: 'flags', topicId: log.topicId, partition: 0, config: topic.config })
+  const [record] = recordsOf(1, 'v') as [KeyedRecord]
+  for (const target of [first, log]) await putKeyed(target, [record])
+  const both = [{ partition: 0, log: first, isLeader: true, isWatermarkKnown: true, stableOffset: 1 } as Partition, partition]
+  await expect.poll(() => placement.isMixed(topic, both)).toBe(true)
+  expect(placement.isMixed({ ...topic, hasGrown: true }, both)).toBe(false)
+})
