@@ -92,9 +92,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const writer = await new ControlledClient(cluster, { probeIntervalMs: 3_600_000 }).tm.table(Flags)
     await cluster.admin.admin.growTopic(Flags, 4)
     await cluster.untilInSync()
-    await Promise.all(keys.map((key) => writer.set(key, 'new')))
-    expect([...writer.values()]).toEqual(keys.map(() => 'new'))
-    await expect.poll(() => contentsOf(watcher)).toEqual(contentsOf(writer))
+    // The first value is also written to the old partition. Only the second shows that the watcher reads the new ones.
+    for (const value of ['moved', 'new']) {
+      await Promise.all(keys.map((key) => writer.set(key, value)))
+      expect([...writer.values()]).toEqual(keys.map(() => value))
+      await expect.poll(() => contentsOf(watcher)).toEqual(contentsOf(writer))
+    }
     const own = eventsOf(writer)
     await Promise.all(keys.slice(2).map((key) => writer.delete(key)))
     expect(own.changes.toSorted()).toEqual(
