@@ -68,6 +68,7 @@ export class Registration {
   /** Whether the next heartbeat must not wait for its interval. */
   #isHeartbeatDue = false
   #isClosed = false
+  readonly #cancelHeartbeat = new AbortController()
 
   constructor(parts: RegistrationParts) {
     this.#parts = parts
@@ -171,6 +172,7 @@ export class Registration {
 
   async close(): Promise<void> {
     this.#isClosed = true
+    this.#cancelHeartbeat.abort()
     this.#timer?.cancel()
     this.#notify()
     await this.#heartbeatInFlight
@@ -223,7 +225,7 @@ export class Registration {
     this.#isHeartbeatDue = false
     const sentAtMs = runtime.clock.monotonic()
     try {
-      const response = await controller.send('heartbeat', {
+      const request = {
         clusterId: image.clusterId,
         nodeId: node.nodeId,
         nodeEpoch: this.#nodeEpoch,
@@ -233,7 +235,8 @@ export class Registration {
         diskMissingBytes: diskMissingBytes(),
         clockMs: Math.max(0, runtime.clock.now()),
         logs: wantFence() ? [] : logReports(),
-      })
+      }
+      const response = await controller.send('heartbeat', request, { signal: this.#cancelHeartbeat.signal })
       this.#onHeartbeatResponse(response)
       this.#lease.onHeartbeat(sentAtMs, response)
     } catch (error) {

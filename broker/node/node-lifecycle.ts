@@ -43,9 +43,6 @@ import { Registration } from '../membership/registration.ts'
 /** Interval between `quorum.awaited` or `cluster.join-delayed` log events during startup. */
 const WAIT_LOG_INTERVAL_MS = 5000
 
-/** The fraction of `shutdown_timeout` allowed for transferring partition and quorum leadership. */
-const HANDOVER_FRACTION = 0.5
-
 /** A controller detects the loss of its quorum within this many election timeouts. */
 const DEPOSED_ELECTIONS = 2
 
@@ -300,13 +297,12 @@ export class NodeLifecycle {
   }
 
   /** Transfers partition and quorum leadership, if other nodes are available. */
-  async leave(): Promise<void> {
+  async leave(timeoutMs: number): Promise<void> {
     if (this.#registration === undefined) return
-    const { nodeId, shutdownTimeoutMs } = this.#config
     await handOver({
       runtime: this.#runtime,
-      nodeId,
-      timeoutMs: shutdownTimeoutMs * HANDOVER_FRACTION,
+      nodeId: this.#config.nodeId,
+      timeoutMs,
       view: this.view,
       registration: this.#registration,
       log: this.#controllerNode?.log,

@@ -48,6 +48,7 @@ import type { ConsoleFiles, Listening, NodeNetwork, ServedNode } from '../transp
 import { tcpNetwork } from '../transport/tcp-network.ts'
 import type { NodeTls } from '../transport/tls/node-tls.ts'
 import { NodeLifecycle } from './node-lifecycle.ts'
+import { startShutdownBudget } from './shutdown-budget.ts'
 
 /** Grace period for in-flight calls at shutdown, after parked requests have been completed. */
 const CALL_GRACE_MS = 2000
@@ -63,6 +64,9 @@ const AUDIT_GRACE_MS = 2000
 
 /** The fraction of `shutdown_timeout` allowed for the last uploads to the archive. */
 const ARCHIVE_FRACTION = 0.25
+
+/** The fraction of `shutdown_timeout` allowed for transferring partition and quorum leadership. */
+const HANDOVER_FRACTION = 0.5
 
 /** Backoff between writes to the Raft store while the disk is full. */
 const DISK_FULL_RETRY_MS = 1000
@@ -505,19 +509,21 @@ class Node implements RunningNode {
   }
 
   async #stop(): Promise<void> {
-    await this.#broker?.lazyRoutes.present?.finish(ROUTE_GRACE_MS)
+    const { shutdownTimeoutMs } = this.#config
+    const fit = startShutdownBudget(this.#runtime.clock, shutdownTimeoutMs)
+    await this.#broker?.lazyRoutes.present?.finish(fit(ROUTE_GRACE_MS))
     // A restore point needs a leader for every partition. The last broker takes it when its clients can no longer write.
-    const archiveGraceMs = this.#config.shutdownTimeoutMs * ARCHIVE_FRACTION
+    const archiveGraceMs = shutdownTimeoutMs * ARCHIVE_FRACTION
     const isLast = !this.#hasOtherBroker()
-    if (!isLast) await this.#broker?.lazyArchive.present?.points.finish(archiveGraceMs)
-    await this.#cluster?.leave()
-    await this.#broker?.lazyWebhooks.present?.finish(PUSH_GRACE_MS)
+    if (!isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs))
+    await this.#cluster?.leave(fit(shutdownTimeoutMs * HANDOVER_FRACTION))
+    await this.#broker?.lazyWebhooks.present?.finish(fit(PUSH_GRACE_MS))
     this.#listening?.stop()
     this.#lags?.close()
     this.#broker?.stopServing()
-    await this.#listening?.drain(CALL_GRACE_MS)
-    await this.#audit?.audit.close(AUDIT_GRACE_MS)
-    if (isLast) await this.#broker?.lazyArchive.present?.points.finish(archiveGraceMs)
+    await this.#listening?.drain(fit(CALL_GRACE_MS))
+    await this.#audit?.audit.close(fit(AUDIT_GRACE_MS))
+    if (isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs))
     this.#broker?.lazyArchive.close(new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 }))
     for (const loop of this.#backgroundTasks) await loop.close()
     await this.#broker?.lazyArchive.present?.finished()

@@ -106,7 +106,7 @@ export class Webhooks {
     this.#stopAll()
     await this.#awaitDrained(graceMs)
     for (const delivery of this.#draining.keys()) delivery.abort()
-    await this.#awaitDrained(SETTLE_MAX_MS)
+    await this.#awaitDrained(Math.min(SETTLE_MAX_MS, graceMs / 2))
   }
 
   close(): void {

@@ -1,0 +1,27 @@
+/** A node must close its logs before `shutdown_timeout` ends the process, even if every step of the shutdown waits in vain. */
+import { expect, it } from 'vitest'
+import '../../../broker/routes/routes.ts'
+import '../../../broker/transport/grpc/route-services.ts'
+import '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
+import '../../../protocol/gen/tidemark/v1/routes.ts'
+import { ARCHIVE_CONFIG, untilArchiving } from '../archive-workload.ts'
+import '../transaction-modules.ts'
+import { TRANSACTION_CONFIG } from '../transaction-workload.ts'
+import { play, TOPIC } from './scenario.ts'
+
+it.each([2000, 5000, 10_000, 30_000])('isolated nodes with a route and an archive stop within %i ms', (shutdownTimeoutMs) =>
+  play({ config: { ...TRANSACTION_CONFIG, ...ARCHIVE_CONFIG, shutdownTimeoutMs } }, async (s) => {
+    const { cluster, admin } = s
+    await untilArchiving(cluster)
+    await cluster.run(admin.createTopic('copies'))
+    await cluster.run(admin.routes.create('copy', { from: TOPIC, to: 'copies' }))
+    await s.advance(2000)
+    await s.send(3)
+    s.cut(1, [2, 3])
+    s.cut(2, [3])
+    const startedMs = cluster.time.nowMs
+    await cluster.run(Promise.all(cluster.nodes.map((node) => node.stop())))
+    expect(cluster.time.nowMs - startedMs).toBeLessThan(shutdownTimeoutMs)
+    expect([s.countOf('handover.unconfirmed'), s.countOf('node.stopped')]).toEqual([3, 3])
+  }),
+)
