@@ -36,7 +36,7 @@ export interface ClusterReport extends Machine {
   readonly warmUpSeconds: Partial<Record<ClusterSubject, number>>
   readonly results: ClusterResults
   /** The latency in ms at each of `LATENCY_RANKS`, over all rounds with 48 partitions. */
-  readonly percentiles?: Partial<Record<ClusterSubject, readonly number[]>>
+  readonly percentiles: Partial<Record<ClusterSubject, readonly number[]>>
 }
 
 const subjects = Object.keys(SUBJECTS) as ClusterSubject[]
@@ -70,6 +70,6 @@ export function clusterChart({ results }: ClusterReport): string {
 }
 
 export function latencyChart({ percentiles }: ClusterReport): string {
-  const lines = subjects.map((subject) => percentiles?.[subject] ?? [])
+  const lines = subjects.map((subject) => percentiles[subject] ?? [])
   return percentilesOf('End-to-end latency at 2,000 records/s over 48 partitions (lower is better)', series, LATENCY_RANKS, lines)
 }

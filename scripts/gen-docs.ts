@@ -25,7 +25,7 @@ const pages: Readonly<Record<string, string>> = {
   'docs/configuration.md': configurationPage(),
   'docs/performance.md': performancePage(),
   'docs/benchmarks/cluster.svg': clusterChart(readCluster()),
-  ...(readCluster().percentiles && { 'docs/benchmarks/latency.svg': latencyChart(readCluster()) }),
+  'docs/benchmarks/latency.svg': latencyChart(readCluster()),
   'docs/security.md': withBlock('docs/security.md', 'permissions', permissionsTable()),
   'docs/reliability.md': withBlock('docs/reliability.md', 'figures', figuresOfLongRuns()),
 }

@@ -18,10 +18,9 @@ export function performanceBlocks(): Record<string, string> {
   const cluster = readCluster()
   const minutes = (subject: 'kafka' | 'fsync'): number => (cluster.warmUpSeconds[subject] ?? 0) / 60
   const warmUp = `Apache Kafka ${cluster.kafkaVersion} was warmed up for ${minutes('kafka')} minutes, and tidemark for ${minutes('fsync')}.`
-  const chart = cluster.percentiles === undefined ? '' : '\n\n![End-to-end latency by percentile](benchmarks/latency.svg)'
   return {
     run: runOf(PAGE_REPORTS.map(readPublished)),
-    cluster: `${clusterTable(cluster)}\n\n${warmUp}${chart}`,
+    cluster: `${clusterTable(cluster)}\n\n${warmUp}`,
     peers: peerTable(readPublished('peers') as PeerReport),
     queues: loadWarning('queues') + queueTable(readPublished('queues') as QueueReport),
     'job-results': loadWarning('job-results') + queueTable(readPublished('job-results') as QueueReport),
