@@ -3,6 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism, type CpuInfo, cpus, loadavg, platform } from 'node:os'
 import { join } from 'node:path'
 import { codeThatRuns } from '../../test/support/figures.ts'
+import { runTool } from '../tools.ts'
 import type { Result } from './harness.ts'
 
 export interface Machine {
@@ -90,6 +91,8 @@ export type PageReport = (typeof PAGE_REPORTS)[number]
 /** Stores a complete run in docs/benchmarks/. */
 export function publish(name: PageReport | 'scale', report: Machine): void {
   writeReport(publishedPath(name), report)
+  // The file is committed, and lint checks its format.
+  if (!runTool('biome', 'format', '--write', publishedPath(name))) process.exitCode = 1
 }
 
 export function readPublished(name: PageReport): Machine {
