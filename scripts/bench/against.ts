@@ -4,10 +4,9 @@
  *   git worktree add ../before 7fc2bec && (cd ../before && npm run typecheck)
  *   node scripts/run.mjs scripts/bench/against.ts ../before [--rounds 5] [--availability]
  *
- * Each round starts a new node and client from each checkout. The best round is reported, which filters out other load on the machine.
+ * Each round starts a new node and client from each checkout. The median and the range of the rounds are reported.
  *
- * `--availability` measures failover and whole-cluster restarts instead of throughput. It reports the median and the range, because
- * election timeouts are random.
+ * `--availability` measures failover and whole-cluster restarts instead of throughput.
  */
 import { execFileSync } from 'node:child_process'
 import { join, resolve } from 'node:path'
@@ -26,6 +25,9 @@ interface Samples {
   readonly here: readonly number[]
 }
 
+/** One pass over a topic takes a fraction of a second, which is too short to measure. */
+const DRAINS = 5
+
 const { values, positionals } = flagsOf({
   options: { rounds: { type: 'string', default: '5' }, availability: { type: 'boolean' }, measure: { type: 'boolean' } },
   allowPositionals: true,
@@ -34,23 +36,14 @@ const [other] = positionals
 if (other === undefined) refuse('name the directory of the other checkout')
 
 if (values.measure === true) console.log(JSON.stringify(await measure(resolve(other))))
-else if (values.availability === true) await compareAvailability(resolve(other), countOf('rounds', values.rounds, 1))
-else await compareThroughput(resolve(other), countOf('rounds', values.rounds, 1))
+else await compare(resolve(other), countOf('rounds', values.rounds, 1))
 
-async function compareThroughput(before: string, rounds: number): Promise<void> {
-  const rows = (await alternate(before, rounds, measureApart)).map(({ name, there, here }) => {
-    const best = name.endsWith('/s') ? Math.max : Math.min
-    return [name, show(best(...there)), show(best(...here)), change(best(...there), best(...here))]
-  })
-  console.log(markdown(['best round', 'there', 'here', 'change'], rows))
-}
-
-async function compareAvailability(before: string, rounds: number): Promise<void> {
+async function compare(before: string, rounds: number): Promise<void> {
   // Loaded here, so that a `--measure` process has only the client of the checkout that it measures.
   const { measureAvailability } = await import('./availability.ts')
   const { median } = await import('./harness.ts')
   const summary = (all: readonly number[]): string => `${show(median(all))} (${show(Math.min(...all))} to ${show(Math.max(...all))})`
-  const samples = await alternate(before, rounds, measureAvailability)
+  const samples = await alternate(before, rounds, values.availability === true ? measureAvailability : measureApart)
   const rows = samples.map(({ name, there, here }) => [name, summary(there), summary(here), change(median(there), median(here))])
   console.log(markdown(['median (range)', 'there', 'here', 'change'], rows))
 }
@@ -105,7 +98,9 @@ async function measure(checkout: string): Promise<Figures> {
         fill(tm, topic, { recordBytes: bytes, recordCount: count, batchBytes: 256 * 1024 }),
       )
       await drainMbs(tm, topic)
-      await note(`consume ${bytes} B`, { count: (count * 4) / 3, bytes }, () => drainMbs(tm, topic))
+      await note(`consume ${bytes} B`, { count: (DRAINS * count * 4) / 3, bytes }, async () => {
+        for (let pass = 0; pass < DRAINS; pass++) await drainMbs(tm, topic)
+      })
     }
     await tm.admin.createTopic('one-by-one', { partitions: 1 })
     await using producer = tm.producer()
