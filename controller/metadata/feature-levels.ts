@@ -48,6 +48,9 @@ const FEATURES = {
   'offset-gaps': { level: 7, title: 'skipping offsets in a restore' },
   'table-routes': { level: 7, title: 'the state that a route keeps about a compacted source' },
   undeletion: { level: 7, title: 'the upload before a deletion' },
+  'backlog-limit': { level: 7, title: 'a limit on the backlog of a topic' },
+  'worker-limits': { level: 7, title: 'limits.concurrency and RateLimited in queues' },
+  'job-options': { level: 7, title: 'the ids, deduplication, expiry and dependencies of jobs' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES
