@@ -8,6 +8,9 @@ import { root } from '../tools.ts'
 export const compiled = join(root, 'dist.pieces')
 export const output = join(root, 'dist')
 
+/** Large modules without imports or state. Both bundles write them to the same files, so the package has one copy. */
+const SHARED_DATA = ['protocol/gen/comments', 'protocol/gen/descriptors']
+
 /** Returns a test for the named modules and everything that they import statically. */
 type LoadedBy = (names: readonly string[]) => (id: string) => boolean
 
@@ -33,7 +36,7 @@ export async function bundle({ entries, bundled, directory, plugins = [], groups
   }
   const build = await rolldown({
     cwd: compiled,
-    input: Object.fromEntries(entries.map((name) => [name, pathOf(name)])),
+    input: Object.fromEntries([...entries, ...SHARED_DATA].map((name) => [name, pathOf(name)])),
     external: (id) => !id.startsWith('.') && !isAbsolute(id) && !bundled.includes(id),
     platform: 'node',
     // After bundling, a dynamically imported module may be in a chunk that is already loaded.
