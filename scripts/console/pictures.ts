@@ -1,4 +1,7 @@
-/** Takes the README's screenshot of the console, on a real node with sample data: `node scripts/run.mjs scripts/console/pictures.ts`. */
+/**
+ * Takes the README's screenshot of the console, on a real node with sample data: `node scripts/run.mjs scripts/console/pictures.ts`.
+ * The npm package includes the file, so recompress it losslessly afterwards: `zopflipng -y --filters=0 FILE FILE`.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
