@@ -133,6 +133,7 @@ export type {
 export type { JobId, JobStatus, ResultOptions } from './queue/job-client.ts'
 export type { Queue } from './queue/queue.ts'
 export type { PeekedJob, QueueAdmin, QueueDescription, QueueResetOptions, QueueResetTarget } from './queue/queue-admin.ts'
+export { RateLimited } from './queue/rate-limited.ts'
 export { Reject } from './queue/reject.ts'
 export type {
   Job,

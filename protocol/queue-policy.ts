@@ -12,6 +12,8 @@ export interface JobLimits {
   readonly perKey: number
   /** The time between job starts that the rate limit allows. 0: no limit. */
   readonly startIntervalMs: number
+  /** Maximum number of leased jobs across all partitions. 0: no limit. */
+  readonly concurrency: number
 }
 
 export interface WorkerPolicy extends JobLimits {
@@ -22,6 +24,9 @@ export interface WorkerPolicy extends JobLimits {
 }
 
 export const PER_KEY_MAX = 10_000
+export const CONCURRENCY_MAX = 1_000_000
+/** The longest pause that a rate-limited job can request. */
+export const PAUSE_MAX_MS = 86_400_000
 export const START_INTERVAL_MIN_MS = 0.001
 export const START_INTERVAL_MAX_MS = 86_400_000
 
@@ -30,20 +35,25 @@ type ErrorCode = 'USAGE' | 'INVALID_REQUEST'
 /** Returns the policy of a worker, or undefined if the worker uses none of its features. */
 export function policyOf(filter: readonly string[], ordering: Ordering, limits: JobLimits): WorkerPolicy | undefined {
   const isLatest = ordering === 'latest'
-  return filter.length > 0 || isLatest || limits.perKey > 0 || limits.startIntervalMs !== 0 ? { filter, isLatest, ...limits } : undefined
+  const hasLimits = limits.perKey > 0 || limits.startIntervalMs !== 0 || limits.concurrency > 0
+  return filter.length > 0 || isLatest || hasLimits ? { filter, isLatest, ...limits } : undefined
 }
 
 /** Parses the `limits` option. Throws an error with `code` if it is invalid. */
 export function parseLimits(limits: unknown, ordering: Ordering, code: ErrorCode): JobLimits {
   const invalid = (message: string): TidemarkError => new TidemarkError(code, message, { outcome: 'failed' })
-  if (limits === undefined) return { perKey: 0, startIntervalMs: 0 }
+  if (limits === undefined) return { perKey: 0, startIntervalMs: 0, concurrency: 0 }
   if (typeof limits !== 'object' || limits === null || Array.isArray(limits))
-    throw invalid(`limits is ${shown(limits)}, expected an object with perKey, rate or both`)
-  const { perKey, rate, ...others } = limits as Record<string, unknown>
+    throw invalid(`limits is ${shown(limits)}, expected an object with perKey, rate or concurrency`)
+  const { perKey, rate, concurrency, ...others } = limits as Record<string, unknown>
   const [unknown] = Object.keys(others)
-  if (unknown !== undefined) throw invalid(`unknown limit ${shown(unknown)}, expected perKey or rate`)
-  if (perKey !== undefined && !(typeof perKey === 'number' && Number.isInteger(perKey) && perKey >= 1 && perKey <= PER_KEY_MAX))
-    throw invalid(`limits.perKey is ${shown(perKey)}, expected a whole number from 1 to ${PER_KEY_MAX}`)
+  if (unknown !== undefined) throw invalid(`unknown limit ${shown(unknown)}, expected perKey, rate or concurrency`)
+  const countOf = (name: string, value: unknown, max: number): number => {
+    if (value === undefined) return 0
+    if (typeof value === 'number' && Number.isInteger(value) && value >= 1 && value <= max) return value
+    throw invalid(`limits.${name} is ${shown(value)}, expected a whole number from 1 to ${max}`)
+  }
+  const counts = { perKey: countOf('perKey', perKey, PER_KEY_MAX), concurrency: countOf('concurrency', concurrency, CONCURRENCY_MAX) }
   if (perKey !== undefined && ordering !== 'none')
     throw invalid(`limits.perKey cannot be combined with ordering '${ordering}', which already runs one job of a key at a time`)
   const startIntervalMs = rate === undefined ? 0 : intervalOf(rate)
@@ -51,7 +61,7 @@ export function parseLimits(limits: unknown, ordering: Ordering, code: ErrorCode
     throw invalid(
       `limits.rate is ${shown(rate)}, expected a number of jobs per period from 1/d to 1000000/s, such as 10/s, 60/m or 100/15m`,
     )
-  return { perKey: perKey ?? 0, startIntervalMs }
+  return { ...counts, startIntervalMs }
 }
 
 /** The time between job starts at a rate such as `60/m`. Undefined if the rate is malformed or out of range. */

@@ -98,8 +98,15 @@ export class NodeWaits {
 
 function shortened(state: QueueState, ms: number, nowMs: number): readonly QueueRecord[] {
   const { progress, queueId } = state
-  if (progress?.shared !== undefined && progress.shared.nextStartMs > nowMs) {
-    const shared = { ...progress.shared, nextStartMs: Math.max(nowMs, progress.shared.nextStartMs - ms) }
+  if (progress?.shared !== undefined) {
+    const { nextStartMs, pause } = progress.shared
+    if (Math.max(nextStartMs, pause?.untilMs ?? 0) <= nowMs) return []
+    const earlier = (timeMs: number): number => Math.max(nowMs, timeMs - ms)
+    const shared = {
+      ...progress.shared,
+      nextStartMs: earlier(nextStartMs),
+      pause: pause && { ...pause, untilMs: Math.floor(earlier(pause.untilMs)) },
+    }
     return [{ kind: 'progress', ...queueId, value: { ...progress, shared } }]
   }
   if (state.counts.delayed === 0) return []

@@ -12,7 +12,7 @@ export class CoordinatorView {
   #staleAtMs = Number.POSITIVE_INFINITY
   /** True if the coordinator turned none of the last scanned records into jobs, because the queue has too many unfinished jobs. */
   #isAtLimit = false
-  /** True if a transaction has ended since the last round was started. */
+  /** True if a transaction has ended or a permit has become free since the last round was started. */
   #isOutdated = false
 
   constructor(partition: Partition, clock: Clock) {
@@ -45,6 +45,11 @@ export class CoordinatorView {
   get isLeaderAccepted(): boolean {
     const epoch = this.#status?.leaderEpoch
     return this.#status !== undefined && (epoch === undefined || epoch === this.#leaderEpoch)
+  }
+
+  /** Whether the partition is waiting for a permit under `limits.concurrency`, so that a round would lease nothing. */
+  get lacksPermits(): boolean {
+    return this.#status?.permitWaitMs !== undefined && this.isCurrentEpoch && !this.#isOutdated && this.#clock.monotonic() < this.#staleAtMs
   }
 
   /** Whether a request to the coordinator could lease any jobs now. */
@@ -88,6 +93,6 @@ export class CoordinatorView {
     // mean that the scan started at too high an offset.
     this.#isAtLimit = this.isLeaderAccepted && scanned.jobs.length > 0 && status.nextOffset <= scanned.from
     this.#status = status
-    this.#staleAtMs = this.#clock.monotonic() + (status.nextChangeMs ?? Number.POSITIVE_INFINITY)
+    this.#staleAtMs = this.#clock.monotonic() + (status.permitWaitMs ?? status.nextChangeMs ?? Number.POSITIVE_INFINITY)
   }
 }

@@ -28,6 +28,7 @@ import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.t
 import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
+import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
 import { QueueTransactions, type QueueTransactionsParts } from './queue-transactions.ts'
 import { queueKey } from './queue-records.ts'
 import {
@@ -69,6 +70,8 @@ export interface QueueSummary
 
 export interface ListedFilter extends Omit<QueueId, 'partition'> {
   readonly conditions: readonly string[]
+  /** Set while a rate-limited job has paused the queue. */
+  readonly pausedUntilMs?: number | undefined
 }
 
 /** The queues that one node coordinates. */
@@ -112,10 +115,11 @@ export interface PeekResult {
 
 export interface CoordinatorParts
   extends Pick<QueueTransactionsParts, 'inquire' | 'wakeLeader'>,
+    Pick<PermitParts, 'requestPermits'>,
     Pick<ArchiverParts, 'resultsTopic' | 'retentionCheckMs'>,
     Pick<DeadLetterMoverParts, 'deadLetters'> {
   readonly nodeId: number
-  readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
+  readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log' | 'random'>
   readonly failingTasks: FailingTasks
   readonly time: SharedTime
   readonly view: MetadataView
@@ -133,6 +137,7 @@ export class QueueCoordinator {
   readonly #shards: Shards<LiveQueue, QueueRecord>
   readonly #transactions: QueueTransactions
   readonly #archiver: Archiver
+  readonly #permits: HeldPermits
   readonly #deadLetters: DeadLetterMover
   readonly #unsubscribe: () => void
   /** The difference between each shard's clock and the monotonic clock. */
@@ -146,6 +151,7 @@ export class QueueCoordinator {
     this.topic = parts.topic
     this.#transactions = new QueueTransactions({ ...parts, nowMs: (shard) => this.#nowMs(shard) })
     this.#archiver = new Archiver({ ...parts, shards: () => this.shards() })
+    this.#permits = new HeldPermits(parts)
     this.#deadLetters = new DeadLetterMover(parts)
     this.#shards = new Shards({
       ...parts,
@@ -201,7 +207,8 @@ export class QueueCoordinator {
       // A new partition leader does not know yet that the workers disagree, so it could request to supersede jobs.
       const isMixed = request.policy?.ordering === 'latest' && nowMs < queue.mixedOrderingUntilMs
       const policy = isMixed ? { ...request.policy, ordering: 'key' as const } : request.policy
-      const leasesMax = isArchiveBehind(queue.state) ? 0 : limits.leasesMax
+      const permitCount = request.concurrency === undefined ? limits.leasesMax : this.#permits.open(shard, queueId).usableCount
+      const leasesMax = isArchiveBehind(queue.state) ? 0 : Math.min(limits.leasesMax, permitCount)
       const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, leasesMax, partitionCount, nowMs })
       const respond = () => {
         queue.watch.report(calls, result.results)
@@ -209,10 +216,13 @@ export class QueueCoordinator {
       }
       return { records: result.records, respond }
     })
+    const permits = request.concurrency === undefined ? this.#permits.find(shard, key) : this.#permits.open(shard, queueId)
+    const permitWaitMs = permits && (await permits.afterRound(live.state, request, results))
     const nowMs = this.#nowMs(shard)
     if (live.state.pendingAcks !== undefined) this.#transactions.expediteBlockers(live.state, calls, results)
     return {
       ...queueStatus(live, nowMs, settings),
+      permitWaitMs,
       answers: results.map((result) => ({
         ...refusedSettlements(result),
         leased: result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
@@ -224,6 +234,11 @@ export class QueueCoordinator {
         })),
       })),
     }
+  }
+
+  /** Returns the unused permits of a holding that an earlier coordinator or a failed request has left in the pool. */
+  async verifyPermits(queueId: QueueId, token: number): Promise<void> {
+    this.#permits.open(await this.#shards.shardOf(queueKey(queueId)), queueId).verify(token)
   }
 
   /** Applies the outcome of a transaction to the jobs that it has acknowledged, and resolves when that is committed. */
@@ -246,7 +261,8 @@ export class QueueCoordinator {
         if (!isMatch || progress === undefined || view.image.restorableTopics.has(queueId.topicId)) return []
         const { startOffset, nextOffset, initialPartitionCount, fromEnd, isProvisional, totals, backlogs, shared } = progress
         if (shared !== undefined) {
-          filters.push({ ...queueId, conditions: shared.filter })
+          const untilMs = shared.pause?.untilMs ?? 0
+          filters.push({ ...queueId, conditions: shared.filter, pausedUntilMs: untilMs > this.#nowMs(shard) ? untilMs : undefined })
           return []
         }
         const hasBacklogs = backlogs.length > 0
@@ -438,6 +454,7 @@ export class QueueCoordinator {
     const kept = this.#kept.get(shard)
     if (kept !== undefined && kept.untilMs <= (time.atLeast() ?? 0)) this.#removeOrphanedQueues(shard)
     this.#archiver.tick(shard)
+    this.#permits.tick(shard)
     for (const [key, queue] of shard.entities) {
       if (monotonicMs < queue.retryAtMs || view.image.restorableTopics.has(queue.state.queueId.topicId)) continue
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)

@@ -3,8 +3,9 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
-import type { QueueCoordinator, QueueListing, QueueSummary } from './coordinator.ts'
+import type { ListedFilter, QueueCoordinator, QueueListing, QueueSummary } from './coordinator.ts'
 import type { RemoteQueues } from './remote-queues.ts'
+import { rateLimitedWarning } from './warnings.ts'
 
 export interface ListQueuesDeps extends Pick<NodeServices, 'catchUp'> {
   readonly queues: { readonly coordinator: QueueCoordinator }
@@ -48,6 +49,14 @@ async function listOnce({ router, queues: { coordinator } }: ListQueuesDeps, { g
   })
   const listings = await Promise.all(lists)
   const queues = listings.flatMap((listing) => listing.queues)
-  const filters = new Map(listings.flatMap((listing) => listing.filters).map((one) => [`${one.topicId} ${one.group}`, one.conditions]))
-  return filters.size === 0 ? queues : queues.map((queue) => ({ ...queue, filter: filters.get(`${queue.topicId} ${queue.group}`) }))
+  const filters = new Map(listings.flatMap((listing) => listing.filters).map((one) => [`${one.topicId} ${one.group}`, one]))
+  if (filters.size === 0) return queues
+  const warned = new Set<ListedFilter>()
+  return queues.map((queue) => {
+    const shared = filters.get(`${queue.topicId} ${queue.group}`)
+    if (shared?.pausedUntilMs === undefined || warned.has(shared)) return { ...queue, filter: shared?.conditions }
+    // A pause applies to all partitions, but is reported once.
+    warned.add(shared)
+    return { ...queue, filter: shared.conditions, warnings: [...queue.warnings, rateLimitedWarning(queue.group, shared.pausedUntilMs)] }
+  })
 }

@@ -126,7 +126,17 @@ export class PartitionQueue {
 
   /** Whether jobs may be available now. If false, a request for jobs would have to wait. */
   get mayHaveJobs(): boolean {
-    return this.#view.mayHaveJobs(this.#isPaused) && this.#policies.slot.beginsAtMs === undefined
+    return this.#mayHaveReadyJobs && !this.#view.lacksPermits
+  }
+
+  /** Like `mayHaveJobs`, but disregards `limits.concurrency`. */
+  get #mayHaveReadyJobs(): boolean {
+    return this.#view.mayHaveJobs(this.#leasesNothing) && this.#policies.slot.beginsAtMs === undefined
+  }
+
+  /** Whether an operator has paused the group, or a rate-limited job has paused the queue. */
+  get #leasesNothing(): boolean {
+    return this.#isPaused || this.#policies.pausedUntilMs !== undefined
   }
 
   /** Whether the queue has reserved a time slot under its rate limit, which dropping the queue would waste. */
@@ -196,14 +206,14 @@ export class PartitionQueue {
     return this.#isRunning
   }
 
-  /** When the rate limit next allows a job to start (monotonic). Undefined unless the queue is waiting for that. */
+  /** When the rate limit or a pause next allows a job to start (monotonic). Undefined unless the queue is waiting for that. */
   get nextStartMs(): number | undefined {
-    return this.#policies.slot.beginsAtMs
+    return this.#policies.pausedUntilMs ?? this.#policies.slot.beginsAtMs
   }
 
   /** Shortens the wait for the rate limit, and checks for jobs whose backoff the test clock has ended. */
   skip(ms: number): void {
-    this.#policies.slot.skip(ms)
+    this.#policies.skip(ms)
     this.wake()
   }
 
@@ -314,7 +324,8 @@ export class PartitionQueue {
       let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, partition.stableOffset)
       const rescanned = await this.#rescan(requests, policy)
       const scanned = await this.#scan(requests, policy)
-      if (policy !== undefined && this.#policies.hasRate) policy = { ...policy, startsMax: await this.#policies.allowedStarts(status) }
+      if (policy !== undefined && this.#policies.hasRate)
+        policy = { ...policy, startsMax: await this.#policies.allowedStarts(status, requests) }
       // Check leadership again, because the leader epoch may have changed while the records were being read.
       partition.checkLeadership(leader.epoch)
       const { response, sentMs } = await this.#callCoordinator(calls, {
@@ -324,6 +335,7 @@ export class PartitionQueue {
         fromEnd: requests.some(({ fromEnd }) => fromEnd),
         hasMixedOrdering: this.#ordering.isMixed,
         policy,
+        concurrency: this.#policies.concurrency,
         logStartOffset: partition.records.logStartOffset,
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
@@ -347,7 +359,7 @@ export class PartitionQueue {
     if (policy === undefined) return false
     const hasPolicy =
       this.#policies.filter !== undefined || policy.ordering === 'latest' || policy.perKey > 0 || policy.startsMax !== undefined
-    return hasPolicy && this.#parts.clock.monotonic() - arrivedMs < SEARCH_MS
+    return (hasPolicy || this.#policies.concurrency !== undefined) && this.#parts.clock.monotonic() - arrivedMs < SEARCH_MS
   }
 
   /** Releases the jobs of a round, and returns its responses without them. */
@@ -360,7 +372,7 @@ export class PartitionQueue {
   #selectCalls(): PendingCall[] {
     // Do not lease jobs if memory is short and a settlement is pending. The log read could not wait for memory, so the same jobs would be
     // leased and released in an endless loop.
-    const mayLease = this.mayHaveJobs && (!this.#reader.isShortOfMemory || this.#mayWaitForMemory)
+    const mayLease = this.#mayHaveReadyJobs && (!this.#reader.isShortOfMemory || this.#mayWaitForMemory)
     let [settledCount, wantedCount, resultBytes] = [0, 0, 0]
     const calls: PendingCall[] = []
     for (const call of this.#calls) {
@@ -422,7 +434,7 @@ export class PartitionQueue {
    * while the group is paused.
    */
   #leaseRequestOf({ wanted, maxBytes }: JobRequest): LeaseRequest {
-    if (this.#isPaused) return { ...wanted, max: 0 }
+    if (this.#leasesNothing) return { ...wanted, max: 0 }
     const fitting = this.#recordBytes === 0 ? wanted.max : Math.ceil(maxBytes / this.#recordBytes)
     return fitting < wanted.max ? { ...wanted, max: Math.max(1, fitting) } : wanted
   }
@@ -527,7 +539,7 @@ export class PartitionQueue {
         this.#onWakeUp()
       })
       // A time slot of the rate limit may have begun since the last check for a round.
-      const waitMs = (this.#policies.slot.beginsAtMs ?? (this.#needsRound() ? 0 : this.#view.staleAtMs)) - clock.monotonic()
+      const waitMs = (this.nextStartMs ?? (this.#needsRound() ? 0 : this.#view.staleAtMs)) - clock.monotonic()
       if (Number.isFinite(waitMs) && !this.#isPaused) this.#timer = timers.after(Math.max(1, waitMs), () => this.#onWakeUp())
     } catch (error) {
       this.#failAll(TidemarkError.from(error))

@@ -96,7 +96,7 @@ function valueOfProgress({ round, backlogs, nextOffset, keying, recheck, shared,
     backlogs: [...backlogs],
     keying,
     recheck,
-    shared: shared && { ...shared, filter: [...shared.filter] },
+    shared: shared && { ...shared, filter: [...shared.filter], holdings: [...shared.holdings], pause: shared.pause },
     round: round && { id: round.id, answers },
   }
 }

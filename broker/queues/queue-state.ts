@@ -106,6 +106,16 @@ export interface SharedState {
   readonly intervalMs: number
   /** How far `nextStartMs` was in the future when it was stored. Undefined in the state of earlier versions. */
   readonly reservedMs?: number | undefined
+  readonly holdings: readonly PermitHolding[]
+  /** See `policies/pause.ts`. `untilMs` is in milliseconds since 1970. */
+  readonly pause?: { readonly untilMs: number; readonly durationMs: number } | undefined
+}
+
+/** The permits of one partition: see `policies/concurrency/permit-pool.ts`. */
+export interface PermitHolding {
+  readonly partition: number
+  readonly count: number
+  readonly token: number
 }
 
 /** The jobs that are acknowledged in one transaction whose outcome has not arrived. */

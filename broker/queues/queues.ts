@@ -19,7 +19,8 @@ import type { Transactions } from '../transactions/transactions.ts'
 import { type PeekResult, QueueCoordinator } from './coordinator.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
 import { PartitionQueue } from './partition-queue.ts'
-import { sharedQueue } from './policies/shared-calls.ts'
+import { pauseQueue } from './policies/pause.ts'
+import { callShared, refreshLeader, requestPermits, type SharedCallDeps, sharedQueue } from './policies/shared-calls.ts'
 import { queueKey } from './queue-records.ts'
 import type { QueueId } from './queue-state.ts'
 import type { RemoteQueues } from './remote-queues.ts'
@@ -77,6 +78,7 @@ export class Queues {
       failingTasks: broker.failingTasks,
       retentionCheckMs: config.retentionCheckMs,
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
+      requestPermits: (queueId, request) => requestPermits(this.#sharedDeps, queueId, request),
       wakeLeader: (queueId) => this.#wakeLeader(queueId),
     })
     this.jobs = new JobRequests(broker, this.coordinator, resultsTopic)
@@ -99,7 +101,7 @@ export class Queues {
     const known = this.#queues.get(key)
     if (known?.partition === partition) return known.queue
     known?.queue.dropRecords()
-    const { runtime, purgatory, view, readMemory, router, catchUp, controller } = this.#broker
+    const { runtime, purgatory, view, readMemory, controller } = this.#broker
     const queue = new PartitionQueue({
       partition,
       clock: runtime.clock,
@@ -112,7 +114,7 @@ export class Queues {
       decide: (request) => this.#decide(partition.topic, queueId, request),
       isAddedLater: () => this.#isAddedLater(queueId),
       shared: sharedQueue(
-        { router, view, catchUp, controller, queues: this },
+        { ...this.#sharedDeps, controller },
         { group, topic: partition.topic, topicId: partition.topicId },
         partition.partition,
       ),
@@ -135,6 +137,17 @@ export class Queues {
     if (keepsPosition) queue?.wake()
     else queue?.refresh()
     return queue?.waitingCount ?? 0
+  }
+
+  /** Pauses the group's queue in all partitions of the topic, because a job was rate-limited. */
+  pause(group: string, { topic, topicId }: Partition, pauseMs: number): Promise<void> {
+    return pauseQueue(this.#sharedDeps, { group, topic, topicId }, pauseMs)
+  }
+
+  /** Ends such a pause. Call it on the leader of each partition. */
+  async endPause(group: string, { topic, topicId, partition }: Partition): Promise<void> {
+    await callShared(this.#sharedDeps, { group, topic, topicId }, { pauseMs: 0 })
+    this.refresh(topic, { group, topicId, partition })
   }
 
   /** Expires the leases of a worker that has exited, on a partition that this node leads. */
@@ -181,6 +194,11 @@ export class Queues {
     return { topic: topic.name, partition: topic.partitionOf(queueKey(queueId))?.number ?? 0 }
   }
 
+  get #sharedDeps(): SharedCallDeps {
+    const { router, view, catchUp, runtime } = this.#broker
+    return { router, view, catchUp, runtime, queues: this }
+  }
+
   async #decide(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse> {
     return this.#broker.router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
       kind: 'idempotent',
@@ -192,20 +210,8 @@ export class Queues {
 
   /** Notifies the partition leader that a key may be unblocked. If that fails, the leader finds out when it next calls the coordinator. */
   #wakeLeader(queueId: QueueId): void {
-    const { router, view } = this.#broker
-    const topic = view.image.topicNamesById.get(queueId.topicId)
-    if (topic === undefined) return
-    const woken = router.toLeader(
-      THIS_NODE,
-      { ...queueId, topic },
-      {
-        kind: 'idempotent',
-        timeoutMs: DECIDE_TIMEOUT_MS,
-        local: () => this.refresh(topic, queueId, true),
-        remote: (node) => node.refreshQueue(topic, queueId, true),
-      },
-    )
-    woken.catch(() => {})
+    const topic = this.#broker.view.image.topicNamesById.get(queueId.topicId)
+    if (topic !== undefined) void refreshLeader(this.#sharedDeps, { ...queueId, topic }, queueId.partition, { keepsPosition: true })
   }
 
   /**

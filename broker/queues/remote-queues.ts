@@ -21,6 +21,7 @@ export interface RemoteQueues {
    */
   refreshQueue(topic: string, queueId: QueueId, keepsPosition?: boolean): Promise<number>
   changeSharedQueue(id: SharedId, request: SharedRequest): Promise<SharedResponse>
+  verifyPermits(queueId: QueueId, token: number): Promise<void>
   reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
   peekQueue(queueId: QueueId, max: number): Promise<PeekResult>
   purgeQueue(topic: string, queueId: QueueId, range: PurgedRange): Promise<number>

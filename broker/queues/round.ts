@@ -12,8 +12,8 @@ export type SettlementOutcome =
   | { readonly kind: 'retry'; readonly delayMs: number; readonly reason: string }
   /** Dead-letter the job without a retry. */
   | { readonly kind: 'reject'; readonly reason: string }
-  /** Release a job that was not started. This does not count as an attempt. */
-  | { readonly kind: 'return' }
+  /** Release a job that was not started. This does not count as an attempt. With `pauseMs`, see `policies/pause.ts`. */
+  | { readonly kind: 'return'; readonly pauseMs?: number }
   /**
    * Extend the lease. `isStart` reports that the worker is about to run this job alone, because the job is suspected of crashing workers.
    */
@@ -90,6 +90,8 @@ export interface RoundRequest {
   readonly hasMixedOrdering?: boolean
   /** Undefined if no worker requests jobs, or if the sender runs an earlier version. */
   readonly policy?: RoundPolicy | undefined
+  /** Maximum number of leased jobs across all partitions. Undefined: no limit. */
+  readonly concurrency?: number | undefined
   /** True if a worker asked to start at the latest offset. The value is stored if this request creates the queue. */
   readonly fromEnd?: boolean | undefined
   readonly logStartOffset: number
@@ -145,6 +147,8 @@ export interface QueueStatus {
   readonly rescanOffset?: number | undefined
   /** True if the rescan is for a recheck (see `policies/keying.ts`), which needs the digest of every key. */
   readonly isRechecking?: boolean | undefined
+  /** Set if jobs are waiting for `limits.concurrency`: the time until the leader should try again, unless it is woken earlier. */
+  readonly permitWaitMs?: number | undefined
 }
 
 export interface RoundResponse extends QueueStatus {

@@ -139,12 +139,15 @@ export class QueueAdmin {
     return jobs.map((job) => peekedOf(topic, partition, job))
   }
 
-  /** Ends the backoff of all delayed jobs, so that they are retried immediately. Use it after fixing the cause of their failure. */
+  /** Ends the backoff of all delayed jobs, and a pause after `RateLimited`. Use it after fixing the cause of their failure. */
   async retryNow(name: QueueName, { signal }: { readonly signal?: AbortSignal } = {}): Promise<void> {
     const attempts = new Attempts({ signal })
     await attempts.run(async () => {
       const partitions = await this.describe({ ...name, ...(signal && { signal }) })
-      const retries = partitions.filter(({ delayed }) => delayed > 0).map(({ partition }) => this.#retryNow(name, partition, attempts))
+      const isPaused = partitions.some(({ warnings }) => warnings.some(({ code }) => code === 'QUEUE_RATE_LIMITED'))
+      const retries = partitions
+        .filter(({ delayed }) => isPaused || delayed > 0)
+        .map(({ partition }) => this.#retryNow(name, partition, attempts))
       // The outcome is known only when the requests for all partitions have ended.
       await allOf(retries)
     })

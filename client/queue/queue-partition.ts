@@ -28,6 +28,8 @@ export class QueuePartition {
   isSuspended = false
   /** True if the worker is stopping and must still send the request that ends its long poll on this partition. */
   mustLeave = false
+  /** The last long poll that the worker has ended itself. */
+  left: InFlightRequest | undefined
   /** Consecutive failures since the last successful response. */
   failureCount = 0
   /** When the first of those requests failed (monotonic). */

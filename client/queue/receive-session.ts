@@ -10,7 +10,7 @@ import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlis
 import { AckEnlistment } from './ack-enlistment.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
-import { leaseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
+import { leaseMs, pauseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
 import type { ReceivedJob } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 import { warnUnknown } from '../arguments.ts'
@@ -40,8 +40,7 @@ export class ReceiveSession<K, V> {
     this.#worker = new Worker(client, settings, {
       capacity: () => {
         this.#waiting = this.#waiting.filter(({ state }) => state === 'waiting')
-        // Under a rate limit, nothing is prefetched.
-        if (settings.limits.startIntervalMs > 0) return Number(this.#wakeUp !== undefined) - this.#waiting.length
+        if (!this.#worker.mayPrefetch) return Number(this.#wakeUp !== undefined) - this.#waiting.length
         // Unless the application is waiting for a job, its unsettled jobs count towards `max`. The next job then arrives in the response to
         // a settlement.
         return settings.max - this.#waiting.length - (this.#wakeUp === undefined ? this.#unsettled.size : 0)
@@ -125,7 +124,7 @@ export class ReceiveSession<K, V> {
    */
   async closeWithClient(): Promise<void> {
     await this.shutDown()
-    const interrupted = this.#isShutDown ? [...this.#unsettled].filter((lease) => !this.#worker.blocksKey(lease)) : []
+    const interrupted = this.#isShutDown ? [...this.#unsettled].filter((lease) => !this.#worker.blocksOthers(lease)) : []
     for (const lease of interrupted) this.#worker.releaseInterrupted(lease)
     if (interrupted.length > 0) await waitAtMost(this.#client.runtime.timers, LAST_SETTLEMENTS_MS, this.#worker.drained())
     this.#end()
@@ -145,7 +144,8 @@ export class ReceiveSession<K, V> {
 
   #jobMethods(
     lease: Lease,
-  ): Pick<ReceivedJob<K, V, unknown>, 'attempt' | 'ack' | 'retry' | 'reject' | 'release' | 'extend' | 'progress'> & Enlistable {
+  ): Pick<ReceivedJob<K, V, unknown>, 'attempt' | 'ack' | 'retry' | 'reject' | 'release' | 'rateLimited' | 'extend' | 'progress'> &
+    Enlistable {
     const settle = (outcome: JobOutcome, details?: { readonly afterMs?: number; readonly reason?: string }): Promise<void> => {
       this.#unsettled.delete(lease)
       return this.#worker.settle(lease, outcome, details)
@@ -164,6 +164,11 @@ export class ReceiveSession<K, V> {
       },
       reject: (reason) => settle(JobOutcome.REJECT, { reason: reasonOf(reason) }),
       release: () => settle(JobOutcome.RETURN),
+      rateLimited: async (pause) => {
+        const settled = this.#worker.rateLimited(lease, pauseMs(pause))
+        this.#unsettled.delete(lease)
+        return settled
+      },
       extend: async (duration) => this.#worker.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs(duration, 'the lease') }),
       [ENLIST]: (enlistments) => this.#enlist(lease, enlistments),
     }

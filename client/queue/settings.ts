@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { validateGroupId } from '../../protocol/names.ts'
-import { type JobLimits, ORDERINGS, type Ordering, parseLimits } from '../../protocol/queue-policy.ts'
+import { type JobLimits, ORDERINGS, type Ordering, PAUSE_MAX_MS, parseLimits } from '../../protocol/queue-policy.ts'
 import { type Duration, formatDuration, parseDuration } from '../../protocol/units.ts'
 import { showNumber } from '../arguments.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
@@ -107,6 +107,12 @@ export function leaseMs(duration: Duration, name: string): number {
 /** Parses the delay before a retry to milliseconds. Throws `INVALID_CONFIG` if it is malformed, or `USAGE` if it is out of range. */
 export function retryDelayMs(duration: Duration, name: string): number {
   return within(parseDuration(duration, name), 0, DELAY_MAX_MS, name)
+}
+
+/** Parses the pause after a rate-limited job. Throws like `retryDelayMs`. */
+export function pauseMs(duration: Duration): number {
+  const name = 'the pause of a rate-limited job'
+  return within(parseDuration(typeof duration === 'number' ? duration : String(duration), name), 0, PAUSE_MAX_MS, name)
 }
 
 function leaseSettings(options: WorkOptions | ReceiveOptions, attempts: number | undefined, attemptsName: string): LeaseSettings {

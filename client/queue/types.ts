@@ -32,6 +32,8 @@ export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {
   reject(reason?: string): Promise<void>
   /** Returns the job to the queue without using an attempt, for example during a shutdown. */
   release(): Promise<void>
+  /** Like `release`, and pauses the queue for all workers, for at most one day. */
+  rateLimited(pause: Duration): Promise<void>
   /** Makes the lease expire `duration` from now. */
   extend(duration: Duration): Promise<void>
 }
@@ -62,6 +64,8 @@ export interface QueueOptions {
 
 /** Limits that apply across all workers of a queue. If workers request different limits, the strictest apply. */
 export interface QueueLimits {
+  /** Maximum number of leased jobs over all partitions, 1 to 1,000,000. */
+  readonly concurrency?: number
   /** Maximum number of leased jobs with the same key, 1 to 10,000. Requires `ordering: 'none'`. Jobs without a key are not limited. */
   readonly perKey?: number
   /** Maximum rate of job starts over all partitions, such as `'10/s'`, `'60/m'` or `'100/15m'`. Starts are spaced evenly. */
@@ -109,7 +113,8 @@ export interface WorkOptions<K = unknown, V = unknown> extends TakingOptions {
   readonly retry?: RetryOptions
   /**
    * Maximum run time of a handler. When it is exceeded, the handler's signal aborts and the job is retried, even if the handler hangs.
-   * With `ordering` or `limits.perKey`, the retry first waits up to one `lease` for the handler to return. Default: no limit.
+   * With `ordering`, `limits.perKey` or `limits.concurrency`, the retry first waits up to one `lease` for the handler to return.
+   * Default: no limit.
    */
   readonly timeout?: Duration
   /** How long running handlers may continue after the worker is stopped, before their signal aborts. Default 10 s. */

@@ -13,6 +13,7 @@ import { transactionRunner } from '../transactions/lazy-runner.ts'
 import type { JobCommitter } from './job-committer.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
+import { RateLimited } from './rate-limited.ts'
 import { Reject } from './reject.ts'
 import type { WorkSettings } from './settings.ts'
 import type { Job, JobHandler, RunningJob, TransactionalJobHandler, WorkOptions } from './types.ts'
@@ -120,7 +121,7 @@ export class WorkSession<K, V> {
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
     await waitAtMost(timers, Math.min(ABORT_GRACE_MS, closeTimeoutMs), handled)
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
-    for (const lease of this.#running.keys()) if (!this.#worker.blocksKey(lease)) this.#worker.releaseInterrupted(lease)
+    for (const lease of this.#running.keys()) if (!this.#worker.blocksOthers(lease)) this.#worker.releaseInterrupted(lease)
     await waitAtMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#settled())
     this.#committer?.close()
     this.#worker.end()
@@ -164,7 +165,7 @@ export class WorkSession<K, V> {
   }
 
   #prefetchCount(): number {
-    if (this.#settings.limits.startIntervalMs > 0) return 0
+    if (!this.#worker.mayPrefetch) return 0
     const { sinceMs, doneCount, beforeCount } = this.#recent
     // Do not prefetch if no job has finished recently: the handlers are slow, or the queue was empty.
     if (this.#client.runtime.clock.monotonic() - sinceMs > 3 * PREFETCH_WINDOW_MS) return 0
@@ -236,6 +237,7 @@ export class WorkSession<K, V> {
   #onFailure(lease: Lease, job: Job<K, V>, error: unknown): void {
     const cause: unknown = lease.isAborted ? lease.signal.reason : error
     if (cause instanceof Reject) this.#settleFailure(lease, job, JobOutcome.REJECT, error)
+    else if (cause instanceof RateLimited) this.#settle(lease, job, JobOutcome.RATE_LIMITED, cause.pauseMs)
     else if (this.#closing !== undefined && isInterruption(cause, this.#stopReason)) this.#worker.releaseInterrupted(lease)
     else if (!lease.isAborted) this.#settleFailure(lease, job, JobOutcome.RETRY, error)
     // End the lease of a cancelled job now, so that its key does not wait for the lease to expire.
@@ -252,7 +254,7 @@ export class WorkSession<K, V> {
     const retry = (): void => {
       if (lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY, this.#backoffMs(lease.attempt), error.message)
     }
-    if (!this.#worker.blocksKey(lease)) return retry()
+    if (!this.#worker.blocksOthers(lease)) return retry()
     let isHung = true
     const returned = Promise.withResolvers<void>()
     void Promise.allSettled([handling]).then(() => {
@@ -315,7 +317,10 @@ export class WorkSession<K, V> {
 
   /** Reports the outcome of a job to the node. Does not wait for the response, so the next handler can start immediately. */
   #settle(lease: Lease, job: Job<K | Buffer, V | Buffer>, outcome: JobOutcome, afterMs = 0, reason = ''): void {
-    const settled = this.#worker.settle(lease, outcome, { afterMs, reason })
+    const settled =
+      outcome === JobOutcome.RATE_LIMITED
+        ? this.#worker.rateLimited(lease, afterMs)
+        : this.#worker.settle(lease, outcome, { afterMs, reason })
     // The span includes the acknowledgement, which reveals whether the lease was lost.
     if (outcome === JobOutcome.DONE) lease.operation?.follow(settled).catch(() => {})
     settled.catch((settleError: unknown) => {

@@ -82,6 +82,8 @@ export interface SettleOptions {
 
 export class Worker {
   readonly warnings: QueueWarnings
+  /** False under a rate limit, where prefetched jobs would start in a burst, and under a concurrency limit, which they would use up. */
+  readonly mayPrefetch: boolean
   readonly #id: string
   readonly #client: ClusterClient
   readonly #settings: WorkerSettings
@@ -95,6 +97,8 @@ export class Worker {
   readonly #blocks: BlockDetector
   readonly #checkIntervalMs: number
   #hasWarned = false
+  /** The number of pauses that the worker has requested and the node has not confirmed yet. */
+  #pausingCount = 0
   /** The number of jobs that in-flight requests have requested, not counting long polls. */
   #expectedCount = 0
   #state: 'new' | 'running' | 'stopping' | 'ended' = 'new'
@@ -105,6 +109,7 @@ export class Worker {
     this.#client = client
     this.#settings = settings
     this.#events = events
+    this.mayPrefetch = settings.limits.startIntervalMs === 0 && settings.limits.concurrency === 0
     this.warnings = new QueueWarnings(client.warnings, settings)
     this.#checkIntervalMs = Math.min(CHECK_INTERVAL_MS, settings.leaseMs / 10)
     this.#blocks = new BlockDetector(client.runtime.clock, this.#checkIntervalMs)
@@ -229,6 +234,17 @@ export class Worker {
     return promise
   }
 
+  /** Releases a rate-limited job and the prefetched ones, and pauses the queue. No job starts until the node has responded. */
+  async rateLimited(lease: Lease, pauseMs: number): Promise<void> {
+    const settled = this.settle(lease, JobOutcome.RATE_LIMITED, { afterMs: pauseMs })
+    this.#pausingCount++
+    for (const other of [...this.#leases]) if (other.state === 'waiting') this.release(other)
+    await this.#succeedsWithinLease(lease, settled)
+    this.#pausingCount--
+    this.schedule()
+    return settled
+  }
+
   /** Reports the progress of a job, in the background. If reports follow each other closely, only the latest is sent. */
   report(lease: Lease, progress: unknown): void {
     if (this.#settings.results === undefined)
@@ -302,9 +318,11 @@ export class Worker {
 
   #sendRequests(): void {
     const isRunning = this.#state === 'running'
-    let capacity = isRunning ? Math.max(0, this.#events.capacity() - this.#expectedCount) : 0
-    // A busy worker ends its long polls under a low rate limit. It would release their jobs, and other workers would lose those starts.
-    if (isRunning && this.#settings.limits.startIntervalMs >= MIN_POLL_MS && this.#events.capacity() <= 0)
+    let capacity = isRunning && this.#pausingCount === 0 ? Math.max(0, this.#events.capacity() - this.#expectedCount) : 0
+    // A busy worker ends its long polls under a low rate limit or a concurrency limit. It would release their jobs, and other workers would
+    // lose those starts.
+    const { startIntervalMs, concurrency } = this.#settings.limits
+    if (isRunning && (startIntervalMs >= MIN_POLL_MS || concurrency > 0) && this.#events.capacity() <= 0)
       for (const partition of this.#partitions) partition.mustLeave = partition.parked !== undefined && partition.immediate === undefined
     const free = this.#partitions.filter(({ isSuspended, immediate }) => !isSuspended && immediate === undefined)
     const eager = free.filter((one) => one.unsent.length > 0 || one.mustLeave || (one.hasMore && capacity > 0))
@@ -369,6 +387,7 @@ export class Worker {
         leaving: partition.mustLeave,
       },
     )
+    if (partition.mustLeave) partition.left = partition.parked
     partition.mustLeave = false
     if (isParked) partition.parked = request
     else {
@@ -406,9 +425,11 @@ export class Worker {
     if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
     const isTooSoon =
       request.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - request.sentMs < MIN_POLL_MS
-    if (isTooSoon) this.#backOff(partition)
+    if (isTooSoon && request !== partition.left) this.#backOff(partition)
     else partition.failureCount = 0
-    if (request.maxJobs > 0) partition.hasMore = response.jobs.length > 0
+    // Under a concurrency limit, a partition whose poll was cut short takes its turn, or else faster partitions would starve it.
+    const isCutShort = request === partition.left && this.#settings.limits.concurrency > 0
+    if (request.maxJobs > 0) partition.hasMore = response.jobs.length > 0 || isCutShort
     this.#completeSettlements(request, response)
     if (response.jobs.length > 0) {
       this.#partitions = [...this.#partitions.filter((one) => one !== partition), partition]
@@ -487,8 +508,7 @@ export class Worker {
     })
     if (this.#settings.results !== undefined) lease.result = null
     this.#leases.add(lease)
-    // Under a rate limit, jobs that queued up in the worker would later start in a burst.
-    const isExcess = this.#settings.limits.startIntervalMs > 0 && !suspect && this.#events.capacity() <= 0
+    const isExcess = this.#pausingCount > 0 || (!this.mayPrefetch && !suspect && this.#events.capacity() <= 0)
     if (this.#state === 'running' && !isExcess) this.#events.onJob(lease)
     else this.release(lease)
   }
@@ -612,9 +632,10 @@ export class Worker {
     lease.endError = () => new TidemarkError('CLOSED', `${jobName(this.#settings, lease)}: the worker is closed`)
   }
 
-  /** Whether other jobs of the same key wait for this lease. It must then be kept while the job may still be running. */
-  blocksKey({ record }: Lease): boolean {
-    return record.key !== null && (this.#settings.ordering !== 'none' || this.#settings.limits.perKey > 0)
+  /** Whether other jobs wait for this lease. It must then be kept while the job may still be running. */
+  blocksOthers({ record }: Lease): boolean {
+    const { ordering, limits } = this.#settings
+    return limits.concurrency > 0 || (record.key !== null && (ordering !== 'none' || limits.perKey > 0))
   }
 
   #lose(lease: Lease, how: string): void {

@@ -140,8 +140,16 @@ function jobSource({ access, clientId }: Caller, broker: JobsDeps, worker: Worke
         return requestOf(worker, partition, { ...wanted, max }, Math.max(0, Math.ceil(untilMs - sentMs)))
       }
       const retryMs = retry ? Math.max(untilMs - clock.monotonic(), broker.router.failoverMs) : 0
-      const response = await route({ access, clientId, signal }, broker, { ...worker, partition }, request, { retryMs })
-      return { response, sentMs }
+      // A poll that stays parked on another node would take a permit from the workers that are still waiting.
+      const leave = (): void =>
+        void routeWork({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NO_JOBS, 0), isLeaving: true }).catch(() => {})
+      if (untilMs > 0 && (wanted.policy?.concurrency ?? 0) > 0) signal.addEventListener('abort', leave)
+      try {
+        const response = await route({ access, clientId, signal }, broker, { ...worker, partition }, request, { retryMs })
+        return { response, sentMs }
+      } finally {
+        signal.removeEventListener('abort', leave)
+      }
     },
     release: (partition, jobs) => releaseJobs(broker, worker, partition, jobs).catch(() => {}),
   }

@@ -9,17 +9,26 @@ import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
 import { isJson } from '../../../protocol/json-check.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
-import { PER_KEY_MAX, START_INTERVAL_MAX_MS, START_INTERVAL_MIN_MS, type WorkerPolicy } from '../../../protocol/queue-policy.ts'
+import {
+  CONCURRENCY_MAX,
+  PAUSE_MAX_MS,
+  PER_KEY_MAX,
+  START_INTERVAL_MAX_MS,
+  START_INTERVAL_MIN_MS,
+  type WorkerPolicy,
+} from '../../../protocol/queue-policy.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { checkNotRouteGroup } from '../../groups/route-groups.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
+import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { Caller } from '../../records/router.ts'
 import { changesQueue, type JobRequest, type JobResponse } from '../job-request.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import { acknowledgesInTransaction } from '../pending-acks.ts'
+import { requestedPauseMs } from '../policies/pause.ts'
 import type { Queues } from '../queues.ts'
 import { resultBytesOf, type Settlement, type SettlementOutcome } from '../round.ts'
 import { checkMayLease } from '../webhook-queues.ts'
@@ -94,11 +103,6 @@ export function work(
   check()
   const jobRequest = toJobRequest(broker, request)
   const startedMs = runtime.clock.monotonic()
-  const findQueue = (): PartitionQueue => {
-    const partition = broker.partitions.find(request.topic, request.partition, undefined)
-    partition.checkLeadership(undefined)
-    return broker.queues.at(request.group, partition)
-  }
   let isCancelled = false
   let pending: PendingWork | undefined
   const submit = (queue: PartitionQueue): void => {
@@ -128,7 +132,7 @@ export function work(
   }
   const begin = (): void => {
     broker.queues.checkParkedLimit()
-    const queue = findQueue()
+    const queue = broker.queues.at(request.group, ledPartition(broker, request))
     memory.whenRoom(() => submit(queue))
   }
   const resume = (): void => {
@@ -140,15 +144,33 @@ export function work(
       done(TidemarkError.from(error))
     }
   }
-  if (broker.view.image.featureLevel < levelOf('job-results') && usesResults(request))
-    enableFeature(broker, 'job-results').then(resume, (error: unknown) => done(TidemarkError.from(error)))
-  else begin()
+  const prepared = prepare(broker, request)
+  if (prepared === undefined) begin()
+  else prepared.then(resume, (error: unknown) => done(TidemarkError.from(error)))
   return {
     cancel: () => {
       isCancelled = true
       pending?.cancel()
     },
   }
+}
+
+function ledPartition({ partitions }: QueueOperationDeps, request: PartitionWorkRequest): Partition {
+  const partition = partitions.find(request.topic, request.partition, undefined)
+  partition.checkLeadership(undefined)
+  return partition
+}
+
+/** Raises the feature level, and starts or ends a pause. Returns undefined if the request needs none of that. */
+function prepare(broker: QueueOperationDeps, request: PartitionWorkRequest): Promise<void> | undefined {
+  const { featureLevel } = broker.view.image
+  const pauseMs = requestedPauseMs(request.settlements)
+  if (pauseMs > 0)
+    return enableFeature(broker, 'worker-limits').then(() => broker.queues.pause(request.group, ledPartition(broker, request), pauseMs))
+  if (featureLevel >= levelOf('worker-limits'))
+    return request.retryNow ? broker.queues.endPause(request.group, ledPartition(broker, request)) : undefined
+  if ((request.policy?.concurrency ?? 0) > 0) return enableFeature(broker, 'worker-limits')
+  return featureLevel < levelOf('job-results') && usesResults(request) ? enableFeature(broker, 'job-results') : undefined
 }
 
 function checkWorker({ access }: Caller, { view }: QueueOperationDeps, request: PartitionWorkRequest): void {
@@ -222,6 +244,7 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
 function checkedPolicy(policy: WorkerPolicy, isOrdered: boolean): WorkerPolicy {
   const { filter, perKey, startIntervalMs } = policy
   Filter.from(filter)
+  checkRange('concurrency', policy.concurrency, 0, CONCURRENCY_MAX)
   checkRange('per_key', perKey, 0, PER_KEY_MAX)
   if (perKey > 0 && isOrdered) throw invalidRequest('per_key requires the order NONE: the other orders run one job of a key at a time')
   if (startIntervalMs !== 0 && !(startIntervalMs >= START_INTERVAL_MIN_MS && startIntervalMs <= START_INTERVAL_MAX_MS))
@@ -241,8 +264,10 @@ function boundedOutcome({ attempt, outcome }: Settlement): SettlementOutcome {
     checkProgressSize(outcome.progress)
     if (!isJson(Buffer.from(outcome.progress))) throw invalidRequest('the progress of a job must be JSON text')
   }
+  if (outcome.kind === 'return' && outcome.pauseMs === 0) return { kind: 'return' }
   if (outcome.kind === 'gone') throw invalidRequest('record_gone can only be set by a node')
   if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
+  if (outcome.kind === 'return') checkRange('after_ms of a pause', outcome.pauseMs ?? 0, 0, PAUSE_MAX_MS)
   if (outcome.kind === 'retry') checkRange('after_ms of a retry', outcome.delayMs, 0, DELAY_MAX_MS)
   if (outcome.kind !== 'retry' && outcome.kind !== 'reject') return outcome
   return { ...outcome, reason: outcome.reason.slice(0, REASON_LENGTH_MAX).toWellFormed() }

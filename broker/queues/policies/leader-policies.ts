@@ -3,7 +3,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import type { Ordering } from '../../../protocol/queue-policy.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
-import type { JobRequest } from '../job-request.ts'
+import { changesQueue, type JobRequest } from '../job-request.ts'
 import type { PendingCall } from '../pending-call.ts'
 import type { QueueStatus, RoundPolicy, RoundResponse } from '../round.ts'
 import { MIXED_ORDERING_WINDOW_MS } from '../warnings.ts'
@@ -56,6 +56,9 @@ export class LeaderPolicies {
   readonly #clock: Clock
   readonly #perKey = new StrictestLimit(Math.min)
   readonly #startIntervalMs = new StrictestLimit(Math.max)
+  readonly #concurrency = new StrictestLimit(Math.min)
+  /** The end (monotonic) of the pause that was read together with the filter. */
+  #pauseEndMs: number | undefined
   /** The queue's filter, which may be empty. Undefined until it has been looked up. */
   #filter: Filter | undefined
   /** With `ordering: 'latest'`, the offset that the scan must reach before jobs are leased. */
@@ -73,9 +76,26 @@ export class LeaderPolicies {
     return this.#filter?.isEmpty === false ? this.#filter : undefined
   }
 
+  /** The limit on leases across all partitions, or undefined if there is none. */
+  get concurrency(): number | undefined {
+    return this.#concurrency.at(this.#clock.monotonic()) || undefined
+  }
+
+  /** When the pause after a rate-limited job ends (monotonic). Undefined unless the queue is paused. */
+  get pausedUntilMs(): number | undefined {
+    return this.#pauseEndMs !== undefined && this.#clock.monotonic() < this.#pauseEndMs ? this.#pauseEndMs : undefined
+  }
+
+  /** Shortens the pause and the wait for the rate limit, for the test clock. */
+  skip(ms: number): void {
+    this.slot.skip(ms)
+    if (this.#pauseEndMs !== undefined) this.#pauseEndMs -= ms
+  }
+
   /** Discards what is cached about the queue, after a failover or a change by an operator. */
   reset(): void {
     this.#filter = undefined
+    this.#pauseEndMs = undefined
     this.#scanTarget = undefined
   }
 
@@ -84,6 +104,7 @@ export class LeaderPolicies {
     const nowMs = this.#clock.monotonic()
     if (policy !== undefined) {
       this.#perKey.record(policy.perKey, nowMs)
+      this.#concurrency.record(policy.concurrency, nowMs)
       this.#startIntervalMs.record(policy.startIntervalMs, nowMs)
     }
     this.slot.setInterval(this.#startIntervalMs.at(nowMs))
@@ -109,7 +130,8 @@ export class LeaderPolicies {
     const proposed = calls.find(conflicts)?.request.policy?.filter
     if (proposed !== undefined || this.#filter === undefined) {
       const mayPropose = proposed !== undefined && this.filter === undefined && (await this.#shared.isNew())
-      const { filter } = await this.#shared.call({ initialFilter: mayPropose ? proposed : undefined })
+      const { filter, pausedMs } = await this.#shared.call({ initialFilter: mayPropose ? proposed : undefined })
+      this.#pauseEndMs = pausedMs === undefined ? undefined : this.#clock.monotonic() + pausedMs
       this.#filter = new Filter(filter, this.#onUndecodable)
     }
     for (const call of calls) if (conflicts(call)) call.complete(this.#conflictError(call.request.policy?.filter ?? []))
@@ -133,8 +155,10 @@ export class LeaderPolicies {
   }
 
   /** The number of jobs that the rate limit allows to lease now. Reserves a slot only if the queue has a job for it. */
-  async allowedStarts(status: QueueStatus | undefined): Promise<number> {
-    if (!this.slot.isReserved && this.slot.beginsAtMs === undefined && status?.hasMore === true)
+  async allowedStarts(status: QueueStatus | undefined, requests: readonly JobRequest[]): Promise<number> {
+    // A partition that frees a permit must not take the next slot before the partitions that are waiting for the permit.
+    const yields = this.concurrency !== undefined && requests.some(changesQueue)
+    if (!yields && !this.slot.isReserved && this.slot.beginsAtMs === undefined && status?.hasMore === true)
       await this.slot.reserve(status.readyCount, async (starts) => (await this.#shared.call({ starts })).waitMs)
     return this.slot.allowedCount
   }

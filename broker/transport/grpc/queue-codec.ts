@@ -26,9 +26,9 @@ import type { OffsetTarget } from '../../records/operations/logs.ts'
 /** Decodes a worker's request to lease and settle jobs. Throws `INVALID_REQUEST` for an unknown ordering mode or job outcome. */
 export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkRequest {
   const { group, topic, partition, worker, settlements, maxJobs, maxBytes, leaseMs, attemptsMax, maxWaitMs, policy } = message
-  if ((policy !== undefined) !== (message.order === JobOrder.FROM_POLICY))
+  if ((policy !== undefined) !== (message.order === JobOrder.FROM_POLICY || message.order === JobOrder.FROM_CONCURRENCY_POLICY))
     throw new TidemarkError('INVALID_REQUEST', 'a policy and the order FROM_POLICY must be set together', { outcome: 'failed' })
-  const { order, filter = [], perKey = 0, startIntervalMs = 0 } = policy ?? { order: message.order }
+  const { order, filter = [], perKey = 0, startIntervalMs = 0, concurrency = 0 } = policy ?? { order: message.order }
   const ordering = ORDERINGS.find((_, number) => number === order)
   if (ordering === undefined)
     throw new TidemarkError('INVALID_REQUEST', `order is ${String(order)}, expected 0 (none), 1 (key) or 2 (latest)`, { outcome: 'failed' })
@@ -44,7 +44,7 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
     attemptsMax,
     maxWaitMs,
     isOrdered: ordering !== 'none',
-    policy: policyOf(filter, ordering, { perKey, startIntervalMs }),
+    policy: policyOf(filter, ordering, { perKey, startIntervalMs, concurrency }),
     fromEnd: message.fromEnd,
     retryNow: message.retryNow,
     reportsStart: message.reportsStart,
@@ -200,6 +200,8 @@ function decodeOutcome({
       return { kind: 'reject', reason }
     case JobOutcome.RETURN:
       return { kind: 'return' }
+    case JobOutcome.RATE_LIMITED:
+      return { kind: 'return', pauseMs: afterMs }
     case JobOutcome.EXTEND:
       return { kind: 'extend', leaseMs: afterMs, isStart: start, progress }
     case JobOutcome.PROGRESS:
@@ -208,7 +210,7 @@ function decodeOutcome({
       if (transaction !== undefined) return { kind: 'done-in-transaction', transaction, result }
       throw new TidemarkError('INVALID_REQUEST', 'the outcome DONE_IN_TRANSACTION needs a transaction', { outcome: 'failed' })
     default:
-      throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 7`, { outcome: 'failed' })
+      throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 8`, { outcome: 'failed' })
   }
 }
 
@@ -224,11 +226,12 @@ const OUTCOMES: Readonly<Record<SettlementOutcome['kind'], JobOutcome>> = {
 }
 
 export function encodeSettlement({ offset, attempt, outcome }: Settlement): SettlementMessage {
+  const pauseMs = outcome.kind === 'return' ? outcome.pauseMs : undefined
   return {
     offset,
     attempt,
-    outcome: OUTCOMES[outcome.kind],
-    afterMs: outcome.kind === 'retry' ? outcome.delayMs : outcome.kind === 'extend' ? outcome.leaseMs : 0,
+    outcome: pauseMs === undefined ? OUTCOMES[outcome.kind] : JobOutcome.RATE_LIMITED,
+    afterMs: outcome.kind === 'retry' ? outcome.delayMs : outcome.kind === 'extend' ? outcome.leaseMs : (pauseMs ?? 0),
     reason: 'reason' in outcome ? outcome.reason : '',
     start: outcome.kind === 'extend' && outcome.isStart === true,
     recordGone: outcome.kind === 'gone',

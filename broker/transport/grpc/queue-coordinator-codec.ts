@@ -48,6 +48,7 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
     round,
     hasMixedOrdering,
     fromEnd: request.fromEnd,
+    concurrency: request.concurrency,
     rescanned: rescanned && {
       from: rescanned.from,
       upTo: rescanned.upTo,
@@ -82,6 +83,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
       rescanned: rescanned && decodeRange(rescanned),
       hasMixedOrdering,
       fromEnd: message.fromEnd,
+      concurrency: message.concurrency,
       logStartOffset,
       leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },
       round,

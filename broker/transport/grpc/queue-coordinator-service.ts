@@ -8,9 +8,10 @@ import type {
   RefreshQueueRequest,
   ReportRetentionRequest,
   ResetQueueStateRequest,
+  VerifyPermitsRequest,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Broker } from '../../broker.ts'
-import { changeShared } from '../../queues/policies/shared-calls.ts'
+import { changeShared, hasPolicies } from '../../queues/policies/shared-calls.ts'
 import { handlersFor, same } from './calls.ts'
 import { decodeDecideRequest, encodeDecided, encodeListing } from './queue-coordinator-codec.ts'
 
@@ -52,13 +53,22 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     changeShared: handle(
       same,
-      (_, { queues }, { initialFilter, filter, starts, ...id }: ChangeSharedQueueRequest) =>
-        changeShared(queues.coordinator, id, { initialFilter: initialFilter?.conditions, filter: filter?.conditions, starts }),
-      ({ filter, waitMs }) => ({ filter: [...filter], waitMs }),
+      (_, node, { initialFilter, filter, starts, permits, pauseMs, ...id }: ChangeSharedQueueRequest) =>
+        changeShared(node, id, { initialFilter: initialFilter?.conditions, filter: filter?.conditions, starts, permits, pauseMs }),
+      ({ filter, permits, ...response }) => ({ ...response, filter: [...filter], permits }),
+    ),
+    verifyPermits: handle(
+      same,
+      (_, { queues }, { token, ...place }: VerifyPermitsRequest) => queues.coordinator.verifyPermits(place, token),
+      () => ({}),
     ),
     refresh: handle(
       same,
-      async (_, { queues }, { topic, keepsPosition, ...place }: RefreshQueueRequest) => queues.refresh(topic, place, keepsPosition),
+      async (_, { queues }, { topic, keepsPosition, ...place }: RefreshQueueRequest) => {
+        // The caller may have just raised the feature level, below which the leader does not read the shared state.
+        if (keepsPosition !== true && !hasPolicies(broker)) await broker.catchUp.sync()
+        return queues.refresh(topic, place, keepsPosition)
+      },
       (waitingCount) => ({ waitingCount }),
     ),
   }

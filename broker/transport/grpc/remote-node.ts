@@ -121,8 +121,10 @@ function queueCalls(call: NodeCall): RemoteQueues {
     },
     changeSharedQueue({ group, topic, topicId }, request) {
       const [initialFilter, filter] = [request.initialFilter, request.filter].map((given) => given && { conditions: [...given] })
-      return call('QueueCoordinator', 'changeShared', { group, topic, topicId, initialFilter, filter, starts: request.starts })
+      const { starts, permits, pauseMs } = request
+      return call('QueueCoordinator', 'changeShared', { group, topic, topicId, initialFilter, filter, starts, permits, pauseMs })
     },
+    verifyPermits: async (queueId, token) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token })),
     async peekQueue(queueId, maxJobs) {
       const { jobs, nextOffset, initialPartitionCount } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
       return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }

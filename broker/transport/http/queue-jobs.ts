@@ -126,7 +126,7 @@ function indeterminateSettlement(): TidemarkError {
 
 const OPTIONS: Readonly<Record<SettlementKind, readonly string[]>> = {
   ack: ['result', 'resultBase64'],
-  retry: ['after', 'reason'],
+  retry: ['after', 'reason', 'rateLimited'],
   reject: ['reason'],
   extend: ['lease'],
   progress: ['progress'],
@@ -144,8 +144,12 @@ function outcomeOf(kind: SettlementKind, { json, source }: ParsedBody): Settleme
       if (progress === undefined) throw invalidRequest('progress is required, as in {"progress": 0.4}: it can be any JSON value')
       return { kind: 'progress', progress: compactJson(progress) }
     }
-    case 'retry':
-      return { kind: 'retry', delayMs: durationOf(body.after ?? RETRY_DELAY_DEFAULT, 'after'), reason }
+    case 'retry': {
+      const { rateLimited = false } = body
+      if (typeof rateLimited !== 'boolean') throw invalidRequest(`rateLimited is ${JSON.stringify(rateLimited)}, expected true or false`)
+      const delayMs = durationOf(body.after ?? RETRY_DELAY_DEFAULT, 'after')
+      return rateLimited ? { kind: 'return', pauseMs: delayMs } : { kind: 'retry', delayMs, reason }
+    }
     case 'reject':
       return { kind: 'reject', reason }
     case 'extend': {

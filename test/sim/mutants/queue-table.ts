@@ -140,4 +140,20 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     replace: 'return count <= this.perKey',
     tests: ['test/broker/queues/policies.test.ts'],
   },
+  {
+    id: 'Q32',
+    what: 'a new coordinator returns the permits of the leases that it has inherited',
+    file: 'broker/queues/policies/concurrency/partition-permits.ts',
+    find: 'respond: () => state.counts.leased,',
+    replace: 'respond: () => (isTakeover ? 0 : state.counts.leased),',
+    tests: ['test/sim/scenarios/worker-limits.test.ts'],
+  },
+  {
+    id: 'Q33',
+    what: 'the pause after a rate-limited job is lost in a failover',
+    file: 'broker/queues/queue-records.ts',
+    find: 'pause: shared.pause',
+    replace: 'pause: undefined',
+    tests: ['test/sim/scenarios/worker-limits.test.ts'],
+  },
 ]

@@ -62,6 +62,8 @@ export interface DecideJobsRequest {
   digests: string[];
   /** The runs of records that do not match the queue's filter, as pairs of a start offset and an end offset (exclusive). */
   filtered: number[];
+  /** Maximum number of leased jobs across all partitions. Absent: no limit. */
+  concurrency?: number | undefined;
 }
 
 /** The ordering and the limits that apply to a round. */
@@ -135,7 +137,11 @@ export interface DecideJobsResponse {
     | number
     | undefined;
   /** The rescan is needed for a recheck (see QueueRecheck), so the leader must report key digests. */
-  isRechecking?: boolean | undefined;
+  isRechecking?:
+    | boolean
+    | undefined;
+  /** Present if jobs are waiting for the concurrency limit: the time until the leader should try again, unless it is notified earlier. */
+  permitWaitMs?: number | undefined;
 }
 
 /** The result for one worker. */
@@ -183,6 +189,8 @@ export interface ListedQueueFilter {
   group: string;
   topicId: string;
   conditions: string[];
+  /** Present while a rate-limited job has paused the queue: the end of the pause, in milliseconds since 1970. */
+  pausedUntilMs?: number | undefined;
 }
 
 /** The partitions of `__queue_state` that a listing covers. */
@@ -333,7 +341,15 @@ export interface ChangeSharedQueueRequest {
     | QueueFilter
     | undefined;
   /** Reserves the next time slot under the rate limit. */
-  starts: JobStarts | undefined;
+  starts:
+    | JobStarts
+    | undefined;
+  /** Acquires or returns permits under the concurrency limit. */
+  permits:
+    | PermitRequest
+    | undefined;
+  /** Pauses the queue for at least this long. 0 ends the pause. */
+  pauseMs?: number | undefined;
 }
 
 /** A number of job starts, and the time that the rate limit allots to each. */
@@ -349,6 +365,43 @@ export interface ChangeSharedQueueResponse {
   filter: string[];
   /** Time until the reserved slot begins. If negative, no slot was reserved, and the caller should repeat the request after `-wait_ms`. */
   waitMs: number;
+  /** Present if the request has `permits`. */
+  permits:
+    | PermitResponse
+    | undefined;
+  /** The rest of the queue's pause. Absent if it is not paused. */
+  pausedMs?: number | undefined;
+}
+
+/** Replaces a partition's QueuePermitHolding with `leased_count` permits, plus up to `wanted_count` free ones. */
+export interface PermitRequest {
+  partition: number;
+  limit: number;
+  leasedCount: number;
+  wantedCount: number;
+  /** The token of the holding to replace, or 0 if there is none. If the holding has another token, the request has no effect. */
+  token: number;
+  nextToken: number;
+}
+
+/** The partition's holding after a PermitRequest. */
+export interface PermitResponse {
+  /** 0 if the partition holds no permits. */
+  token: number;
+  /** The permits beyond `leased_count`. Absent if the request had the wrong token. */
+  grantedCount?: number | undefined;
+}
+
+/** Identifies a QueuePermitHolding. */
+export interface VerifyPermitsRequest {
+  group: string;
+  topicId: string;
+  partition: number;
+  token: number;
+}
+
+/** An empty response. Unused permits are returned with ChangeShared. */
+export interface VerifyPermitsResponse {
 }
 
 function createBaseDecideJobsRequest(): DecideJobsRequest {
@@ -373,6 +426,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     policy: undefined,
     digests: [],
     filtered: [],
+    concurrency: undefined,
   };
 }
 
@@ -449,6 +503,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
         writer.uint64(v);
       }
       writer.join();
+    }
+    if (message.concurrency !== undefined) {
+      writer.uint32(168).uint32(message.concurrency);
     }
     return writer;
   },
@@ -656,6 +713,14 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
 
             break;
           }
+          case 21: {
+            if (tag !== 168) {
+              break;
+            }
+
+            message.concurrency = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -697,6 +762,7 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
       : undefined;
     message.digests = object.digests?.map((e) => e) || [];
     message.filtered = object.filtered?.map((e) => e) || [];
+    message.concurrency = object.concurrency ?? undefined;
     return message;
   },
 };
@@ -1083,6 +1149,7 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     hasBacklogs: false,
     rescanOffset: undefined,
     isRechecking: undefined,
+    permitWaitMs: undefined,
   };
 }
 
@@ -1117,6 +1184,9 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.isRechecking !== undefined) {
       writer.uint32(80).bool(message.isRechecking);
+    }
+    if (message.permitWaitMs !== undefined) {
+      writer.uint32(88).uint32(message.permitWaitMs);
     }
     return writer;
   },
@@ -1214,6 +1284,14 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             message.isRechecking = reader.bool();
             continue;
           }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.permitWaitMs = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1241,6 +1319,7 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     message.hasBacklogs = object.hasBacklogs ?? false;
     message.rescanOffset = object.rescanOffset ?? undefined;
     message.isRechecking = object.isRechecking ?? undefined;
+    message.permitWaitMs = object.permitWaitMs ?? undefined;
     return message;
   },
 };
@@ -1630,7 +1709,7 @@ export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
 };
 
 function createBaseListedQueueFilter(): ListedQueueFilter {
-  return { group: "", topicId: "", conditions: [] };
+  return { group: "", topicId: "", conditions: [], pausedUntilMs: undefined };
 }
 
 export const ListedQueueFilter: MessageFns<ListedQueueFilter> = {
@@ -1643,6 +1722,9 @@ export const ListedQueueFilter: MessageFns<ListedQueueFilter> = {
     }
     for (const v of message.conditions) {
       writer.uint32(26).string(v!);
+    }
+    if (message.pausedUntilMs !== undefined) {
+      writer.uint32(32).uint64(message.pausedUntilMs);
     }
     return writer;
   },
@@ -1684,6 +1766,14 @@ export const ListedQueueFilter: MessageFns<ListedQueueFilter> = {
             message.conditions.push(reader.string());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.pausedUntilMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1704,6 +1794,7 @@ export const ListedQueueFilter: MessageFns<ListedQueueFilter> = {
     message.group = object.group ?? "";
     message.topicId = object.topicId ?? "";
     message.conditions = object.conditions?.map((e) => e) || [];
+    message.pausedUntilMs = object.pausedUntilMs ?? undefined;
     return message;
   },
 };
@@ -2957,7 +3048,16 @@ export const RefreshQueueResponse: MessageFns<RefreshQueueResponse> = {
 };
 
 function createBaseChangeSharedQueueRequest(): ChangeSharedQueueRequest {
-  return { group: "", topic: "", topicId: "", initialFilter: undefined, filter: undefined, starts: undefined };
+  return {
+    group: "",
+    topic: "",
+    topicId: "",
+    initialFilter: undefined,
+    filter: undefined,
+    starts: undefined,
+    permits: undefined,
+    pauseMs: undefined,
+  };
 }
 
 export const ChangeSharedQueueRequest: MessageFns<ChangeSharedQueueRequest> = {
@@ -2979,6 +3079,12 @@ export const ChangeSharedQueueRequest: MessageFns<ChangeSharedQueueRequest> = {
     }
     if (message.starts !== undefined) {
       JobStarts.encode(message.starts, writer.uint32(50).fork()).join();
+    }
+    if (message.permits !== undefined) {
+      PermitRequest.encode(message.permits, writer.uint32(58).fork()).join();
+    }
+    if (message.pauseMs !== undefined) {
+      writer.uint32(64).uint64(message.pauseMs);
     }
     return writer;
   },
@@ -3044,6 +3150,22 @@ export const ChangeSharedQueueRequest: MessageFns<ChangeSharedQueueRequest> = {
             message.starts = JobStarts.decode(reader, reader.uint32());
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.permits = PermitRequest.decode(reader, reader.uint32());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.pauseMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3073,6 +3195,10 @@ export const ChangeSharedQueueRequest: MessageFns<ChangeSharedQueueRequest> = {
     message.starts = (object.starts !== undefined && object.starts !== null)
       ? JobStarts.fromPartial(object.starts)
       : undefined;
+    message.permits = (object.permits !== undefined && object.permits !== null)
+      ? PermitRequest.fromPartial(object.permits)
+      : undefined;
+    message.pauseMs = object.pauseMs ?? undefined;
     return message;
   },
 };
@@ -3157,7 +3283,7 @@ export const JobStarts: MessageFns<JobStarts> = {
 };
 
 function createBaseChangeSharedQueueResponse(): ChangeSharedQueueResponse {
-  return { filter: [], waitMs: 0 };
+  return { filter: [], waitMs: 0, permits: undefined, pausedMs: undefined };
 }
 
 export const ChangeSharedQueueResponse: MessageFns<ChangeSharedQueueResponse> = {
@@ -3167,6 +3293,12 @@ export const ChangeSharedQueueResponse: MessageFns<ChangeSharedQueueResponse> = 
     }
     if (message.waitMs !== 0) {
       writer.uint32(17).double(message.waitMs);
+    }
+    if (message.permits !== undefined) {
+      PermitResponse.encode(message.permits, writer.uint32(26).fork()).join();
+    }
+    if (message.pausedMs !== undefined) {
+      writer.uint32(32).uint64(message.pausedMs);
     }
     return writer;
   },
@@ -3200,6 +3332,22 @@ export const ChangeSharedQueueResponse: MessageFns<ChangeSharedQueueResponse> = 
             message.waitMs = reader.double();
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.permits = PermitResponse.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.pausedMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3219,6 +3367,326 @@ export const ChangeSharedQueueResponse: MessageFns<ChangeSharedQueueResponse> = 
     const message = createBaseChangeSharedQueueResponse();
     message.filter = object.filter?.map((e) => e) || [];
     message.waitMs = object.waitMs ?? 0;
+    message.permits = (object.permits !== undefined && object.permits !== null)
+      ? PermitResponse.fromPartial(object.permits)
+      : undefined;
+    message.pausedMs = object.pausedMs ?? undefined;
+    return message;
+  },
+};
+
+function createBasePermitRequest(): PermitRequest {
+  return { partition: 0, limit: 0, leasedCount: 0, wantedCount: 0, token: 0, nextToken: 0 };
+}
+
+export const PermitRequest: MessageFns<PermitRequest> = {
+  encode(message: PermitRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partition !== 0) {
+      writer.uint32(8).int32(message.partition);
+    }
+    if (message.limit !== 0) {
+      writer.uint32(16).uint32(message.limit);
+    }
+    if (message.leasedCount !== 0) {
+      writer.uint32(24).uint32(message.leasedCount);
+    }
+    if (message.wantedCount !== 0) {
+      writer.uint32(32).uint32(message.wantedCount);
+    }
+    if (message.token !== 0) {
+      writer.uint32(40).uint64(message.token);
+    }
+    if (message.nextToken !== 0) {
+      writer.uint32(48).uint64(message.nextToken);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PermitRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePermitRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.limit = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.leasedCount = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.wantedCount = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.token = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.nextToken = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PermitRequest>, I>>(base?: I): PermitRequest {
+    return PermitRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PermitRequest>, I>>(object: I): PermitRequest {
+    const message = createBasePermitRequest();
+    message.partition = object.partition ?? 0;
+    message.limit = object.limit ?? 0;
+    message.leasedCount = object.leasedCount ?? 0;
+    message.wantedCount = object.wantedCount ?? 0;
+    message.token = object.token ?? 0;
+    message.nextToken = object.nextToken ?? 0;
+    return message;
+  },
+};
+
+function createBasePermitResponse(): PermitResponse {
+  return { token: 0, grantedCount: undefined };
+}
+
+export const PermitResponse: MessageFns<PermitResponse> = {
+  encode(message: PermitResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.token !== 0) {
+      writer.uint32(8).uint64(message.token);
+    }
+    if (message.grantedCount !== undefined) {
+      writer.uint32(16).uint32(message.grantedCount);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PermitResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePermitResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.token = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.grantedCount = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PermitResponse>, I>>(base?: I): PermitResponse {
+    return PermitResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PermitResponse>, I>>(object: I): PermitResponse {
+    const message = createBasePermitResponse();
+    message.token = object.token ?? 0;
+    message.grantedCount = object.grantedCount ?? undefined;
+    return message;
+  },
+};
+
+function createBaseVerifyPermitsRequest(): VerifyPermitsRequest {
+  return { group: "", topicId: "", partition: 0, token: 0 };
+}
+
+export const VerifyPermitsRequest: MessageFns<VerifyPermitsRequest> = {
+  encode(message: VerifyPermitsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(24).int32(message.partition);
+    }
+    if (message.token !== 0) {
+      writer.uint32(32).uint64(message.token);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): VerifyPermitsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseVerifyPermitsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.token = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<VerifyPermitsRequest>, I>>(base?: I): VerifyPermitsRequest {
+    return VerifyPermitsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<VerifyPermitsRequest>, I>>(object: I): VerifyPermitsRequest {
+    const message = createBaseVerifyPermitsRequest();
+    message.group = object.group ?? "";
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.token = object.token ?? 0;
+    return message;
+  },
+};
+
+function createBaseVerifyPermitsResponse(): VerifyPermitsResponse {
+  return {};
+}
+
+export const VerifyPermitsResponse: MessageFns<VerifyPermitsResponse> = {
+  encode(_: VerifyPermitsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): VerifyPermitsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseVerifyPermitsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<VerifyPermitsResponse>, I>>(base?: I): VerifyPermitsResponse {
+    return VerifyPermitsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<VerifyPermitsResponse>, I>>(_: I): VerifyPermitsResponse {
+    const message = createBaseVerifyPermitsResponse();
     return message;
   },
 };
@@ -3310,7 +3778,7 @@ export const QueueCoordinatorService = {
       Buffer.from(RefreshQueueResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RefreshQueueResponse => RefreshQueueResponse.decode(value),
   },
-  /** Reads or changes the state that all partitions of a queue share: its filter and the schedule of its rate limit. */
+  /** Reads or changes the state that all partitions of a queue share: its filter, its limits and its pause. */
   changeShared: {
     path: "/tidemark.v1.QueueCoordinator/ChangeShared" as const,
     requestStream: false as const,
@@ -3321,6 +3789,17 @@ export const QueueCoordinatorService = {
     responseSerialize: (value: ChangeSharedQueueResponse): Buffer =>
       Buffer.from(ChangeSharedQueueResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ChangeSharedQueueResponse => ChangeSharedQueueResponse.decode(value),
+  },
+  /** Makes a partition's coordinator return the permits that it does not use. The coordinator of the shared state calls it. */
+  verifyPermits: {
+    path: "/tidemark.v1.QueueCoordinator/VerifyPermits" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: VerifyPermitsRequest): Buffer => Buffer.from(VerifyPermitsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): VerifyPermitsRequest => VerifyPermitsRequest.decode(value),
+    responseSerialize: (value: VerifyPermitsResponse): Buffer =>
+      Buffer.from(VerifyPermitsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): VerifyPermitsResponse => VerifyPermitsResponse.decode(value),
   },
 } as const;
 
@@ -3342,8 +3821,10 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
    * coordinator.
    */
   refresh: handleUnaryCall<RefreshQueueRequest, RefreshQueueResponse>;
-  /** Reads or changes the state that all partitions of a queue share: its filter and the schedule of its rate limit. */
+  /** Reads or changes the state that all partitions of a queue share: its filter, its limits and its pause. */
   changeShared: handleUnaryCall<ChangeSharedQueueRequest, ChangeSharedQueueResponse>;
+  /** Makes a partition's coordinator return the permits that it does not use. The coordinator of the shared state calls it. */
+  verifyPermits: handleUnaryCall<VerifyPermitsRequest, VerifyPermitsResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

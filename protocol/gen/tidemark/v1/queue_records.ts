@@ -161,7 +161,29 @@ export interface QueueSharedState {
   /** The time between job starts in that slot. */
   intervalMs: number;
   /** How far `next_start_ms` was in the future when it was stored. It limits the wait if the clock of a later coordinator is behind. */
-  reservedMs?: number | undefined;
+  reservedMs?:
+    | number
+    | undefined;
+  /** The partitions that hold permits under the concurrency limit. */
+  holdings: QueuePermitHolding[];
+  /** Present if a rate-limited job has paused the queue. */
+  pause: QueuePause | undefined;
+}
+
+/** The permits of one partition. It has at most this many leases. */
+export interface QueuePermitHolding {
+  partition: number;
+  count: number;
+  /** A random number that a request must present to replace this holding. */
+  token: number;
+}
+
+/** A period in which no jobs are leased. */
+export interface QueuePause {
+  /** In milliseconds since 1970. */
+  untilMs: number;
+  /** Limits the pause if the clock of a later coordinator is behind. */
+  durationMs: number;
 }
 
 /** Job outcomes since the creation or the last reset of the queue. */
@@ -880,7 +902,7 @@ export const QueueRecheck: MessageFns<QueueRecheck> = {
 };
 
 function createBaseQueueSharedState(): QueueSharedState {
-  return { filter: [], nextStartMs: 0, intervalMs: 0, reservedMs: undefined };
+  return { filter: [], nextStartMs: 0, intervalMs: 0, reservedMs: undefined, holdings: [], pause: undefined };
 }
 
 export const QueueSharedState: MessageFns<QueueSharedState> = {
@@ -896,6 +918,12 @@ export const QueueSharedState: MessageFns<QueueSharedState> = {
     }
     if (message.reservedMs !== undefined) {
       writer.uint32(32).uint64(message.reservedMs);
+    }
+    for (const v of message.holdings) {
+      QueuePermitHolding.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.pause !== undefined) {
+      QueuePause.encode(message.pause, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -945,6 +973,22 @@ export const QueueSharedState: MessageFns<QueueSharedState> = {
             message.reservedMs = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.holdings.push(QueuePermitHolding.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.pause = QueuePause.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -966,6 +1010,156 @@ export const QueueSharedState: MessageFns<QueueSharedState> = {
     message.nextStartMs = object.nextStartMs ?? 0;
     message.intervalMs = object.intervalMs ?? 0;
     message.reservedMs = object.reservedMs ?? undefined;
+    message.holdings = object.holdings?.map((e) => QueuePermitHolding.fromPartial(e)) || [];
+    message.pause = (object.pause !== undefined && object.pause !== null)
+      ? QueuePause.fromPartial(object.pause)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseQueuePermitHolding(): QueuePermitHolding {
+  return { partition: 0, count: 0, token: 0 };
+}
+
+export const QueuePermitHolding: MessageFns<QueuePermitHolding> = {
+  encode(message: QueuePermitHolding, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partition !== 0) {
+      writer.uint32(8).int32(message.partition);
+    }
+    if (message.count !== 0) {
+      writer.uint32(16).uint32(message.count);
+    }
+    if (message.token !== 0) {
+      writer.uint32(24).uint64(message.token);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueuePermitHolding {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueuePermitHolding();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.count = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.token = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueuePermitHolding>, I>>(base?: I): QueuePermitHolding {
+    return QueuePermitHolding.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueuePermitHolding>, I>>(object: I): QueuePermitHolding {
+    const message = createBaseQueuePermitHolding();
+    message.partition = object.partition ?? 0;
+    message.count = object.count ?? 0;
+    message.token = object.token ?? 0;
+    return message;
+  },
+};
+
+function createBaseQueuePause(): QueuePause {
+  return { untilMs: 0, durationMs: 0 };
+}
+
+export const QueuePause: MessageFns<QueuePause> = {
+  encode(message: QueuePause, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.untilMs !== 0) {
+      writer.uint32(8).uint64(message.untilMs);
+    }
+    if (message.durationMs !== 0) {
+      writer.uint32(16).uint64(message.durationMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueuePause {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueuePause();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.untilMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.durationMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueuePause>, I>>(base?: I): QueuePause {
+    return QueuePause.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueuePause>, I>>(object: I): QueuePause {
+    const message = createBaseQueuePause();
+    message.untilMs = object.untilMs ?? 0;
+    message.durationMs = object.durationMs ?? 0;
     return message;
   },
 };

@@ -20,6 +20,8 @@ export const JobOrder = {
   LATEST: 2,
   /** FROM_POLICY - The order is in `WorkRequest.policy`. A node of an earlier version refuses this value, and therefore cannot ignore the policy. */
   FROM_POLICY: 3,
+  /** FROM_CONCURRENCY_POLICY - Like FROM_POLICY, for a policy with `concurrency`. A node that would ignore that limit refuses this value. */
+  FROM_CONCURRENCY_POLICY: 4,
 } as const;
 
 export type JobOrder = typeof JobOrder[keyof typeof JobOrder];
@@ -29,6 +31,7 @@ export namespace JobOrder {
   export type KEY = typeof JobOrder.KEY;
   export type LATEST = typeof JobOrder.LATEST;
   export type FROM_POLICY = typeof JobOrder.FROM_POLICY;
+  export type FROM_CONCURRENCY_POLICY = typeof JobOrder.FROM_CONCURRENCY_POLICY;
 }
 
 /** How a worker settles a job. */
@@ -50,6 +53,11 @@ export const JobOutcome = {
   DONE_IN_TRANSACTION: 6,
   /** PROGRESS - Report `progress` without changing the lease. */
   PROGRESS: 7,
+  /**
+   * RATE_LIMITED - Like RETURN, and pause the queue in all partitions for `after_ms`, at most one day. The pause applies even if the lease has ended.
+   * Requires feature level 7.
+   */
+  RATE_LIMITED: 8,
 } as const;
 
 export type JobOutcome = typeof JobOutcome[keyof typeof JobOutcome];
@@ -63,6 +71,7 @@ export namespace JobOutcome {
   export type EXTEND = typeof JobOutcome.EXTEND;
   export type DONE_IN_TRANSACTION = typeof JobOutcome.DONE_IN_TRANSACTION;
   export type PROGRESS = typeof JobOutcome.PROGRESS;
+  export type RATE_LIMITED = typeof JobOutcome.RATE_LIMITED;
 }
 
 /** A worker's request for one partition. */
@@ -89,7 +98,7 @@ export interface WorkRequest {
   order: JobOrder;
   /** If this request creates the queue, skip the existing records. */
   fromEnd: boolean;
-  /** Ends the backoff of all delayed jobs, so that any worker can lease them immediately. */
+  /** Ends the backoff of all delayed jobs, so that any worker can lease them immediately. Also ends a RATE_LIMITED pause. */
   retryNow: boolean;
   /**
    * True if the worker runs each `suspect` job alone, and first reports the start in an EXTEND settlement with `start` set. If the lease
@@ -98,7 +107,7 @@ export interface WorkRequest {
   reportsStart: boolean;
   /** True if the worker is stopping. The node first completes the worker's parked requests for this partition, without leasing jobs to them. */
   leaving: boolean;
-  /** The worker's filter and limits. Requires `order` to be JOB_ORDER_FROM_POLICY. */
+  /** The worker's filter and limits. Requires `order` to be JOB_ORDER_FROM_POLICY or JOB_ORDER_FROM_CONCURRENCY_POLICY. */
   policy:
     | JobPolicy
     | undefined;
@@ -119,6 +128,8 @@ export interface JobPolicy {
   perKey: number;
   /** Limits the rate of job starts across all workers and partitions to one per this time, from 0.001 ms to one day. 0: no limit. */
   startIntervalMs: number;
+  /** Maximum number of leased jobs across all workers and partitions; up to 1,000,000. Requires feature level 7. 0: no limit. */
+  concurrency: number;
 }
 
 /** The filter of a queue. */
@@ -133,7 +144,7 @@ export interface Settlement {
   /** The attempt number that the job was delivered with. It identifies the lease, because the worker may have leased the job again since. */
   attempt: number;
   outcome: JobOutcome;
-  /** RETRY: the delay before redelivery. EXTEND: the new lease duration, from now. */
+  /** RETRY: the delay before redelivery. EXTEND: the new lease duration, from now. RATE_LIMITED: the duration of the pause. */
   afterMs: number;
   /** RETRY, REJECT: a human-readable failure reason. */
   reason: string;
@@ -295,7 +306,7 @@ export interface QueueDescription {
 export interface QueueWarning {
   /**
    * QUEUE_RETENTION_RISK, QUEUE_JOBS_EXPIRED, QUEUE_LIMIT_REACHED, QUEUE_ORDERING_MISMATCH, QUEUE_DEAD_LETTERS_BLOCKED,
-   * QUEUE_RESULTS_BLOCKED or QUEUE_WITHOUT_WORKERS.
+   * QUEUE_RESULTS_BLOCKED, QUEUE_RATE_LIMITED or QUEUE_WITHOUT_WORKERS.
    */
   code: string;
   /** A human-readable message that names the group and the partition, and describes the remedy. */
@@ -681,7 +692,7 @@ export const WorkRequest: MessageFns<WorkRequest> = {
 };
 
 function createBaseJobPolicy(): JobPolicy {
-  return { filter: [], order: 0, perKey: 0, startIntervalMs: 0 };
+  return { filter: [], order: 0, perKey: 0, startIntervalMs: 0, concurrency: 0 };
 }
 
 export const JobPolicy: MessageFns<JobPolicy> = {
@@ -697,6 +708,9 @@ export const JobPolicy: MessageFns<JobPolicy> = {
     }
     if (message.startIntervalMs !== 0) {
       writer.uint32(33).double(message.startIntervalMs);
+    }
+    if (message.concurrency !== 0) {
+      writer.uint32(40).uint32(message.concurrency);
     }
     return writer;
   },
@@ -746,6 +760,14 @@ export const JobPolicy: MessageFns<JobPolicy> = {
             message.startIntervalMs = reader.double();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.concurrency = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -767,6 +789,7 @@ export const JobPolicy: MessageFns<JobPolicy> = {
     message.order = object.order ?? 0;
     message.perKey = object.perKey ?? 0;
     message.startIntervalMs = object.startIntervalMs ?? 0;
+    message.concurrency = object.concurrency ?? 0;
     return message;
   },
 };

@@ -1,0 +1,134 @@
+/** `limits.concurrency` and `RateLimited` while nodes and workers fail. */
+import { describe, expect, it, vi } from 'vitest'
+import { type Job, RateLimited, type WorkOptions } from '../../../client/index.ts'
+import { play, type Scenario } from './scenario.ts'
+
+const PARTITIONS = 8
+
+/** Advances virtual time until `isTrue` holds, and waits for the modules that nodes import on first use. */
+async function until(s: Scenario, isTrue: () => boolean): Promise<void> {
+  const untilMs = s.cluster.time.nowMs + 90_000
+  while (!isTrue()) {
+    if (s.cluster.time.nowMs > untilMs) throw new Error('not within 90 s')
+    await s.advance(20)
+    await vi.dynamicImportSettled()
+  }
+}
+
+async function crewOf(s: Scenario, jobCount = 4000) {
+  await s.cluster.run(s.admin.createTopic('wide', { partitions: PARTITIONS, replicas: 3 }))
+  const producer = s.cluster.openClient('p').tm.producer()
+  const send = (length: number, partition?: number) => {
+    const records = Array.from({ length }, (_, at) => ({ value: '', partition: partition ?? at % PARTITIONS }))
+    return s.cluster.run(producer.send('wide', records))
+  }
+  await send(jobCount)
+  const crew = { send, hire, runningCount: 0, peakCount: 0, starts: [] as { atMs: number; partition: number; attempt: number }[] }
+  function hire(options: WorkOptions, workMs: () => number) {
+    const { tm, process } = s.cluster.openClient()
+    const handler = async ({ partition, attempt }: Job<Buffer, Buffer>): Promise<void> => {
+      crew.starts.push({ atMs: s.cluster.time.nowMs, partition, attempt })
+      const ms = workMs()
+      crew.peakCount = Math.max(crew.peakCount, ++crew.runningCount)
+      await new Promise<void>((resolve) => void process.timers.after(ms, resolve))
+      crew.runningCount--
+    }
+    void tm.queue('wide', { group: 'crew' }).work(handler, { lease: '60s', onError() {}, ...options })
+    return process
+  }
+  return crew
+}
+
+async function restartAll(s: Scenario): Promise<void> {
+  for (const node of s.cluster.nodes) node.kill()
+  for (const node of s.cluster.nodes) node.start()
+  await until(s, () => s.cluster.isWhole)
+}
+
+describe('limits.concurrency', () => {
+  it.each(['killed', 'isolated'])('is reached but not exceeded while every node is %s in turn', (fault) =>
+    play({}, async (s) => {
+      const crew = await crewOf(s)
+      for (let count = 0; count < 3; count++)
+        crew.hire({ concurrency: 4, limits: { concurrency: 5 } }, () => (crew.starts.length % 8 === 1 ? 9000 : 400))
+      await until(s, () => crew.runningCount >= 5)
+      for (const node of s.cluster.nodes) {
+        if (fault === 'killed') node.kill()
+        else s.cutApart(node.nodeId)
+        await s.advance(10_000)
+        if (fault === 'isolated') s.cluster.network.heal()
+        else if (!node.isUp) node.start()
+        const count = crew.starts.length
+        await until(s, () => s.cluster.isWhole && crew.starts.length > count + 5 && crew.runningCount >= 5)
+      }
+      expect(crew.peakCount).toBe(5)
+    }),
+  )
+
+  it('recovers the permits of a dead worker from partitions that have no more jobs, after a restart', () =>
+    play({}, async (s) => {
+      const crew = await crewOf(s, 3)
+      const options = { concurrency: 8, limits: { concurrency: 3 }, lease: '5s' }
+      const doomed = crew.hire(options, () => 1e6)
+      await until(s, () => crew.runningCount === 3)
+      doomed.kill()
+      crew.runningCount = 0
+      await restartAll(s)
+      await s.advance(10_000)
+      await s.cluster.run(s.admin.queues.purge({ topic: 'wide', group: 'crew' }))
+      await crew.send(10, PARTITIONS - 1)
+      crew.hire(options, () => 1e6)
+      await until(s, () => crew.runningCount === 3)
+      await s.advance(5000)
+      expect(crew.starts.slice(3).map(({ partition }) => partition)).toEqual([7, 7, 7])
+    }))
+
+  it.each([
+    [1, 1, { concurrency: 1 }, 3000],
+    [6, 1, { concurrency: 3 }, 1000],
+    [2, 8, { concurrency: 4 }, 1000],
+    [2, 2, { concurrency: 4 }, 1000],
+    [2, 8, { concurrency: 2, rate: '20/s' }, 2000],
+  ])('keeps %s workers of concurrency %s busy under %j, and serves every partition', (workerCount, concurrency, limits, workMs) =>
+    play({}, async (s) => {
+      const crew = await crewOf(s)
+      for (let count = 0; count < workerCount; count++) crew.hire({ concurrency, limits }, () => workMs)
+      await until(s, () => crew.starts.length > 0)
+      await s.advance(20 * workMs)
+      expect(crew.peakCount).toBe(limits.concurrency)
+      expect(crew.starts.length).toBeGreaterThanOrEqual(17 * limits.concurrency)
+      // Under both limits, a free permit goes to whichever partition has the next time slot.
+      if ('rate' in limits) await s.advance(40 * workMs)
+      expect(new Set(crew.starts.map(({ partition }) => partition)).size).toBe(PARTITIONS)
+    }),
+  )
+})
+
+describe('RateLimited', () => {
+  it('pauses all workers and partitions for its duration, across failovers and a restart, and uses no attempt', () =>
+    play({}, async (s) => {
+      const crew = await crewOf(s, 60)
+      let pausedMs = 0
+      const workMs = (): number => {
+        if (crew.starts.length !== 10) return 500
+        pausedMs = s.cluster.time.nowMs
+        throw new RateLimited('80s')
+      }
+      for (let count = 0; count < 2; count++) crew.hire({ concurrency: 2, retry: { attempts: 1 } }, workMs)
+      await until(s, () => pausedMs > 0)
+      await s.advance(3000)
+      const count = crew.starts.length
+      for (const node of s.cluster.nodes) {
+        node.kill()
+        await s.advance(3000)
+        if (!node.isUp) node.start()
+        await until(s, () => s.cluster.isWhole)
+      }
+      await restartAll(s)
+      await until(s, () => crew.starts.length > count)
+      expect(s.cluster.time.nowMs - pausedMs).toBeGreaterThanOrEqual(80_000)
+      expect(s.cluster.time.nowMs - pausedMs).toBeLessThan(85_000)
+      await until(s, () => crew.starts.length === 61)
+      expect(crew.starts.filter(({ attempt }) => attempt > 1)).toEqual([])
+    }))
+})
