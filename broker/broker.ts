@@ -44,7 +44,8 @@ import type { RemoteOriginals } from './queues/dead-letters/originals.ts'
 import type { RemotePeek } from './queues/operations/at-leader.ts'
 import type { RemoteDeadLetters } from './queues/operations/dead-letters.ts'
 import type { RemoteJobs } from './queues/operations/jobs.ts'
-import type { RemoteJobStatus } from './queues/operations/job-status.ts'
+import type { RemoteJobOptions } from './queues/options/option-services.ts'
+import type { RemoteJobStatus } from './queues/results/job-queries.ts'
 import type { Queues } from './queues/queues.ts'
 import type { RemoteQueues } from './queues/remote-queues.ts'
 import type { ShareGroups } from './queues/shares/share-groups.ts'
@@ -69,6 +70,7 @@ export type RemoteBroker = RemoteNode &
   RemoteTransactionAdmin &
   RemoteGroups &
   RemoteQueues &
+  RemoteJobOptions &
   RemoteJobStatus &
   RemoteJobs &
   RemotePeek &

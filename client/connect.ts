@@ -12,7 +12,7 @@ import { GroupConsumer, type TransactionalConsumer } from './group/group-consume
 import type { GroupConsumerOptions, TransactionalConsumerOptions } from './group/types.ts'
 import { checkKnown, type KnownOptions } from './known-options.ts'
 import { Producer } from './producer/producer.ts'
-import { Queue } from './queue/queue.ts'
+import { Queue, type QueueSession } from './queue/queue.ts'
 import type { QueueOptions } from './queue/types.ts'
 import { isTokenCallbackFailure } from './auth/token-callback.ts'
 import type { Table } from './table/table.ts'
@@ -110,11 +110,14 @@ export class Tidemark implements AsyncDisposable {
   /** Opens a topic as a job queue whose workers store no results. */
   queue<K = Buffer, V = Buffer>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V>
   queue<K, V>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V, unknown> {
+    const opened = (session: QueueSession): void => {
+      this.#members.add(session)
+      void session.ended.then(() => this.#members.delete(session))
+    }
     return new Queue<K, V, unknown>(this.#client, topic, options, {
-      opened: (session) => {
-        this.#members.add(session)
-        void session.ended.then(() => this.#members.delete(session))
-      },
+      opened,
+      keepOpen: (ended) => opened({ ended, close: () => ended }),
+      send: (name, record, signal) => this.producer().send(name, record, signal && { signal }),
     })
   }
 

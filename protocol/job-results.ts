@@ -10,18 +10,20 @@ export const REQUEST_RESULT_BYTES_MAX = 2 * RESULT_BYTES_MAX
 /** The maximum size of a progress report, as JSON text. */
 export const PROGRESS_BYTES_MAX = 4096
 
-/** The maximum number of offsets in one `DescribeJobs` request. */
+/** The maximum number of jobs in one `DescribeJobs` request. */
 export const DESCRIBED_JOBS_MAX = 1000
 
 /** The headers of a record in a results topic. All values are text. */
 export const RESULT_HEADERS = {
-  /** `completed`, `failed`, `cancelled` or `superseded`. */
+  /** `completed`, `failed`, `cancelled`, `superseded` or `duplicate`. */
   state: 'tidemark-job-state',
   attempts: 'tidemark-job-attempts',
   /** When the job finished, in milliseconds since 1970. 0 for a superseded job. */
   finished: 'tidemark-job-finished',
-  /** Present only if the job failed. */
+  /** Why the job has no result. For a duplicate, `PARTITION-OFFSET` of the first job. */
   reason: 'tidemark-job-reason',
+  /** The token in the job's id, if it has an id. */
+  token: 'tidemark-job-token',
 } as const
 
 /** The candidate names of a queue's results topic, normally `<topic>.<group>.results`. The first one that exists is used. */

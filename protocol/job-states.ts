@@ -31,12 +31,19 @@ const NO_RESULT: Partial<Record<JobStateName, readonly [code: ErrorCode, summary
   finished: ['RESULT_NOT_RECORDED', 'has no result'],
 }
 
+/** A job's id, or its position. */
+export type NamedJob = string | { readonly topic: string; readonly partition: number; readonly offset: number }
+
+export function nameOfJob(job: NamedJob): string {
+  return typeof job === 'string' ? job : `${job.topic}-${job.partition} at offset ${job.offset}`
+}
+
 /** The error for a job that will never have a result. Undefined if it has completed or still can. */
 export function missingResultError(
-  { topic, partition, offset }: { readonly topic: string; readonly partition: number; readonly offset: number },
+  job: NamedJob,
   { state, reason }: { readonly state: JobStateName; readonly reason: string },
 ): TidemarkError | undefined {
   const [code, summary] = NO_RESULT[state] ?? []
   const why = state === 'unknown' && reason === '' ? 'the partition ends before it' : reason
-  return code && new TidemarkError(code, `the job ${topic}-${partition} at offset ${offset} ${summary}${why === '' ? '' : `: ${why}`}`)
+  return code && new TidemarkError(code, `the job ${nameOfJob(job)} ${summary}${why === '' ? '' : `: ${why}`}`)
 }

@@ -34,6 +34,8 @@ export interface TopicConfig {
   readonly deleteRetentionMs: number
   readonly minCompactionLagMs: number
   readonly maxCompactionLagMs: number
+  readonly dedupeWindowMs: number
+  readonly overdueJobs: 'dead-letter' | 'drop'
   readonly retentionMs: number
   readonly retentionBytes: number
   readonly holdsUnfinished: boolean
@@ -148,6 +150,18 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     accepted: atLeast(1),
     defaultText: 'unlimited',
     text: 'The maximum time that a record stays uncompacted. After that, the active segment is rolled and the log is compacted regardless of its dirty ratio.',
+  },
+  'jobs.dedupe.window.ms': {
+    field: 'dedupeWindowMs',
+    type: { kind: 'duration', min: 1, max: YEARS_MS },
+    defaultText: '5m',
+    text: 'Jobs with the same deduplication id run once if their timestamps are less than this far apart.',
+  },
+  'jobs.overdue': {
+    field: 'overdueJobs',
+    type: { kind: 'choice', values: ['dead-letter', 'drop'] },
+    defaultText: 'dead-letter',
+    text: 'What the queues of the topic do with a job that has not started by its expiry time. Dropped jobs are counted.',
   },
   'retention.ms': {
     field: 'retentionMs',

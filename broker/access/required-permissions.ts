@@ -85,6 +85,7 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Queues/PeekJobs': [group('describe'), topic('read')],
   'Queues/PurgeQueues': [group('delete'), topic('read')],
   'Jobs/DescribeJobs': [group('describe'), topic('read')],
+  'Jobs/PrepareJobs': [topic('write')],
   'Jobs/CancelJob': [group('read'), topic('read')],
   // In the `DeadLetters` methods, the topic permission `read` refers to the dead-letter topic, and `write` to the queue's own topic.
   'DeadLetters/ListDeadLetters': [group('describe'), topic('read')],

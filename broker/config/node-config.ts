@@ -64,6 +64,8 @@ export interface QueueSettings {
   readonly leases: number
   /** Maximum number of unfinished jobs tracked per queue. */
   readonly unfinished: number
+  /** Maximum number of deduplication ids per group and topic. */
+  readonly dedupeIds: number
   /** Partition count used when `__queue_state` is created. */
   readonly statePartitions: number
 }

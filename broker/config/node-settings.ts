@@ -398,7 +398,13 @@ const ROWS = {
     field: 'queues.unfinished',
     type: integer(1, 10_000_000),
     defaultText: '100000',
-    text: 'Maximum number of unfinished jobs tracked per group and partition: leased, waiting for a retry, or blocked by an earlier job with the same key. At the limit, newer jobs wait. Each uses a few hundred bytes.',
+    text: 'Maximum number of unfinished jobs tracked per group and partition: leased, waiting for a retry, or blocked by dependencies or by an earlier job with the same key. At the limit, newer jobs wait. Each uses a few hundred bytes.',
+  },
+  'queues.dedupe_ids': {
+    field: 'queues.dedupeIds',
+    type: integer(2, 500_000_000),
+    defaultText: '10000000',
+    text: 'Maximum number of deduplication ids that are remembered per group and topic. At the limit, newer jobs wait. Each uses about 60 bytes.',
   },
   'queues.state_partitions': {
     field: 'queues.statePartitions',

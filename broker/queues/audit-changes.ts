@@ -4,7 +4,7 @@ import { afterFailure, type Change, type ChangeDescriber } from '../access/audit
 import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/describe-queues.ts'
 import type { PartitionOutcome, QueueName, ResetQueueRequest, SetFilterRequest, TopicPositions } from './operations/reset-queues.ts'
-import type { CancelJobRequest } from './operations/job-status.ts'
+import type { CancelJobRequest } from './results/job-queries.ts'
 import type { JobStatus } from './results/job-status.ts'
 
 export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {
@@ -54,11 +54,11 @@ export const SHARE_OFFSET_RESET: ChangeDescriber<QueueName & TopicPositions, rea
 }
 
 export const JOB_CANCELLATION: ChangeDescriber<CancelJobRequest, JobStatus> = {
-  requested: ({ group, topic, partition, offset }) => ({
+  requested: ({ group, topic, partition, offset, id }) => ({
     action: 'cancel-job',
     type: 'group',
     name: group,
-    details: `${offset} of ${topic}-${partition}`,
+    details: id ?? `${offset} of ${topic}-${partition}`,
   }),
   applied: (requested, { state }) => (state === 'cancelled' ? requested : undefined),
 }

@@ -2,8 +2,18 @@
  * Reads whole batches of one partition for workers that extract their records themselves, as Kafka's share consumers do. Parses only the
  * batch headers, unless compaction has removed records from a batch.
  */
-import { readBaseOffset, readLastOffset, readLastOffsetDelta, readRecordCount } from '../../protocol/batch-header.ts'
-import { scanBatch } from '../../protocol/record-scanner.ts'
+import {
+  BATCH_HEADER_BYTES,
+  codecOf,
+  readBaseOffset,
+  readBatchHeader,
+  readLastOffset,
+  readLastOffsetDelta,
+  readRecordCount,
+} from '../../protocol/batch-header.ts'
+import { compressionOfNumber, loadCodec } from '../../protocol/compression.ts'
+import { JOB_HEADER_PREFIX } from '../../protocol/job-headers.ts'
+import { decompressIfSmall, scanBatch } from '../../protocol/record-scanner.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { readLog } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -25,9 +35,12 @@ export class BatchReader {
 
   /**
    * Returns the offsets of at least `count` records starting at `from`. Returns fewer if the scan reaches the last stable offset or has read
-   * `AHEAD_BYTES`.
+   * `AHEAD_BYTES`. If a record may have job options, the caller must decode the records instead.
    */
-  async ahead(from: number, count: number): Promise<{ readonly upTo: number; readonly offsets: readonly number[] }> {
+  async ahead(
+    from: number,
+    count: number,
+  ): Promise<{ readonly upTo: number; readonly offsets: readonly number[]; readonly mayHaveOptions: boolean }> {
     const { records: log, stableOffset } = this.#partition
     const offsets: number[] = []
     let upTo = from
@@ -38,12 +51,21 @@ export class BatchReader {
       for (const batch of batches) {
         // Include trailing markers and aborted batches, so that the queue does not stop just before them.
         if (offsets.length >= count && readRecordCount(batch) > 0) break
+        if (await this.#mayHaveOptions(batch)) return { upTo, offsets, mayHaveOptions: true }
         upTo = await this.#addOffsets(batch, upTo, offsets, count + REST_RECORDS_MAX)
         readBytes += batch.length
         if (upTo <= readLastOffset(batch)) break
       }
     }
-    return { upTo, offsets }
+    return { upTo, offsets, mayHaveOptions: false }
+  }
+
+  /** Searches the bytes for the names of job options, which is much faster than decoding the records. */
+  async #mayHaveOptions(batch: Buffer): Promise<boolean> {
+    const codecId = codecOf(readBatchHeader(batch).attributes)
+    if (codecId === 0 || readRecordCount(batch) === 0) return batch.includes(JOB_HEADER_PREFIX)
+    const codec = await loadCodec(compressionOfNumber(codecId))
+    return decompressIfSmall(codec, batch.subarray(BATCH_HEADER_BYTES), AHEAD_BYTES)?.includes(JOB_HEADER_PREFIX) ?? true
   }
 
   /** Returns the batches that contain the given offsets, skipping deleted ones. `offsets` must be sorted. */

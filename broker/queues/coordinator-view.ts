@@ -88,11 +88,15 @@ export class CoordinatorView {
     this.#status = undefined
   }
 
-  update(status: QueueStatus, scanned: ScannedRange): void {
+  /** `stalledUntilMs` is set if the leader has cut the scan short, and must not scan further until then. */
+  update(status: QueueStatus, scanned: ScannedRange, stalledUntilMs?: number): void {
     // Infer the limit on unfinished jobs only if the coordinator had already accepted this leader. Before that, a lack of progress may only
     // mean that the scan started at too high an offset.
     this.#isAtLimit = this.isLeaderAccepted && scanned.jobs.length > 0 && status.nextOffset <= scanned.from
     this.#status = status
     this.#staleAtMs = this.#clock.monotonic() + (status.permitWaitMs ?? status.nextChangeMs ?? Number.POSITIVE_INFINITY)
+    if (stalledUntilMs === undefined) return
+    this.#isAtLimit = true
+    this.#staleAtMs = Math.min(this.#staleAtMs, stalledUntilMs)
   }
 }

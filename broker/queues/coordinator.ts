@@ -29,6 +29,7 @@ import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart
 import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
+import { DEDUPE_FULL_WARNING_MS } from './options/option-warnings.ts'
 import { QueueTransactions, type QueueTransactionsParts } from './queue-transactions.ts'
 import { queueKey } from './queue-records.ts'
 import {
@@ -64,6 +65,8 @@ export interface QueueSummary
   readonly totals: QueueTotals
   readonly warnings: readonly QueueWarning[]
   readonly hasBacklogs?: boolean | undefined
+  /** The part of `ready` that is waiting for dependencies. */
+  readonly blocked?: number | undefined
   /** The conditions of the queue's filter, if it has one. Only `listQueues` sets it, because another coordinator may store the filter. */
   readonly filter?: readonly string[] | undefined
 }
@@ -129,6 +132,8 @@ export interface CoordinatorParts
   readonly settings: QueueSettings
   readonly isUpToDate: () => boolean
   readonly graceMs: () => number
+  /** Does the background work for the queue's job options. */
+  readonly serveOptions: (queue: LiveQueue) => void
 }
 
 export class QueueCoordinator {
@@ -204,6 +209,7 @@ export class QueueCoordinator {
     const { live, results } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkQueueLimit(topic, queueId)
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
+      if (request.isDedupeFull === true) queue.dedupeFullUntilMs = nowMs + DEDUPE_FULL_WARNING_MS
       // A new partition leader does not know yet that the workers disagree, so it could request to supersede jobs.
       const isMixed = request.policy?.ordering === 'latest' && nowMs < queue.mixedOrderingUntilMs
       const policy = isMixed ? { ...request.policy, ordering: 'key' as const } : request.policy
@@ -219,6 +225,7 @@ export class QueueCoordinator {
     const permits = request.concurrency === undefined ? this.#permits.find(shard, key) : this.#permits.open(shard, queueId)
     const permitWaitMs = permits && (await permits.afterRound(live.state, request, results))
     const nowMs = this.#nowMs(shard)
+    if (live.state.options.unwatched.size > 0) this.#parts.serveOptions(live)
     if (live.state.pendingAcks !== undefined) this.#transactions.expediteBlockers(live.state, calls, results)
     return {
       ...queueStatus(live, nowMs, settings),
@@ -282,6 +289,7 @@ export class QueueCoordinator {
             totals,
             warnings,
             hasBacklogs,
+            blocked: queue.state.options.blocked.size,
           },
         ]
       }),
@@ -458,6 +466,7 @@ export class QueueCoordinator {
     for (const [key, queue] of shard.entities) {
       if (monotonicMs < queue.retryAtMs || view.image.restorableTopics.has(queue.state.queueId.topicId)) continue
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
+      if (queue.state.options.needsBackgroundWork) this.#parts.serveOptions(queue)
       if (queue.state.dead.size > 0) this.#deadLetters.tick(queue, (jobs) => this.#finishDead(shard, key, jobs))
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       shard
@@ -538,7 +547,7 @@ function withLeaseGrace(call: WorkerCall): WorkerCall {
 const DEAD_POLL_MS = 200
 
 /**
- * How often the partition leader polls while acknowledgements are pending, in case the notification of their outcome is lost, and while
+ * How often the partition leader polls while acknowledgements or dependencies are pending, in case a notification is lost, and while
  * refused dead letters wait for a retry.
  */
 const PENDING_POLL_MS = 1000
@@ -548,12 +557,12 @@ function queueStatus({ state, deadLetterFailures }: LiveQueue, nowMs: number, { 
   const leasesMax = isBehind ? 0 : leases
   const { counts, nextTimeMs, progress } = state
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
-  const isPending = counts.dead > 0 || state.pendingAcks !== undefined
+  const isPending = counts.dead > 0 || state.pendingAcks !== undefined || state.options.blocked.size > 0
   const pollMs = counts.dead > deadLetterFailures.refusedCount || isBehind ? DEAD_POLL_MS : isPending ? PENDING_POLL_MS : undefined
   return {
     nextOffset: progress?.nextOffset ?? 0,
     leaderEpoch: progress?.leaderEpoch,
-    readyCount: counts.ready,
+    readyCount: counts.ready - state.options.blocked.size,
     hasMore: counts.leased < leasesMax && state.available(1).length > 0,
     isFull: counts.leased >= leasesMax,
     nextChangeMs: pollMs === undefined ? waitMs : Math.min(pollMs, waitMs ?? pollMs),

@@ -45,6 +45,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
     { offset: request.scanned.from, partitionCount: context.partitionCount, fromEnd: request.fromEnd },
     leader?.epoch,
   )
+  draft.nowMs = context.nowMs
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context.gaps)
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
   if (!draft.hasWorkers && request.calls.some(({ worker, wanted }) => wanted.max > 0 && !isWebhookWorker(worker))) draft.hasWorkers = true

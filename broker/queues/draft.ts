@@ -1,20 +1,22 @@
 /** A copy-on-write view of a queue's state while one decision changes it. `records` returns the changes to write. Pure. */
+import { isBlocked } from './options/option-state.ts'
 import {
-  BLOCK_OFFSETS,
   type Block,
+  BLOCK_OFFSETS,
   blockOf,
   isUnfinished,
   type Job,
   type KeyBacklog,
   type Keying,
   NO_TOTALS,
+  orderingKeyOf,
   type QueueProgress,
   type QueueRecord,
   type QueueState,
   type QueueTotals,
+  rankOf,
   type Recheck,
   type Round,
-  rankOf,
 } from './queue-state.ts'
 import { type JobOutcome, NO_LOCATION } from './results/result-state.ts'
 
@@ -47,6 +49,9 @@ export class Draft {
   #leaderEpoch: number | undefined
   #trackedCount: number
   readonly #outcomes: JobOutcome[] = []
+  #takenCancellations: string[] | undefined
+  /** The time of a decision that admits jobs, in milliseconds since 1970. */
+  nowMs = 0
   /** Whether the queue stores the outcomes of failed and superseded jobs. Once true, it stays true. */
   keepsResults: boolean
   /** The stored result of the last round (batch of worker requests) that changed the state. */
@@ -133,9 +138,9 @@ export class Draft {
     const before = block[offset % BLOCK_OFFSETS]
     block[offset % BLOCK_OFFSETS] = job
     this.#trackedCount += Number(isUnfinished(job)) - Number(isUnfinished(before))
-    if (before?.key !== job?.key) {
-      this.#countKey(before, -1)
-      this.#countKey(job, 1)
+    if (orderingKeyOf(before) !== orderingKeyOf(job)) {
+      this.#countKey(orderingKeyOf(before), -1)
+      this.#countKey(orderingKeyOf(job), 1)
     }
     if (isAvailable(job)) this.#fresh.add(offset)
     else this.#fresh.delete(offset)
@@ -153,7 +158,15 @@ export class Draft {
   /** Stores how a job has ended, in the same batch as the other changes. */
   addOutcome(outcome: JobOutcome): void {
     this.keepsResults = true
-    this.#outcomes.push(outcome)
+    const token = 'token' in outcome ? undefined : (this.job(outcome.offset) ?? this.#state.job(outcome.offset))?.options?.token
+    this.#outcomes.push(token ? { ...outcome, token } : outcome)
+  }
+
+  /** Removes the cancellation that was stored for a token, and returns its time. Undefined if there is none. */
+  takeCancellation(token: string): number | undefined {
+    const cancelledMs = this.#state.options.cancelled.get(token)
+    if (cancelledMs !== undefined) (this.#takenCancellations ??= []).push(token)
+    return cancelledMs
   }
 
   /** Iterates over the jobs in a range of offsets, in offset order. The caller may change jobs during the iteration. */
@@ -211,6 +224,7 @@ export class Draft {
     const records = this.#jobRecords()
     if (this.keepsResults && results.location === undefined) records.push({ kind: 'results', ...queueId, value: NO_LOCATION })
     if (this.#outcomes.length > 0) records.push({ kind: 'outcomes', ...queueId, slot: results.freeSlot, value: this.#outcomes })
+    for (const token of this.#takenCancellations ?? []) records.push({ kind: 'cancelled-token', ...queueId, token, value: null })
     return records
   }
 
@@ -274,8 +288,8 @@ export class Draft {
     this.#digestChanges.set(digest, [...others, offset])
   }
 
-  #countKey(job: Job | undefined, by: number): void {
-    if (job !== undefined && job.key !== 0) this.#keyChanges.set(job.key, (this.#keyChanges.get(job.key) ?? 0) + by)
+  #countKey(key: number, by: number): void {
+    if (key !== 0) this.#keyChanges.set(key, (this.#keyChanges.get(key) ?? 0) + by)
   }
 
   /**
@@ -296,7 +310,7 @@ export class Draft {
 }
 
 function isAvailable(job: Job | undefined): boolean {
-  return job?.state === 'ready' && job.timeMs === 0
+  return job?.state === 'ready' && job.timeMs === 0 && !isBlocked(job)
 }
 
 /** Whether the progress is unchanged. `round` is not compared, because it is stored only together with some other change. */

@@ -106,7 +106,9 @@ export function purge(
  */
 export function deleteState(state: QueueState): readonly QueueRecord[] {
   if (state.isGone) return []
-  const results = state.results.tombstones().map((record): QueueRecord => ({ ...state.queueId, ...record }))
+  const results = [...state.options.tombstones(), ...state.results.tombstones()].map(
+    (record): QueueRecord => ({ ...state.queueId, ...record }),
+  )
   return [...results, ...blockTombstones(state), { kind: 'progress', ...state.queueId, value: null }]
 }
 

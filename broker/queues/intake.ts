@@ -8,8 +8,10 @@
  */
 import { countOffsets, type Gaps } from '../../protocol/offset-gaps.ts'
 import type { Draft } from './draft.ts'
+import { finishUnadmitted, withOptions } from './options/option-decisions.ts'
+import type { RecordOptions } from './options/record-options.ts'
 import { latestKeyOf, replacesJob, SUPERSEDING_BLOCKS_MAX, supersede } from './policies/latest.ts'
-import { type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
+import { FINISHED_JOB, type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
 
 /**
  * Maximum number of keys with a backlog in one queue. It is limited because the queue's progress record lists all backlogs, and is
@@ -22,6 +24,7 @@ export interface ScannedJob {
   readonly key: number
   /** The digest of the key. Set for `ordering: 'latest'` and for a recheck, unless the record has no key. */
   readonly digest?: string | undefined
+  readonly options?: RecordOptions | undefined
 }
 
 /** The records of a range of the log. Offsets that are not listed have no record. */
@@ -96,11 +99,12 @@ function skipFiltered(draft: Draft, runs: readonly number[], start: number, end:
 function admitOne(draft: Draft, job: ScannedJob, { unfinishedMax, allowsBacklogs }: IntakeLimits): boolean {
   const { offset, key } = job
   const present = draft.job(offset)
-  const isReplacement = replacesJob(draft, digestOf(draft, job))
+  const isReplacement = replaces(draft, job)
   const backlog = draft.backlogs.get(key)
-  if (present?.state === 'finished') {
+  if (present?.state === 'finished' || finishUnadmitted(draft, offset, job.options)) {
     // The marker must stay while a refill of the key's backlog can still reach the record.
-    if (backlog === undefined) draft.set(offset, undefined)
+    const marker = backlog && FINISHED_JOB
+    if (present !== marker) draft.set(offset, marker)
   } else if (backlog !== undefined) draft.backlogs.set(key, { ...backlog, count: backlog.count + 1 })
   else if (allowsBacklogs && !isReplacement && needsBacklog(draft, key, unfinishedMax))
     draft.backlogs.set(key, { key, offset, count: 1, isTrimmed: false })
@@ -138,8 +142,13 @@ function track(draft: Draft, job: ScannedJob): void {
   const attempts = draft.job(offset)?.attempts ?? 0
   const digest = digestOf(draft, job)
   const latest = digest === undefined ? undefined : latestKeyOf(digest, offset)
-  draft.set(offset, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key, latest })
+  draft.set(offset, withOptions(draft, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key, latest }, job.options))
   if (digest !== undefined) supersede(draft, digest)
+}
+
+/** Whether the record supersedes a job as soon as it is admitted. */
+function replaces(draft: Draft, job: ScannedJob): boolean {
+  return job.options?.hasDependencies !== true && job.options?.problem === undefined && replacesJob(draft, digestOf(draft, job))
 }
 
 /** The digest under which the record supersedes older jobs. Undefined if it supersedes none. */
@@ -175,8 +184,8 @@ export function refill(draft: Draft, range: ScannedRange, unfinishedMax: number)
     let takenCount = 0
     for (const job of jobs) {
       const hasRoom = draft.trackedCountOf(key) < keyShare(unfinishedMax) && draft.trackedCount < unfinishedMax
-      if (!hasRoom && !replacesJob(draft, digestOf(draft, job))) break
-      track(draft, job)
+      if (!hasRoom && !replaces(draft, job)) break
+      if (!finishUnadmitted(draft, job.offset, job.options)) track(draft, job)
       takenCount++
     }
     moveBacklog(draft, { ...backlog, offset: jobs[takenCount]?.offset ?? upTo, count: backlog.count - takenCount })

@@ -13,6 +13,7 @@ import type { Partition } from '../partitions/partition.ts'
 import { BatchReader } from './batch-reader.ts'
 import type { ScannedJob, ScannedRange } from './intake.ts'
 import type { JobRequest } from './job-request.ts'
+import { optionsOf } from './options/record-options.ts'
 import { scanFiltered } from './policies/filtered-scan.ts'
 import { type FoundRecords, RecordReader } from './record-reader.ts'
 import type { QueueStatus, RoundPolicy, WorkerResponse } from './round.ts'
@@ -35,6 +36,8 @@ export interface ScanDemand {
   readonly filter: Filter | undefined
   /** True if the ready jobs were too few in the last round, because their keys are at their limit. */
   readonly isShortOfJobs: boolean
+  /** The minimum size of a scan, if recent records were duplicates, overdue or blocked. */
+  readonly aheadCount: number
 }
 
 export interface LeasedRecords {
@@ -75,11 +78,12 @@ export class JobReader {
     const from = Math.max(status.nextOffset, this.#partition.records.logStartOffset)
     const isOrdered = status.hasBacklogs || hasMixedOrdering || (policy?.perKey ?? 0) > 0 || requests.some((request) => request.isOrdered)
     const isLatest = policy?.ordering === 'latest'
-    const missingCount = this.#missingCount(status, demand, isOrdered)
+    let missingCount = this.#missingCount(status, demand, isOrdered)
     if (missingCount <= 0) return { from, upTo: from, jobs: [] }
+    missingCount = Math.max(missingCount, demand.aheadCount)
     if (!isOrdered && filter === undefined && requests.every(({ takesBatches, wanted }) => takesBatches === true || wanted.max === 0)) {
-      const { upTo, offsets } = await this.#batches.ahead(from, missingCount)
-      return { from, upTo, jobs: offsets.map((offset) => ({ offset, key: 0 })) }
+      const { upTo, offsets, mayHaveOptions } = await this.#batches.ahead(from, missingCount)
+      if (!mayHaveOptions) return { from, upTo, jobs: offsets.map((offset) => ({ offset, key: 0 })) }
     }
     const range = await this.#scanRecords(
       this.#records,
@@ -113,8 +117,12 @@ export class JobReader {
     from: number,
     count: number,
     filter: Filter | undefined,
-    convert: (record: RecordView) => ScannedJob,
+    keyed: (record: RecordView) => ScannedJob,
   ): Promise<ScannedRange> {
+    const convert = (record: RecordView): ScannedJob => {
+      const options = record.headers.length === 0 ? undefined : optionsOf(record, this.#partition)
+      return options === undefined ? keyed(record) : { ...keyed(record), options }
+    }
     if (filter === undefined) {
       const { upTo, records } = await reader.ahead(from, count, this.#mayWaitForMemory())
       return { from, upTo, jobs: records.map(convert) }

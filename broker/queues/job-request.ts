@@ -1,6 +1,7 @@
 /** A worker's request to the queue of one partition, and the response to it. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { WorkerPolicy } from '../../protocol/queue-policy.ts'
+import type { Access } from '../access/access.ts'
 import type { DecidedLease, Settlement, WorkerCall } from './round.ts'
 
 export interface JobRequest extends WorkerCall {
@@ -23,6 +24,8 @@ export interface JobRequest extends WorkerCall {
   readonly takesRest?: boolean
   /** Throws if the worker is not authorized. Called repeatedly, because a permission can be revoked while the request waits. */
   readonly check: () => void
+  /** The worker's permissions. Undefined for a request of the node itself. */
+  readonly access?: Access
 }
 
 export interface DeliveredJob {

@@ -1,6 +1,7 @@
 /** Leases the available jobs of a queue to a batch of worker requests. Pure. */
 import { isLastAttempt } from './attempts.ts'
 import type { Draft } from './draft.ts'
+import { expiryOf } from './options/option-state.ts'
 import type { Job, QueueState } from './queue-state.ts'
 import type { LeaseRequest, WorkerCall } from './round.ts'
 
@@ -40,6 +41,8 @@ export function leaseJobs(
     for (; at < offsets.length && leased.length < wanted.max; at++) {
       const offset = offsets[at] as number
       const job = draft.job(offset) as Job
+      // The next decision finishes an overdue job.
+      if (expiryOf(job) <= nowMs) continue
       if (leased.length > 0 && (job.isSuspect || leased[0]?.isSuspect === true)) break
       // For speed, avoid a spread and keep the field order of `NEW_JOB`. This code runs for every job.
       const held: Job = {
@@ -55,6 +58,7 @@ export function leaseJobs(
         excusedCount: job.excusedCount,
         isSuspect: job.isSuspect,
         latest: job.latest,
+        options: job.options,
       }
       draft.set(offset, held)
       leased.push(grantedLeaseOf(offset, held))

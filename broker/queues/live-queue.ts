@@ -21,6 +21,11 @@ export class LiveQueue implements Entity<QueueRecord> {
   mixedOrderingUntilMs = 0
   readonly deadLetterFailures = new WriteFailures()
   readonly resultFailures = new WriteFailures()
+  readonly dependencyFailures = new WriteFailures()
+  /** True while the dependencies of some blocked jobs are not watched, because older jobs have too many. */
+  hasTooManyDependencies = false
+  /** Until this time, the queue shows a warning that it has too many deduplication ids. */
+  dedupeFullUntilMs = 0
 
   constructor(key: string) {
     this.state = new QueueState(parseQueueKey(key))

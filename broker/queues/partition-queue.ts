@@ -17,6 +17,7 @@ import { CoordinatorView } from './coordinator-view.ts'
 import type { ScannedRange } from './intake.ts'
 import { JobReader, type LeasedRecords } from './job-reader.ts'
 import { changesQueue, type JobRequest, type JobResponse } from './job-request.ts'
+import { LeaderOptions, type LeaderOptionsParts } from './options/leader-options.ts'
 import { OrderingMonitor } from './ordering-monitor.ts'
 import { packBatches, packRecords } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
@@ -84,6 +85,7 @@ export interface PartitionQueueParts {
   /** Whether the queue is new and its partition was added after the group started. */
   readonly isAddedLater: () => Promise<boolean>
   readonly shared: SharedQueue
+  readonly options: LeaderOptionsParts
   /** Called for each record whose value the queue's filter cannot decode. */
   readonly onUndecodable?: () => void
   /** The warning for workers that disagree on ordering. */
@@ -97,6 +99,7 @@ export class PartitionQueue {
   readonly #reader: JobReader
   readonly #ordering: OrderingMonitor
   readonly #policies: LeaderPolicies
+  readonly #options: LeaderOptions
   /** The pending worker requests, in order of arrival. */
   #calls: PendingCall[] = []
   /** The average size of the records in the last response that had any. */
@@ -116,6 +119,7 @@ export class PartitionQueue {
     this.#view = new CoordinatorView(parts.partition, parts.clock)
     this.#reader = new JobReader(parts.partition, parts.readMemory, () => this.#mayWaitForMemory, parts.timers)
     this.#policies = new LeaderPolicies(parts.shared, parts.clock, parts.onUndecodable)
+    this.#options = new LeaderOptions(parts.options, parts.clock, parts.log)
     this.#ordering = new OrderingMonitor(parts.clock)
     this.usedMs = parts.clock.monotonic()
   }
@@ -307,6 +311,7 @@ export class PartitionQueue {
     if (!this.#view.isCurrentEpoch) {
       this.#view.beginEpoch()
       this.#policies.reset()
+      this.#options.reset()
       // Drop the cached records, because the log may have been truncated while another node was the leader.
       this.#reader.clear()
     }
@@ -323,7 +328,10 @@ export class PartitionQueue {
       const { isLeaderAccepted, status } = this.#view
       let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, partition.stableOffset)
       const rescanned = await this.#rescan(requests, policy)
-      const scanned = await this.#scan(requests, policy)
+      let scanned = await this.#scan(requests, policy)
+      if (this.#options.concerns(scanned)) scanned = await this.#options.prepare(scanned, requests)
+      const { stalledUntilMs, isDedupeFull } = this.#options
+      if (stalledUntilMs !== undefined && policy?.scanTarget !== undefined) policy = { ...policy, scanTarget: scanned.upTo }
       if (policy !== undefined && this.#policies.hasRate)
         policy = { ...policy, startsMax: await this.#policies.allowedStarts(status, requests) }
       // Check leadership again, because the leader epoch may have changed while the records were being read.
@@ -331,7 +339,8 @@ export class PartitionQueue {
       const { response, sentMs } = await this.#callCoordinator(calls, {
         calls: requests.map((request) => ({ ...request, wanted: this.#withRestOfBatch(request, calls.length, scanned) })),
         scanned,
-        rescanned,
+        rescanned: rescanned && this.#options.authorize(rescanned, requests),
+        isDedupeFull,
         fromEnd: requests.some(({ fromEnd }) => fromEnd),
         hasMixedOrdering: this.#ordering.isMixed,
         policy,
@@ -340,7 +349,8 @@ export class PartitionQueue {
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
       })
-      this.#view.update(response, scanned)
+      this.#view.update(response, scanned, stalledUntilMs)
+      if (this.#view.isLeaderAccepted) this.#options.accepted(leader.epoch, response)
       // Until the coordinator has accepted this leader's epoch, it leases no jobs and only reports the queue's position. Such a round does
       // not count as a try.
       if (isLeaderAccepted) for (const call of calls) call.isTried = !this.#keepsSearching(call, policy)
@@ -359,7 +369,8 @@ export class PartitionQueue {
     if (policy === undefined) return false
     const hasPolicy =
       this.#policies.filter !== undefined || policy.ordering === 'latest' || policy.perKey > 0 || policy.startsMax !== undefined
-    return (hasPolicy || this.#policies.concurrency !== undefined) && this.#parts.clock.monotonic() - arrivedMs < SEARCH_MS
+    const mayTakeRounds = hasPolicy || this.#policies.concurrency !== undefined || this.#options.aheadCount > 0
+    return mayTakeRounds && this.#parts.clock.monotonic() - arrivedMs < SEARCH_MS
   }
 
   /** Releases the jobs of a round, and returns its responses without them. */
@@ -413,7 +424,15 @@ export class PartitionQueue {
     if (status === undefined) return this.#initialRange(requests)
     const wantedCount = requests.reduce((sum, request) => sum + this.#leaseRequestOf(request).max, 0)
     const { filter, isShortOfJobs } = this.#policies
-    return this.#reader.scan(status, { requests, wantedCount, hasMixedOrdering: this.#ordering.isMixed, policy, filter, isShortOfJobs })
+    return this.#reader.scan(status, {
+      requests,
+      wantedCount,
+      hasMixedOrdering: this.#ordering.isMixed,
+      policy,
+      filter,
+      isShortOfJobs,
+      aheadCount: this.#options.aheadCount,
+    })
   }
 
   /**

@@ -10,6 +10,8 @@ import {
   QueueRecordKey,
   QueueRecordState,
 } from '../../protocol/gen/tidemark/v1/queue_records.ts'
+import { addBlockOptions, decodeOptionRecord, encodeBlockOptions, encodeOptionRecord } from './options/option-records.ts'
+import { isOptionRecord } from './options/option-state.ts'
 import {
   BLOCK_OFFSETS,
   type Block,
@@ -64,7 +66,7 @@ export function decodeRecord(key: Buffer | null, value: Buffer | null): QueueRec
       return { kind: 'progress', ...queueId, value: value && progressOfValue(QueueProgressValue.decode(value)) }
     if (subject?.$case === 'block')
       return { kind: 'block', ...queueId, block: subject.value, value: value && blockOfValue(QueueBlockValue.decode(value)) }
-    const result = decodeResultRecord(subject, value)
+    const result = decodeResultRecord(subject, value) ?? decodeOptionRecord(subject, value)
     if (result !== undefined) return { ...queueId, ...result }
   } catch (error) {
     throw new TidemarkError('CORRUPT_LOG', `cannot decode a queue state record: ${String(error)}`, { cause: error })
@@ -77,6 +79,7 @@ function subjectAndValueOf(record: QueueRecord): { readonly subject: QueueRecord
     const value = record.value && asBuffer(QueueProgressValue.encode(valueOfProgress(record.value)).finish())
     return { subject: { $case: 'whole', value: true }, value }
   }
+  if (isOptionRecord(record)) return encodeOptionRecord(record)
   if (record.kind !== 'block') return encodeResultRecord(record)
   const value = record.value && asBuffer(QueueBlockValue.encode(valueOfBlock(record.value)).finish())
   return { subject: { $case: 'block', value: record.block }, value }
@@ -123,6 +126,7 @@ function valueOfBlock(block: Block): QueueBlockValue {
   }
   if (block.some(needsExtras)) value.extras = extrasOf(block)
   if (block.some((job) => job?.latest !== undefined)) value.latest = latestOf(block)
+  if (block.some((job) => job?.options !== undefined)) value.options = encodeBlockOptions(block)
   if (value.keys.every((key) => key === 0)) value.keys = []
   if (value.leasesMs.every((leaseMs) => leaseMs === 0)) value.leasesMs = []
   return value
@@ -203,6 +207,7 @@ function blockOfValue(value: QueueBlockValue): Block {
     }
   }
   if (value.latest !== undefined) addLatest(block, value.latest)
+  if (value.options !== undefined) addBlockOptions(block, value.options)
   for (const offset of value.extras?.finished ?? []) if (offset < BLOCK_OFFSETS) block[offset] = FINISHED_JOB
   for (const { offsets, ...transaction } of value.extras?.pendingAcks ?? [])
     for (const offset of offsets) {

@@ -11,6 +11,7 @@
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
 import type { ProducerEpoch } from '../transactions/markers.ts'
+import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './options/option-state.ts'
 import { KeyLimits } from './policies/key-limits.ts'
 import { type ResultRecord, ResultState } from './results/result-state.ts'
 import { TimeQueue } from './time-queue.ts'
@@ -71,6 +72,8 @@ export interface Job {
   readonly isCancelled?: true
   /** Set if the job has a key and was tracked with `ordering: 'latest'`. */
   readonly latest?: LatestKey | undefined
+  /** Set if the job's record has options: see `options/`. */
+  readonly options?: StoredOptions | undefined
 }
 
 /** See `policies/latest.ts`. */
@@ -136,7 +139,16 @@ export const NO_LEASE = {
   isolation: 'shared',
 } as const satisfies Partial<Job>
 
-export const NEW_JOB: Job = { ...NO_LEASE, attempts: 0, key: 0, attemptsMax: 0, excusedCount: 0, isSuspect: false, latest: undefined }
+export const NEW_JOB: Job = {
+  ...NO_LEASE,
+  attempts: 0,
+  key: 0,
+  attemptsMax: 0,
+  excusedCount: 0,
+  isSuspect: false,
+  latest: undefined,
+  options: undefined,
+}
 
 export const FINISHED_JOB: Job = { ...NEW_JOB, state: 'finished' }
 
@@ -157,8 +169,8 @@ export interface KeyBacklog {
 }
 
 /**
- * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted, purged, filtered or
- * superseded. The times are in milliseconds since 1970, or 0 if the event has never occurred.
+ * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted, purged, filtered,
+ * superseded, cancelled, a duplicate or overdue. The times are in milliseconds since 1970, or 0 if the event has never occurred.
  */
 export interface QueueTotals {
   readonly completed: number
@@ -169,6 +181,9 @@ export interface QueueTotals {
   readonly filtered: number
   readonly superseded: number
   readonly cancelled: number
+  readonly duplicates: number
+  /** The overdue jobs that were dropped. The others are dead-lettered. */
+  readonly overdue: number
   /** The number of failed attempts. One job can be counted several times. */
   readonly failed: number
   readonly lastCompletedMs: number
@@ -185,6 +200,8 @@ export const NO_TOTALS: QueueTotals = {
   filtered: 0,
   superseded: 0,
   cancelled: 0,
+  duplicates: 0,
+  overdue: 0,
   failed: 0,
   lastCompletedMs: 0,
   lastDeadLetterMs: 0,
@@ -254,6 +271,7 @@ export type QueueRecord = QueueId &
     | { readonly kind: 'progress'; readonly value: QueueProgress | null }
     | { readonly kind: 'block'; readonly block: number; readonly value: Block | null }
     | ResultRecord
+    | OptionRecord
   )
 
 export interface QueueCounts {
@@ -267,6 +285,7 @@ export interface QueueCounts {
 export class QueueState {
   readonly queueId: QueueId
   readonly results = new ResultState()
+  readonly options = new OptionState()
   #progress: QueueProgress | undefined
   readonly #blocks = new Map<number, Block>()
   /** `#ready` orders the deliverable jobs by rank. `#timed` orders leased and delayed jobs by their expiry time. */
@@ -289,7 +308,7 @@ export class QueueState {
   }
 
   get isGone(): boolean {
-    return this.#progress === undefined
+    return this.#progress === undefined && !this.options.isShared
   }
 
   /** The queue's offsets and totals. Undefined if the queue does not exist yet. */
@@ -333,9 +352,11 @@ export class QueueState {
     return this.#pendingAcks
   }
 
-  /** When the next lease or backoff expires, in milliseconds since 1970. Undefined if there is none. */
+  /** When the next lease, backoff or job expires, in milliseconds since 1970. Undefined if there is none. */
   get nextTimeMs(): number | undefined {
-    return this.#timed.first((offset, timeMs) => this.#waitsUntil(offset, timeMs))?.order
+    const timedMs = this.#timed.first((offset, timeMs) => this.#waitsUntil(offset, timeMs))?.order
+    const expiryMs = this.options.expiring.first((offset, timeMs) => expiryOf(this.job(offset)) === timeMs)?.order
+    return expiryMs === undefined ? timedMs : Math.min(expiryMs, timedMs ?? expiryMs)
   }
 
   /** Returns the job at `offset`, or undefined if it is finished, in a key backlog, or not scanned yet. */
@@ -370,6 +391,7 @@ export class QueueState {
   apply(record: QueueRecord): void {
     if (record.kind === 'progress') this.#setProgress(record.value ?? undefined)
     else if (record.kind === 'block') this.#setBlock(record.block, record.value ?? EMPTY_BLOCK)
+    else if (isOptionRecord(record)) this.options.apply(record)
     else this.results.apply(record)
   }
 
@@ -384,7 +406,7 @@ export class QueueState {
       () => offsets.length < max,
       (offset, rank) => {
         const job = this.job(offset)
-        if (job?.state !== 'ready' || job.timeMs > 0 || rank !== rankOf(offset, job)) return 'forget'
+        if (job?.state !== 'ready' || job.timeMs > 0 || isBlocked(job) || rank !== rankOf(offset, job)) return 'forget'
         if (isWithinLimit === undefined && job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'
         if (isWithinLimit?.(job.key) === false) {
           this.#keyLimits?.park(job.key, offset)
@@ -480,10 +502,12 @@ export class QueueState {
     if (after !== undefined) this.#count(after, 1)
     if (after?.state === 'dead') this.#dead.add(offset)
     else this.#dead.delete(offset)
-    const oldKey = previous?.key ?? 0
-    const key = after?.key ?? 0
+    if (previous?.options !== undefined || after?.options !== undefined) this.options.changed(offset, previous, after)
+    const oldKey = orderingKeyOf(previous)
+    const key = orderingKeyOf(after)
     if (oldKey !== key && oldKey !== 0) this.#removeFromKey(oldKey, offset)
     if (oldKey !== key && key !== 0) this.#addToKey(key, offset)
+    if (key !== 0 && after?.state === 'leased' && this.#keyLimits === undefined) this.#keepTurn(key, offset)
     if (previous?.latest?.digest !== after?.latest?.digest) this.#moveDigest(offset, previous?.latest?.digest, after?.latest?.digest)
     const unparked = this.#keyLimits?.changed(offset, previous, after)
     if (unparked !== undefined) this.#offer(unparked)
@@ -530,7 +554,16 @@ export class QueueState {
     this.#offsetsByKey.set(key, offsets)
     // Search from the end, because jobs are added in offset order except when the state log is replayed.
     const at = offsets.findLastIndex((other) => other < offset)
-    offsets.splice(at + 1, 0, offset)
+    // A job whose dependencies have completed can be older than the running job of its key, but must wait for it.
+    const waits = at < 0 && this.job(offset)?.options !== undefined && this.job(offsets[0] ?? offset)?.state === 'leased'
+    offsets.splice(waits ? 1 : at + 1, 0, offset)
+  }
+
+  /** Moves a leased job ahead of the dependent jobs that it has overtaken. A replay of the state log can add those first. */
+  #keepTurn(key: number, offset: number): void {
+    const offsets = this.#offsetsByKey.get(key) as number[]
+    if (offsets[0] === offset || this.job(offsets[0] as number)?.options === undefined) return
+    offsets.unshift(...offsets.splice(offsets.indexOf(offset), 1))
   }
 
   /** Removes a job from its key's list. If it was the key's oldest job, the next one becomes deliverable. */
@@ -542,6 +575,14 @@ export class QueueState {
     if (next === undefined) this.#offsetsByKey.delete(key)
     else if (at === 0) this.#offer(next)
   }
+}
+
+/**
+ * The key by which the job is ordered. A job has no place in that order until its dependencies have completed. Otherwise it could block a
+ * job on which it indirectly depends.
+ */
+export function orderingKeyOf(job: Job | undefined): number {
+  return job === undefined || (job.options !== undefined && job.options.blockedSinceMs > 0) ? 0 : job.key
 }
 
 /** Jobs are delivered in the order of this number. */

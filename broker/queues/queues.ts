@@ -2,7 +2,8 @@
  * The queue subsystem of a node. It has the coordinator for the queue state that this node stores. For each partition that this node leads,
  * it also has one `PartitionQueue` per group with active workers.
  */
-import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
+import { enableFeature } from '../../controller/enable-feature.ts'
+import { allNodesSupport, levelOf } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
@@ -18,14 +19,20 @@ import { THIS_NODE } from '../records/router.ts'
 import type { Transactions } from '../transactions/transactions.ts'
 import { type PeekResult, QueueCoordinator } from './coordinator.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
+import { CancellationSweeper } from './options/cancellation-sweeper.ts'
+import { Deduplicator } from './options/deduplicator.ts'
+import { DependencyWaits } from './options/dependency-waits.ts'
+import { Dependents } from './options/dependents.ts'
+import { JobResolver, type ResolverDeps } from './options/job-resolver.ts'
+import { ResultHolds } from './options/result-holds.ts'
+import { TokenSearch, type TokenSearchDeps } from './options/token-search.ts'
 import { PartitionQueue } from './partition-queue.ts'
 import { pauseQueue } from './policies/pause.ts'
 import { callShared, refreshLeader, requestPermits, type SharedCallDeps, sharedQueue } from './policies/shared-calls.ts'
 import { queueKey } from './queue-records.ts'
 import type { QueueId } from './queue-state.ts'
 import type { RemoteQueues } from './remote-queues.ts'
-import { type JobQuery, JobRequests, type JobRequestsDeps } from './results/job-requests.ts'
-import type { JobStatus } from './results/job-status.ts'
+import { JobRequests } from './results/job-requests.ts'
 import { ResultsTopic } from './results/results-topic.ts'
 import type { RetentionGuardDeps } from './retention-guard.ts'
 import { RetentionGuard } from './retention-guard.ts'
@@ -36,7 +43,8 @@ export type QueuesDeps = {
   readonly router: Router<RemoteQueues>
   readonly failingTasks: FailingTasks
   readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
-} & JobRequestsDeps &
+} & ResolverDeps &
+  TokenSearchDeps &
   RetentionGuardDeps
 
 /** A `PartitionQueue` is dropped after this long without a request. */
@@ -47,7 +55,10 @@ const DECIDE_TIMEOUT_MS = 15_000
 
 export class Queues {
   readonly coordinator: QueueCoordinator
-  readonly jobs: JobRequests
+  readonly jobs: JobResolver
+  readonly deduplicator: Deduplicator
+  readonly holds: ResultHolds
+  readonly #dependencyWaits: DependencyWaits
   readonly retentionGuard: RetentionGuard
   readonly #broker: QueuesDeps
   readonly #deadlines: Deadlines
@@ -72,6 +83,7 @@ export class Queues {
     const deadLetters = new DeadLetterWriter(broker)
     const parts = { nodeId, runtime, time, view, catchUp, partitions, topic, settings, deadLetters, isUpToDate, graceMs }
     const resultsTopic = new ResultsTopic(broker)
+    const wakeLeader = (queueId: QueueId): void => this.#wakeLeader(queueId)
     this.coordinator = new QueueCoordinator({
       ...parts,
       resultsTopic,
@@ -79,10 +91,24 @@ export class Queues {
       retentionCheckMs: config.retentionCheckMs,
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
       requestPermits: (queueId, request) => requestPermits(this.#sharedDeps, queueId, request),
-      wakeLeader: (queueId) => this.#wakeLeader(queueId),
+      wakeLeader,
+      serveOptions: (queue) => {
+        const { blocked, claimCount, cancelled } = queue.state.options
+        if (blocked.size > 0) dependents.tick(queue)
+        if (claimCount > 0) this.deduplicator.tick(queue.state)
+        if (cancelled.size > 0) sweeper.tick(queue.state)
+      },
     })
-    this.jobs = new JobRequests(broker, this.coordinator, resultsTopic)
-    this.retentionGuard = new RetentionGuard(broker)
+    const search = new TokenSearch(broker)
+    this.jobs = new JobResolver(broker, new JobRequests(broker, this.coordinator, resultsTopic), search, ({ queueId }) =>
+      wakeLeader(queueId),
+    )
+    this.deduplicator = new Deduplicator(broker)
+    this.holds = new ResultHolds(broker)
+    this.#dependencyWaits = new DependencyWaits(runtime, this.jobs, broker.router.failoverMs)
+    const dependents = new Dependents(broker, { waits: this.#dependencyWaits, holds: this.holds, wakeLeader })
+    const sweeper = new CancellationSweeper(broker, search)
+    this.retentionGuard = new RetentionGuard(broker, this.holds)
     this.#unsubscribe = view.subscribe((image, { changedGroups }) => {
       if (changedGroups.length === 0) return
       for (const { group, queue } of this.#queues.values()) queue.setPaused(groupConfigOf(image, group).paused)
@@ -118,6 +144,12 @@ export class Queues {
         { group, topic: partition.topic, topicId: partition.topicId },
         partition.partition,
       ),
+      options: {
+        name: { group, topic: partition.topic },
+        isEnabled: () => view.image.featureLevel >= levelOf('job-options'),
+        enable: () => enableFeature(this.#broker, 'job-options'),
+        claim: (call) => this.deduplicator.send({ ...queueId, topic: partition.topic, ...call }),
+      },
       onUndecodable: this.#broker.counters.undecodable.counterOf({ kind: 'queue', group, topic: partition.topic }, runtime.clock),
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
       log: runtime.log,
@@ -158,13 +190,6 @@ export class Queues {
     if (leased.length > 0 && !this.#isClosed) this.at(group, led).expireLeases(worker, leased)
   }
 
-  /** Cancels a job of a queue that this node coordinates. */
-  async cancelJob(query: JobQuery & { readonly offsets: readonly [number] }): Promise<JobStatus> {
-    const status = await this.jobs.cancel(query)
-    if (status.state === 'cancelled') this.#wakeLeader(query.queueId)
-    return status
-  }
-
   /** Throws `BUSY` when the number of waiting worker requests has reached `limits.fetch_parked`. */
   checkParkedLimit(): void {
     const max = this.#broker.config.limits.fetchParkedMax
@@ -184,6 +209,7 @@ export class Queues {
     for (const { queue } of this.#queues.values()) queue.close(reason)
     this.#queues.clear()
     this.#deadlines.close()
+    this.#dependencyWaits.close()
     this.coordinator.close(reason)
   }
 

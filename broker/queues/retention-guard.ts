@@ -12,6 +12,7 @@ import { THIS_NODE } from '../records/router.ts'
 import type { RetentionReport } from './coordinator.ts'
 import type { ListQueuesDeps } from './list-queues.ts'
 import { listQueues } from './list-queues.ts'
+import type { ResultHolds } from './options/result-holds.ts'
 import type { QueueId } from './queue-state.ts'
 import { type PartitionSummary, unstartedPartitions } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
@@ -36,6 +37,7 @@ type QueuesByPartition = ReadonlyMap<string, readonly PartitionSummary[]> | unde
 
 export class RetentionGuard {
   readonly #broker: RetentionGuardDeps
+  readonly #holds: ResultHolds
   /** The log start offset that was last reported to the coordinators. */
   readonly #reportedStart = new WeakMap<Partition, number>()
   /** When (monotonic) each condition was logged. */
@@ -43,7 +45,8 @@ export class RetentionGuard {
   /** The list of all queues. It is fetched at most once per retention pass, and only if needed. */
   #listed: Promise<QueuesByPartition> | undefined
 
-  constructor(broker: RetentionGuardDeps) {
+  constructor(broker: RetentionGuardDeps, holds: ResultHolds) {
+    this.#holds = holds
     this.#broker = broker
   }
 
@@ -64,6 +67,7 @@ export class RetentionGuard {
     const isHeld = log.config.holdsUnfinished
     this.#listed ??= this.#list()
     const listed = await this.#listed
+    const resultsLimit = await this.#holds.limitOf(partition, () => listed && [...listed.values()].flat())
     // Stop if leadership changed while the queues were being listed. A follower does not apply retention itself: it takes its log start
     // offset from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
@@ -71,7 +75,7 @@ export class RetentionGuard {
     if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
     const limit = isHeld ? this.#holdOffset(partition, listed && queues, atRiskOffset) : highWatermark
     const origins = { added: 0, earliest: records.logStartOffset, unknown: undefined }
-    const deletedCount = await records.applyRetention(Math.min(highWatermark, limit))
+    const deletedCount = await records.applyRetention(Math.min(highWatermark, limit, resultsLimit))
     const { logStartOffset } = records
     const report = { logStartOffset, atRiskOffset: isHeld ? 0 : atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
     const affected = queues.filter(({ startOffset }) => startOffset < Math.max(logStartOffset, report.atRiskOffset))

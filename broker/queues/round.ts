@@ -88,6 +88,8 @@ export interface RoundRequest {
   readonly rescanned?: ScannedRange | undefined
   /** The workers of the queue disagree on whether jobs are ordered by key. */
   readonly hasMixedOrdering?: boolean
+  /** The scan was cut short, because the queue has too many deduplication ids. */
+  readonly isDedupeFull?: boolean | undefined
   /** Undefined if no worker requests jobs, or if the sender runs an earlier version. */
   readonly policy?: RoundPolicy | undefined
   /** Maximum number of leased jobs across all partitions. Undefined: no limit. */

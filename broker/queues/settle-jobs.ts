@@ -2,11 +2,15 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { afterExpiry, afterReject, afterRelease, afterRetry } from './attempts.ts'
 import type { Draft } from './draft.ts'
+import { finishOverdue } from './options/option-decisions.ts'
 import { type Job, type QueueState, transactionKey } from './queue-state.ts'
 import type { Settlement } from './round.ts'
 
 /** Maximum number of leases and backoffs that one decision expires. */
 const DUE_MAX = 1000
+
+/** The completion of a job with an id is always recorded, because other jobs can depend on it. */
+const NO_RESULTS = 'its worker reports no results'
 
 /**
  * Applies one settlement. Returns an error if the worker no longer holds the lease, the partition has lost the record, or the job is
@@ -40,7 +44,8 @@ export function settle(
     // Copy the result, which is a view of the request.
     const result = outcome.result && Buffer.from(outcome.result)
     draft.addOutcome({ offset, state: 'completed', attempts: job.attempts, finishedMs: nowMs, result, reason: '' })
-  }
+  } else if (job.options?.token && (outcome.kind === 'done' || outcome.kind === 'done-in-transaction'))
+    draft.addOutcome({ offset, state: 'completed', attempts: job.attempts, finishedMs: nowMs, result: null, reason: NO_RESULTS })
   const { totals } = draft
   switch (outcome.kind) {
     case 'done':
@@ -89,6 +94,7 @@ export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number): v
       if (job.isolation !== 'pending') draft.totals.failed++
     }
   }
+  finishOverdue(state, draft, nowMs)
 }
 
 function finishCancelled(draft: Draft, offset: number): void {

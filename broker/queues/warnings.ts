@@ -4,6 +4,7 @@
 import { isoOf } from '../../protocol/times.ts'
 import type { QueueSettings } from '../config/node-config.ts'
 import type { LiveQueue } from './live-queue.ts'
+import { optionWarningsOf } from './options/option-warnings.ts'
 
 /** How long the warning about expired jobs is shown. The totals keep the count permanently. */
 const EXPIRED_WARNING_MS = 24 * 3_600_000
@@ -40,11 +41,12 @@ export function rateLimitedWarning(group: string, untilMs: number): QueueWarning
 }
 
 export function warningsOf(
-  { state, retentionRisk, mixedOrderingUntilMs, deadLetterFailures, resultFailures }: LiveQueue,
+  live: LiveQueue,
   topic: string,
   { unfinished, leases }: Pick<QueueSettings, 'unfinished' | 'leases'>,
   nowMs: number,
 ): QueueWarning[] {
+  const { state, retentionRisk, mixedOrderingUntilMs, deadLetterFailures, resultFailures } = live
   const { queueId, progress } = state
   if (progress === undefined) return []
   const label = { group: queueId.group, partition: `${topic}-${queueId.partition}` }
@@ -77,5 +79,5 @@ export function warningsOf(
     const message = `the results of ${queue} cannot be written to its results topic, and the queue stops when too many are waiting: ${resultFailures.problem}`
     warnings.push({ code: 'QUEUE_RESULTS_BLOCKED', message })
   }
-  return warnings
+  return [...warnings, ...optionWarningsOf(live, queue, nowMs)]
 }

@@ -3,6 +3,7 @@
  * a shard (`schedule-shard.ts`): its leader stores the records and moves them to their topics when they are due. This class routes requests
  * to the shards, and opens and closes the local ones.
  */
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
@@ -28,6 +29,7 @@ import { authorizeChange } from './schedule-access.ts'
 import type { ScheduleStatus } from './schedule-runner.ts'
 import type { ScheduleShardDeps } from './schedule-shard.ts'
 import { ScheduleShard, type TimedRecord } from './schedule-shard.ts'
+import { listInShard } from './shard-queries.ts'
 
 export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller' | 'failingTasks'> &
   ScheduleShardDeps
@@ -51,6 +53,8 @@ const PARTITIONS = 8
 const RELOAD_AFTER_MS = 200
 
 const FORWARD_TIMEOUT_MS = 12_000
+
+const PENDING_PAGE_RECORDS = 200
 
 /** The memory overhead of a decoded record or header. */
 const OBJECT_BYTES = 256
@@ -182,6 +186,22 @@ export class Schedules {
     if (!isLocalOnly) return router.retry(THIS_NODE, router.failoverMs, () => this.#listAll())
     await this.#catchUp()
     return this.#listLocal()
+  }
+
+  /** The first page of the delayed records that were sent to a topic and are due in this range. It checks no permission. */
+  async firstPending({ name: topic, topicId }: Pick<TopicMetadata, 'name' | 'topicId'>, dueFromMs: number, dueBeforeMs: number) {
+    if ((await this.shardCount()) === 0) return { records: [], hasMore: false }
+    const [shard, filter] = [this.topic.partitionOf(topic)?.number ?? 0, { dueFromMs, dueBeforeMs }]
+    const page = await this.atShard(THIS_NODE, shard, {
+      kind: 'read',
+      local: (localShard) => listInShard(localShard, { shard, topicId, filter, cursor: undefined }, PENDING_PAGE_RECORDS),
+      remote: (node) => node.listDelayedRecords({ topic, shard, filter, cursor: '', limit: PENDING_PAGE_RECORDS }),
+    })
+    const records = page.records.map(({ dueMs, record }) => ({
+      dueMs,
+      headers: record?.headers.map(({ name, value }) => [name, value ?? null] as const) ?? [],
+    }))
+    return { records, hasMore: page.nextCursor !== '' }
   }
 
   /** The number of partitions of `__scheduled`. It is 0 only if the controller confirms that the topic does not exist. */

@@ -28,6 +28,13 @@ export interface EncodedRecord {
 
 const NO_HEADERS: readonly HeaderEntry[] = []
 
+/** The key of a `DueTime` that overrides `deliverAt`. The record is then stored as a delayed record even if it is due by the local clock. */
+export const EXACT_DUE: unique symbol = Symbol('due')
+
+function dueOf(record: OutgoingRecord<unknown, unknown> & { readonly [EXACT_DUE]?: DueTime }, nowMs: number): DueTime | undefined {
+  return record[EXACT_DUE] ?? dueTimeOf(record, nowMs)
+}
+
 /**
  * Encodes a record with the topic's codecs. Returns a promise only if a codec is asynchronous, and in that case copies the application's
  * buffers first.
@@ -46,7 +53,7 @@ export function encodeRecord<K, V>(
   const headers = record.headers === undefined ? NO_HEADERS : headerEntries(record.headers)
   const timestampMs = record.timestamp ?? nowMs
   if (timestampMs !== nowMs) checkTimestamp(timestampMs)
-  const due = record.delay === undefined && record.deliverAt === undefined ? undefined : dueTimeOf(record, nowMs)
+  const due = record.delay === undefined && record.deliverAt === undefined ? undefined : dueOf(record, nowMs)
   const { partition } = record
   if (key instanceof Promise || value instanceof Promise)
     return whenEncoded(copyIfShared(key, record.key), copyIfShared(value, record.value), {

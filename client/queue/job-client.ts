@@ -1,13 +1,14 @@
 /** Implements `Queue.status`, `Queue.result` and `Queue.cancel`. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobState, type JobStatus as JobStatusMessage } from '../../protocol/gen/tidemark/v1/jobs.ts'
+import { parseJobId } from '../../protocol/job-ids.ts'
 import { JOB_STATE_NAMES, type JobStateName, missingResultError } from '../../protocol/job-states.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { decodeField } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
-import { jobPollsOf } from './job-polls.ts'
+import { jobPollsOf, selectJobs } from './job-polls.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { exactInteger } from '../consumer/positions.ts'
@@ -23,7 +24,7 @@ export interface JobId {
 /** The status of a job. */
 export interface JobStatus<Result = Buffer> {
   /**
-   * `delayed`: waiting for a retry. `failed`: dead-lettered. `superseded`: replaced by a newer job of its key.
+   * `delayed`: waiting for its due time or a retry. `failed`: dead-lettered. `superseded`: replaced by a newer job of its key.
    * `expired`: finished, but retention has deleted the outcome. `finished`: done
    * without a recorded outcome, because its worker stores no results or the queue has skipped it.
    */
@@ -40,6 +41,10 @@ export interface JobStatus<Result = Buffer> {
   readonly finishedAt: number | undefined
   /** Present if no worker of the group has requested a job from the topic, so that the group name may be mistyped. */
   readonly warning?: string
+  /** The ids of the dependencies for which the job is still waiting, if there are any. */
+  readonly waitingFor?: readonly string[]
+  /** Present for a duplicate: the first job with its `dedupe` value, which the other fields describe. */
+  readonly duplicateOf?: JobId
 }
 
 /** The options of `result`. */
@@ -63,37 +68,41 @@ export class JobClient<Result> {
   readonly #client: ClusterClient
   readonly #queue: QueueName
   readonly #codec: Codec<Result, never>
+  readonly #expectsResults: boolean
 
-  constructor(client: ClusterClient, queue: QueueName, codec: Codec<Result, never>) {
+  constructor(client: ClusterClient, queue: QueueName, codec: Codec<Result, never>, expectsResults: boolean) {
+    this.#expectsResults = expectsResults
     this.#client = client
     this.#queue = queue
     this.#codec = codec
   }
 
-  async status(job: JobId, options: Pick<ResultOptions, 'signal'>): Promise<JobStatus<Result>> {
+  async status(job: JobId | string, options: Pick<ResultOptions, 'signal'>): Promise<JobStatus<Result>> {
     warnUnknown(this.#client.warnings, 'queue.status', options, SIGNAL_ONLY)
     const { signal } = options
-    const { partition, offset } = this.#check(job)
-    const request = { ...this.#queue, partition, offsets: [offset], maxWaitMs: 0, finishedOnly: false }
+    const { partition, offset, id } = this.#check(job)
+    const request = { ...this.#queue, partition, ...selectJobs([id ?? offset]), maxWaitMs: 0, finishedOnly: false, listsDependencies: true }
     const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs
     return this.#decode(partition, status as JobStatusMessage)
   }
 
-  async result(job: JobId, options: ResultOptions): Promise<Result> {
+  async result(job: JobId | string, options: ResultOptions): Promise<Result> {
     checkKnown(options, KNOWN_RESULT, 'result')
     warnIfScalar(this.#client.warnings, 'queue.result', options)
-    const { partition, offset } = this.#check(job)
+    const { partition, offset, id } = this.#check(job)
     const { timeout, onProgress, signal } = options
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, 'timeout')
     const waitOptions = { timeoutMs, onProgress, signal, onWarning: (message: string) => this.#warn(message, options) }
-    const status = await jobPollsOf(this.#client, { ...this.#queue, partition }).finished(offset, waitOptions)
+    const status = await jobPollsOf(this.#client, { ...this.#queue, partition }).finished(id ?? offset, waitOptions)
     const decoded = await this.#decode(partition, status)
-    const error = missingResultError({ ...this.#queue, partition, offset }, decoded)
+    // A job with an id is recorded as completed even if its worker reports no results.
+    const state = this.#expectsResults && decoded.state === 'completed' && decoded.reason !== '' ? 'finished' : decoded.state
+    const error = missingResultError(id ?? { ...this.#queue, partition, offset }, { state, reason: decoded.reason })
     if (error !== undefined) throw error
     return decoded.result as Result
   }
 
-  async cancel(job: JobId, options: CancelOptions): Promise<boolean> {
+  async cancel(job: JobId | string, options: CancelOptions): Promise<boolean> {
     warnUnknown(this.#client.warnings, 'queue.cancel', options, KNOWN_CANCEL)
     const { signal } = options
     const response = await this.#client.call('cancelJob', { ...this.#queue, ...this.#check(job) }, { signal })
@@ -109,10 +118,10 @@ export class JobClient<Result> {
 
   async #decode(
     partition: number,
-    { offset, state: number, attempts, progress, result, reason, finishedMs, warning }: JobStatusMessage,
+    { offset, state: number, attempts, progress, result, reason, finishedMs, warning, id, waitingFor, duplicateOf }: JobStatusMessage,
   ): Promise<JobStatus<Result>> {
     const state = JOB_STATE_NAMES[number] ?? 'finished'
-    if (state === 'unknown') throw missingResultError({ ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
+    if (state === 'unknown') throw missingResultError(id ?? { ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
     const decoded = result && (await decodeField(this.#codec, result, this.#queue.topic, partition, offset, 'result'))
     return withJson({
       state,
@@ -122,10 +131,22 @@ export class JobClient<Result> {
       reason,
       finishedAt: finishedMs || undefined,
       ...(warning !== undefined && { warning }),
+      ...(waitingFor && { waitingFor: waitingFor.ids }),
+      ...(duplicateOf && { duplicateOf }),
     })
   }
 
-  #check(job: JobId): { readonly partition: number; readonly offset: number } {
+  /** Whether the id names a job of this queue. */
+  owns(id: string): boolean {
+    const { topic, group } = parseJobId(id)
+    return topic === this.#queue.topic && group === this.#queue.group
+  }
+
+  #check(job: JobId | string): { readonly partition: number; readonly offset: number; readonly id?: string } {
+    if (typeof job === 'string') {
+      if (this.owns(job)) return { partition: parseJobId(job).partition, offset: 0, id: job }
+      throw new TidemarkError('USAGE', `the job ${job} is not in the queue of group ${this.#queue.group} on topic ${this.#queue.topic}`)
+    }
     const { topic = this.#queue.topic, partition, offset: given } = job ?? {}
     const offset = exactInteger(given)
     if (offset === -1)
@@ -134,9 +155,15 @@ export class JobClient<Result> {
         "this receipt has no offset, so it identifies no job: the record is delayed, or was sent with acks: 'none'",
       )
     if (![partition, offset].every((number) => Number.isSafeInteger(number) && number >= 0) || partition >= 2 ** 31)
-      throw new TidemarkError('USAGE', 'a job is identified by the receipt of send, or by { partition, offset } with whole numbers')
+      throw new TidemarkError(
+        'USAGE',
+        'a job is identified by the id from add, by the receipt of send, or by { partition, offset } with whole numbers',
+      )
     if (topic !== this.#queue.topic)
       throw new TidemarkError('USAGE', `the receipt is for topic ${topic}, but the queue reads ${this.#queue.topic}`)
     return { partition, offset }
   }
 }
+
+/** The job client of each `Queue`, through which a job reads the results of its dependencies. */
+export const JOB_CLIENTS: WeakMap<object, JobClient<unknown>> = new WeakMap()

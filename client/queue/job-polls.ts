@@ -1,14 +1,10 @@
-/**
- * Waits for the jobs of one queue partition to finish. All waits of a connection share a few long polls, each for many jobs.
- *
- * A poll returns as soon as one of its jobs has finished. The jobs are therefore sorted by offset, so that mainly the poll with the oldest
- * jobs is repeated.
- */
+/** Waits for the jobs of one queue partition to finish. All waits of a connection share a few long polls. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { JobStatus } from '../../protocol/gen/tidemark/v1/jobs.ts'
-import { DESCRIBED_JOBS_MAX } from '../../protocol/job-results.ts'
-import { isFinalState, JOB_STATE_NAMES } from '../../protocol/job-states.ts'
+import type { DescribeJobsRequest, JobStatus } from '../../protocol/gen/tidemark/v1/jobs.ts'
+import { orderOfJob, parseJobId } from '../../protocol/job-ids.ts'
+import { isFinalState, JOB_STATE_NAMES, nameOfJob } from '../../protocol/job-states.ts'
 import { cancelled } from '../../protocol/retry.ts'
+import { SharedPolls } from '../../protocol/shared-polls.ts'
 import { formatDuration } from '../../protocol/units.ts'
 import { isError } from '../../runtime/identity.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -23,9 +19,6 @@ const PROGRESS_WAIT_MS = 250
 /** The extra time allowed for a poll's response. It covers a failover, for which the node waits. */
 const RESPONSE_GRACE_MS = 15_000
 
-/** If this many polls have room for more jobs, they are replaced by fuller ones. */
-const PARTIAL_POLLS_MAX = 8
-
 /** If a wait lasts this long, or half of its timeout, the client checks whether the group has workers. */
 const GROUP_CHECK_MS = 3000
 
@@ -38,20 +31,18 @@ export interface WaitOptions {
   readonly signal: AbortSignal | undefined
 }
 
+/** A job's id or its offset. */
+export type JobKey = string | number
+
 interface Wait {
-  readonly offset: number
+  readonly job: JobKey
+  readonly order: number
   readonly onProgress: WaitOptions['onProgress']
   /** The last progress that `onProgress` has received, as JSON text. */
   progress: string
-  poll: Poll | undefined
   /** The monotonic time at which the wait began. */
   readonly sinceMs: number
   readonly end: (outcome: { readonly status: JobStatus } | { readonly error: Error }) => void
-}
-
-interface Poll {
-  readonly waits: Set<Wait>
-  readonly abort: AbortController
 }
 
 const POLLS = new WeakMap<ClusterClient, Map<string, JobPolls>>()
@@ -69,30 +60,27 @@ export function jobPollsOf(client: ClusterClient, queue: QueuePartition): JobPol
 export class JobPolls {
   readonly #client: ClusterClient
   readonly #queue: QueuePartition
-  readonly #onIdle: () => void
-  readonly #unpolled = new Set<Wait>()
-  readonly #polls = new Set<Poll>()
-  #isScheduled = false
+  readonly #polls: SharedPolls<Wait>
   /** The node's warning about the group. Concurrent waits share one request for it. */
   #groupWarning: Promise<string | undefined> | undefined
 
   constructor(client: ClusterClient, queue: QueuePartition, onIdle: () => void) {
     this.#client = client
     this.#queue = queue
-    this.#onIdle = onIdle
+    this.#polls = new SharedPolls(client.runtime.timers, (waits, signal) => this.#poll(waits, signal), onIdle)
   }
 
   /** Resolves with the job's status once that is final, or shows that the job does not exist. */
-  finished(offset: number, { timeoutMs, onProgress, onWarning, signal }: WaitOptions): Promise<JobStatus> {
+  finished(job: JobKey, { timeoutMs, onProgress, onWarning, signal }: WaitOptions): Promise<JobStatus> {
     return new Promise((resolve, reject) => {
       const onAbort = (): void => wait.end({ error: cancelled(signal as AbortSignal) })
       const timer =
         timeoutMs === undefined
           ? undefined
-          : this.#client.runtime.timers.after(timeoutMs, () => wait.end({ error: this.#timedOut(offset, timeoutMs) }))
+          : this.#client.runtime.timers.after(timeoutMs, () => wait.end({ error: this.#timedOut(job, timeoutMs) }))
       let isEnded = false
       const groupCheck = this.#client.runtime.timers.after(Math.min(GROUP_CHECK_MS, (timeoutMs ?? Number.POSITIVE_INFINITY) / 2), () => {
-        this.#checkGroup(offset)
+        this.#checkGroup(job)
           .then((warning) => warning === undefined || isEnded || onWarning(warning))
           .catch((error: unknown) => wait.end({ error: isError(error) ? error : TidemarkError.from(error) }))
       })
@@ -101,21 +89,21 @@ export class JobPolls {
         groupCheck.cancel()
         timer?.cancel()
         signal?.removeEventListener('abort', onAbort)
-        this.#remove(wait)
+        this.#polls.remove(wait)
         if ('status' in outcome) resolve(outcome.status)
         else reject(outcome.error)
       }
-      const wait: Wait = { offset, onProgress, progress: '', poll: undefined, sinceMs: this.#client.runtime.clock.monotonic(), end }
-      this.#unpolled.add(wait)
-      this.#schedule()
+      const order = typeof job === 'number' ? job : orderOfJob(parseJobId(job))
+      const wait: Wait = { job, order, onProgress, progress: '', sinceMs: this.#client.runtime.clock.monotonic(), end }
+      this.#polls.add(wait)
       if (signal?.aborted) onAbort()
       else signal?.addEventListener('abort', onAbort, { once: true })
     })
   }
 
   /** Never rejects. */
-  #checkGroup(offset: number): Promise<string | undefined> {
-    const request = { ...this.#queue, offsets: [offset], maxWaitMs: 0, finishedOnly: false }
+  #checkGroup(key: JobKey): Promise<string | undefined> {
+    const request = { ...this.#queue, ...selectJobs([key]), maxWaitMs: 0, finishedOnly: false }
     this.#groupWarning ??= this.#client.call('describeJobs', request).then(
       ({ jobs: [job] }) => {
         // A worker may start at any time, so only the absence of a warning stays valid.
@@ -127,52 +115,12 @@ export class JobPolls {
     return this.#groupWarning
   }
 
-  #timedOut(offset: number, timeoutMs: number): TidemarkError {
-    const { topic, partition } = this.#queue
-    return new TidemarkError(
-      'REQUEST_TIMED_OUT',
-      `the job ${topic}-${partition} at offset ${offset} has not finished within ${formatDuration(timeoutMs)}`,
-    )
+  #timedOut(job: JobKey, timeoutMs: number): TidemarkError {
+    const name = nameOfJob(typeof job === 'string' ? job : { ...this.#queue, offset: job })
+    return new TidemarkError('REQUEST_TIMED_OUT', `the job ${name} has not finished within ${formatDuration(timeoutMs)}`)
   }
 
-  #remove(wait: Wait): void {
-    const { poll } = wait
-    this.#unpolled.delete(wait)
-    poll?.waits.delete(wait)
-    if (poll?.waits.size === 0) this.#retire(poll)
-  }
-
-  /** Ends a poll, and schedules another one for its remaining waits. */
-  #retire(poll: Poll): void {
-    if (this.#polls.delete(poll)) poll.abort.abort()
-    for (const wait of poll.waits) {
-      wait.poll = undefined
-      this.#unpolled.add(wait)
-    }
-    poll.waits.clear()
-    this.#schedule()
-  }
-
-  #schedule(): void {
-    if (this.#isScheduled) return
-    this.#isScheduled = true
-    this.#client.runtime.timers.nextTurn(() => {
-      const partial = [...this.#polls].filter(({ waits }) => waits.size < DESCRIBED_JOBS_MAX / 2)
-      if (this.#unpolled.size > 0 && partial.length >= PARTIAL_POLLS_MAX) for (const poll of partial) this.#retire(poll)
-      const waits = [...this.#unpolled].sort((a, b) => a.offset - b.offset)
-      this.#unpolled.clear()
-      this.#isScheduled = false
-      for (let at = 0; at < waits.length; at += DESCRIBED_JOBS_MAX) void this.#poll(waits.slice(at, at + DESCRIBED_JOBS_MAX))
-      if (this.#polls.size === 0) this.#onIdle()
-    })
-  }
-
-  /** Never rejects. */
-  async #poll(waits: readonly Wait[]): Promise<void> {
-    const poll: Poll = { waits: new Set(waits), abort: new AbortController() }
-    const { signal } = poll.abort
-    for (const wait of waits) wait.poll = poll
-    this.#polls.add(poll)
+  async #poll(waits: readonly Wait[], signal: AbortSignal): Promise<(wait: Wait) => void> {
     const wantsProgress = waits.some(({ onProgress }) => onProgress !== undefined)
     // A short poll is much cheaper than a long one, and enough for a quick job.
     const recentMs = this.#client.runtime.clock.monotonic() - STREAMED_WAIT_MS_MAX / 2
@@ -181,21 +129,24 @@ export class JobPolls {
       : waits.some(({ sinceMs }) => sinceMs > recentMs)
         ? STREAMED_WAIT_MS_MAX
         : MAX_WAIT_MS
-    const request = { ...this.#queue, offsets: waits.map(({ offset }) => offset), maxWaitMs, finishedOnly: !wantsProgress }
+    const request = { ...this.#queue, ...selectJobs(waits.map(({ job }) => job)), maxWaitMs, finishedOnly: !wantsProgress }
     const timeoutMs = maxWaitMs + RESPONSE_GRACE_MS
     try {
       const { jobs } = await this.#client.call('describeJobs', request, { timeoutMs, attemptTimeoutMs: timeoutMs, signal })
-      // The call is over, so `#retire` has nothing to abort.
-      this.#polls.delete(poll)
-      const byOffset = new Map(jobs.map((job) => [job.offset, job]))
-      for (const wait of [...poll.waits]) deliver(wait, byOffset.get(wait.offset))
+      const byKey = new Map(jobs.map((job) => [job.id ?? job.offset, job]))
+      return (wait) => deliver(wait, byKey.get(wait.job))
     } catch (caught) {
       const error = TidemarkError.from(caught)
       // An outage does not end a wait, because the job survives it.
-      if (!error.retriable) for (const wait of [...poll.waits]) wait.end({ error })
+      return (wait) => error.retriable || wait.end({ error })
     }
-    this.#retire(poll)
   }
+}
+
+/** The fields of a `DescribeJobs` request that select these jobs. */
+export function selectJobs(jobs: readonly JobKey[]): Pick<DescribeJobsRequest, 'offsets' | 'byId'> {
+  const ids = jobs.filter((job) => typeof job === 'string')
+  return { offsets: jobs.filter((job) => typeof job === 'number'), byId: ids.length === 0 ? undefined : { ids } }
 }
 
 function deliver(wait: Wait, status: JobStatus | undefined): void {

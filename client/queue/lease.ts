@@ -2,6 +2,7 @@
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { JobOutcome, JobTransaction } from '../../protocol/gen/tidemark/v1/queues.ts'
+import type { JobHeaders } from '../../protocol/job-headers.ts'
 import type { Operation } from '../tracing/operation.ts'
 
 export class Lease {
@@ -20,6 +21,8 @@ export class Lease {
   /** `waiting`: prefetched and not started yet. `running`: being processed. `ended`: settled, released or lost. */
   state: 'waiting' | 'running' | 'ended' = 'waiting'
   isAutoExtended = true
+  /** The options in the record's headers, once they have been parsed. */
+  options: JobHeaders | undefined
   /** An extension request is in flight. */
   isExtending = false
   /** The job is being acknowledged in a transaction, so the node may end the lease because that has committed. */

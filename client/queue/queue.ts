@@ -5,7 +5,9 @@ import { warnIfScalar } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type Codec, type CodecLike, codecOf, type ReadTopic, refOf, type TopicRef } from '../topic.ts'
-import { JobClient, type JobId, type JobStatus, type ResultOptions } from './job-client.ts'
+import type { Addable, AddOptions } from './add-types.ts'
+import { type AdderHost, ADDERS, JobAdder } from './job-adder.ts'
+import { JOB_CLIENTS, JobClient, type JobId, type JobStatus, type ResultOptions } from './job-client.ts'
 import { ReceiveSession } from './receive-session.ts'
 import { checkQueue, receiveSettings, workSettings } from './settings.ts'
 import type { Job, JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, TransactionalJobHandler, WorkOptions } from './types.ts'
@@ -19,7 +21,7 @@ export interface QueueSession {
 }
 
 /** The callbacks through which a queue uses the `Tidemark` client that created it. */
-export interface QueueHost {
+export interface QueueHost extends AdderHost {
   readonly opened: (session: QueueSession) => void
 }
 
@@ -33,6 +35,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
   readonly #host: QueueHost
   readonly #results: Codec<unknown, unknown> | undefined
   readonly #jobs: JobClient<Result>
+  readonly #adder: JobAdder
 
   constructor(client: ClusterClient, topic: ReadTopic<K, V>, options: QueueOptions, host: QueueHost) {
     this.#client = client
@@ -42,7 +45,10 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     this.#host = host
     const codec = codecOf(options.results as CodecLike<Result> | undefined)
     this.#results = options.results === undefined ? undefined : codec
-    this.#jobs = new JobClient(client, { topic: this.#ref.name, group: options.group }, codec)
+    this.#jobs = new JobClient(client, { topic: this.#ref.name, group: options.group }, codec, options.results !== undefined)
+    this.#adder = new JobAdder(client, this.#ref as TopicRef<unknown, unknown>, options.group, host)
+    ADDERS.set(this, this.#adder)
+    JOB_CLIENTS.set(this, this.#jobs)
   }
 
   /** The id of the group. */
@@ -111,8 +117,14 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     return this.#client.tracing.trace(job, this.group, work)
   }
 
-  /** Returns the state of a job, with its progress or its result. `job` is the receipt of `send`, or a partition and an offset. */
-  status(job: JobId, options: { readonly signal?: AbortSignal } = {}): Promise<JobStatus<Result>> {
+  /** Adds a job, and resolves with its id once it is durable. The id is a URL-safe string for `status`, `result`, `cancel` and `after`. */
+  add(value: Addable<V> | null, options?: AddOptions<Addable<K>>): Promise<string>
+  add(value: unknown, options: AddOptions = {}, ...extra: unknown[]): Promise<string> {
+    return this.#adder.add(value, options, extra)
+  }
+
+  /** Returns the state of a job, with its progress or its result. `job` is an id, the receipt of `send`, or a partition and an offset. */
+  status(job: JobId | string, options: { readonly signal?: AbortSignal } = {}): Promise<JobStatus<Result>> {
     return this.#jobs.status(job, options)
   }
 
@@ -120,7 +132,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
    * Waits until a job has finished, and resolves with its result. Rejects with `JOB_FAILED`, `JOB_CANCELLED`, `JOB_SUPERSEDED`,
    * `RESULT_EXPIRED` or `RESULT_NOT_RECORDED` if there is none, and with `REQUEST_TIMED_OUT` after `timeout`.
    */
-  result(job: JobId, options: ResultOptions = {}): Promise<Result> {
+  result(job: JobId | string, options: ResultOptions = {}): Promise<Result> {
     return this.#jobs.result(job, options)
   }
 
@@ -128,7 +140,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
    * Cancels a job: it is not delivered again, and the signal of a running handler aborts. Resolves with false if the job had already
    * finished in another way. Warns if the group has no workers on the topic, because its name may be mistyped.
    */
-  cancel(job: JobId, options: Pick<ResultOptions, 'onWarning' | 'signal'> = {}): Promise<boolean> {
+  cancel(job: JobId | string, options: Pick<ResultOptions, 'onWarning' | 'signal'> = {}): Promise<boolean> {
     return this.#jobs.cancel(job, options)
   }
 

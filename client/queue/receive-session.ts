@@ -8,6 +8,7 @@ import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
 import { AckEnlistment } from './ack-enlistment.ts'
+import { addOptionMembers } from './job-members.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { leaseMs, pauseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
@@ -95,7 +96,8 @@ export class ReceiveSession<K, V> {
         const message = await decodeRecord(this.#ref, lease.partition, lease.record)
         lease.isAutoExtended = false
         this.#unsettled.add(lease)
-        return Object.assign(message, this.#jobMethods(lease))
+        addOptionMembers(message, lease, this.#queue)
+        return Object.assign(message, this.#jobMethods(lease)) as ReceivedJob<K, V, unknown> & Enlistable
       } catch (error) {
         this.#worker.warnings.failed(lease, error)
         await this.#worker.settle(lease, JobOutcome.REJECT, { reason: reasonOf(error) })

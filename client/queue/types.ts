@@ -8,6 +8,8 @@ import type { Message } from '../types.ts'
 export interface Job<K, V> extends Message<K, V> {
   /** The delivery count: 1 for the first delivery. */
   readonly attempt: number
+  /** The id that `add` has returned. Absent if the record was sent in another way, or was redriven. */
+  readonly id?: string
 }
 
 /** A job that this worker is processing. */
@@ -17,6 +19,10 @@ export interface RunningJob<K, V> extends Job<K, V> {
    * the queue's `results` option.
    */
   progress(progress: unknown): void
+  /** The ids of the job's dependencies, grouped by queue. */
+  readonly after: readonly string[]
+  /** The results of the dependencies in `queue`, in the order of the `after` option. Rejects like `queue.result` if one has none. */
+  resultsOf<Result>(queue: { result(job: string): Promise<Result> }): Promise<Result[]>
 }
 
 /** A job from `receive`. The application must settle it once, with `ack`, `retry`, `reject` or `release`, or with `tx.ack`. */

@@ -11,6 +11,7 @@ import type { TopicRef } from '../topic.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
 import type { JobCommitter } from './job-committer.ts'
+import { addOptionMembers } from './job-members.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { RateLimited } from './rate-limited.ts'
@@ -193,6 +194,7 @@ export class WorkSession<K, V> {
         job = Object.assign(await decodeRecord(this.#ref, partition, record), { attempt }) as RunningJob<K, V>
         // Not enumerable, so that a job still compares, logs and clones as plain data.
         Object.defineProperty(job, 'progress', { value: (progress: unknown) => this.#worker.report(lease, progress) })
+        addOptionMembers(job, lease, this.#settings)
       } catch (error) {
         const stored = new StoredMessage(this.#ref.name, partition, record, record.key, record.value)
         this.#settleFailure(lease, Object.assign(stored, { attempt }), JobOutcome.REJECT, error)

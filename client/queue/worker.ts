@@ -25,6 +25,7 @@ import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import { partitionError } from '../leader-calls.ts'
 import { backoffMs, cancelled, waitAtMost, withRetries } from '../../protocol/retry.ts'
 import type { Codec } from '../topic.ts'
+import { hasBecomeOverdue } from './job-members.ts'
 import { encodeProgress, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
 import { type InFlightRequest, QueuePartition } from './queue-partition.ts'
@@ -155,6 +156,8 @@ export class Worker {
 
   /** Marks a job as started. Returns false if it must not start, because it was released or its lease may have expired. */
   begin(lease: Lease): boolean {
+    // The queue finishes an overdue job when it is released.
+    if (lease.state === 'waiting' && hasBecomeOverdue(lease, this.#settings.topic, this.#client.runtime.clock)) this.release(lease)
     if (lease.state !== 'waiting' || !this.holds(lease)) return false
     lease.state = 'running'
     return true

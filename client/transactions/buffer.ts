@@ -3,6 +3,8 @@ import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import { type EncodedRecord, encodeRecord, isEncoded, isMany, withOwnBytes } from '../producer/record-encoding.ts'
+import type { AddOptions } from '../queue/add-types.ts'
+import { ADDERS } from '../queue/job-adder.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
 import { type Enlistable, isEnlistable } from './enlistment.ts'
@@ -35,6 +37,7 @@ export class TransactionBuffer implements Transaction {
   #pending: Promise<void> | undefined
   #failure: TidemarkError | undefined
   #isClosed = false
+  #jobIds: Set<string> | undefined
 
   /** Without `sendAhead`, exceeding `limitBytes` fails the transaction. */
   constructor(client: ClusterClient, limitBytes: number, sendAhead?: SendAhead) {
@@ -91,20 +94,48 @@ export class TransactionBuffer implements Transaction {
       const given = isMany(records) ? records : [records]
       if (given.some(({ delay, deliverAt }) => delay !== undefined || deliverAt !== undefined))
         throw new TidemarkError('USAGE', `a record for ${ref.name} has delay or deliverAt, which a transaction does not support`)
-      const { runtime, tracing } = this.#client
-      const nowMs = runtime.clock.now()
+      const nowMs = this.#client.runtime.clock.now()
       const encoded = withOwnBytes(
         given.map((record) => encodeRecord(ref, record, nowMs)),
         given,
       )
-      if (!tracing.tracesSends) return this.#submit(ref.name, encoded)
-      const { operation, records: traced } = tracing.startSend(ref.name, encoded)
-      const submitted = operation.announce(() => this.#submit(ref.name, traced))
-      operation.follow(submitted).catch(() => {})
-      return submitted
+      return this.#submitTraced(ref.name, encoded)
     } catch (error) {
       return this.#track(Promise.reject(this.#fail(error)))
     }
+  }
+
+  add(queue: object, value: unknown, options: AddOptions = {}, ...extra: unknown[]): Promise<string> {
+    if (this.#isClosed) return Promise.reject(closedError())
+    const added = this.#addJob(queue, value, options, extra)
+    // The result may be ignored, because `fill` also reports its rejection.
+    added.catch(() => {})
+    return added
+  }
+
+  async #addJob(queue: object, value: unknown, options: AddOptions, extra: readonly unknown[]): Promise<string> {
+    try {
+      if (this.#failure !== undefined) throw this.#failure
+      const adder = ADDERS.get(queue)
+      if (adder === undefined) throw new TidemarkError('USAGE', 'the first argument of tx.add must be a queue from tm.queue()')
+      this.#jobIds ??= new Set()
+      const { topic, built } = adder.forTransaction(value, options, extra, this.#jobIds)
+      await this.#submitTraced(topic, [built.then(({ record }) => record)])
+      const { id } = await built
+      this.#jobIds.add(id)
+      return id
+    } catch (error) {
+      throw this.#fail(error)
+    }
+  }
+
+  #submitTraced(topic: string, encoded: readonly (EncodedRecord | Promise<EncodedRecord>)[]): Promise<void> {
+    const { tracing } = this.#client
+    if (!tracing.tracesSends) return this.#submit(topic, encoded)
+    const { operation, records: traced } = tracing.startSend(topic, encoded)
+    const submitted = operation.announce(() => this.#submit(topic, traced))
+    operation.follow(submitted).catch(() => {})
+    return submitted
   }
 
   /** Adds the records after those of all earlier sends. Never throws. */

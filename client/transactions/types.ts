@@ -2,6 +2,7 @@
 import type { CompressionName } from '../../protocol/compression.ts'
 import type { Duration, Size } from '../../protocol/units.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
+import type { AddOptions, JobTarget } from '../queue/add-types.ts'
 import type { WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
 
@@ -21,6 +22,12 @@ export interface Transaction {
     topic: WrittenTopic<K, V>,
     records: TransactionRecord<NoInfer<K>, NoInfer<V>> | readonly TransactionRecord<NoInfer<K>, NoInfer<V>>[],
   ): Promise<void>
+  /** Adds a job to a queue, and resolves with its id. Later jobs of the transaction can depend on it. It exists once the transaction commits. */
+  add<K, V>(
+    queue: JobTarget<K, V>,
+    value: NoInfer<V> | null,
+    options?: Omit<AddOptions<NoInfer<K>>, 'delay' | 'deliverAt'>,
+  ): Promise<string>
   /**
    * Acknowledges a job from a queue, or commits the offset of a message or batch from a consumer group, as part of the transaction. The
    * offset also covers all earlier messages of the partition. The consumer needs `commit: 'manual'`, which is the default of the iterator.

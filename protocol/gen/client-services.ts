@@ -41,7 +41,7 @@ export const CLIENT_SERVICES = {
     load: async (): Promise<typeof GroupsService> => (await import('./tidemark/v1/groups.ts')).GroupsService,
   },
   Jobs: {
-    calls: ['describeJobs', 'cancelJob'],
+    calls: ['describeJobs', 'cancelJob', 'prepareJobs'],
     streams: [],
     load: async (): Promise<typeof JobsService> => (await import('./tidemark/v1/jobs.ts')).JobsService,
   },

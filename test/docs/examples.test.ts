@@ -27,6 +27,7 @@ const PAGES = [
   'docs/testing.md',
   'docs/tasks.md',
   'docs/filters.md',
+  'docs/jobs.md',
   'docs/tracing.md',
   'docs/declarative-configuration.md',
   'docs/offset-stores.md',

@@ -2,17 +2,24 @@
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { parseJobId } from '../../../protocol/job-ids.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
-import { validateGroupId } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { LONG_POLL_GRACE_MS, type Router } from '../../records/router.ts'
 import type { Queues } from '../queues.ts'
-import type { JobQuery } from '../results/job-requests.ts'
-import { isFinal, type JobStatus } from '../results/job-status.ts'
+import {
+  type CancelJobRequest,
+  checkNotDeleted,
+  type DescribeJobsRequest,
+  placeOf,
+  type QueuePartition,
+  type RemoteJobStatus,
+} from '../results/job-queries.ts'
+import { hasEnded, type JobStatus } from '../results/job-status.ts'
+import { type JobDependencyDeps, withDependencies } from './job-dependencies.ts'
 import { workPermissions } from './queues.ts'
 import { type UnknownGroupDeps, unknownGroupWarning } from './unknown-group.ts'
 
@@ -22,29 +29,8 @@ export type JobStatusDeps = Pick<
 > & {
   readonly queues: Queues
   readonly router: Router<RemoteJobStatus>
-} & UnknownGroupDeps
-
-/** The job operations of a coordinator on another node. */
-export interface RemoteJobStatus {
-  describeJobs(request: DescribeJobsRequest): Promise<readonly JobStatus[]>
-  cancelJob(request: CancelJobRequest): Promise<JobStatus>
-}
-
-interface QueuePartition {
-  readonly group: string
-  readonly topic: string
-  readonly partition: number
-}
-
-export interface DescribeJobsRequest extends QueuePartition {
-  readonly offsets: readonly number[]
-  readonly maxWaitMs: number
-  readonly finishedOnly: boolean
-}
-
-export interface CancelJobRequest extends QueuePartition {
-  readonly offset: number
-}
+} & UnknownGroupDeps &
+  JobDependencyDeps
 
 const CANCEL_TIMEOUT_MS = 15_000
 
@@ -65,20 +51,17 @@ export async function describeJobs(
   const permissions = describePermissions(request)
   broker.checkServing()
   authorize(context.access, permissions)
-  checkCount('offsets', request.offsets.length, DESCRIBED_JOBS_MAX)
+  const ids = request.byId?.ids ?? []
+  const count = request.offsets.length + ids.length
+  checkCount('offsets', count, request.listsDependencies === true ? 1 : DESCRIBED_JOBS_MAX)
   checkAllNodesSupport(broker.view.image, 'job-results')
-  if (request.offsets.length === 0) return []
-  const query = await queryOf(
-    broker,
-    request,
-    [...new Set(request.offsets)].sort((a, b) => a - b),
-  )
+  checkIds(broker, request, ids)
+  if (count === 0) return []
+  const query = await placeOf(broker, request)
   const check = (): void => {
     broker.checkServing()
     authorize(context.access, permissions)
-    // The offsets would identify other jobs in a new topic with the same name.
-    if (broker.view.image.topics.get(request.topic)?.topicId !== query.source.topicId)
-      throw invalidRequest(`topic ${request.topic} was deleted, and its jobs with it`, 'UNKNOWN_TOPIC')
+    checkNotDeleted(broker, query)
   }
   const waitMs = Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs)
   const untilMs = runtime.clock.monotonic() + waitMs
@@ -88,10 +71,12 @@ export async function describeJobs(
       const retryAfterMs = quotas.waitMs('consumer_byte_rate', context)
       throw new TidemarkError('BUSY', 'the client has exceeded its consumer_byte_rate quota', { retryAfterMs })
     }
-    const jobs = await queues.jobs.describe(query, { untilMs, signal: context.signal, check })
+    let jobs = await queues.jobs.describe(query, request, { untilMs, signal: context.signal, check })
     const bytes = jobs.reduce((sum, { result }) => sum + (result?.length ?? 0), 0)
     quotas.count('consumer_byte_rate', context, bytes)
-    if (request.finishedOnly) return jobs.filter((job) => isFinal(job) || job.state === 'unknown')
+    if (request.finishedOnly) return jobs.filter((job) => hasEnded(job) || (request.omitsResults === true && job.duplicateOf !== undefined))
+    if (request.listsDependencies === true) jobs = await Promise.all(jobs.map((job) => withDependencies(context, broker, query, job)))
+    if (request.omitsResults === true) return jobs
     const warning = await unknownGroupWarning(context.access, broker, query)
     return warning === undefined ? jobs : jobs.map((job) => ({ ...job, warning }))
   }
@@ -114,9 +99,10 @@ export async function cancelJob(context: RequestContext, broker: JobStatusDeps, 
   const permissions = workPermissions(request)
   broker.checkServing()
   authorize(context.access, permissions)
-  const query = await queryOf(broker, request, [request.offset] as const)
+  checkIds(broker, request, request.id === undefined ? [] : [request.id])
+  const query = await placeOf(broker, request)
   context.access.checkCompanion('results', request)
-  await enableFeature(broker, 'job-results', context.signal)
+  await enableFeature(broker, request.id === undefined ? 'job-results' : 'job-options', context.signal)
   return router.toLeader(context, await queues.coordinatorOf(query.queueId), {
     kind: 'idempotent',
     permissions,
@@ -124,22 +110,17 @@ export async function cancelJob(context: RequestContext, broker: JobStatusDeps, 
     retryMs: router.failoverMs,
     local: async () => {
       const warning = await unknownGroupWarning(context.access, broker, query)
-      return { ...(await queues.cancelJob(query)), result: null, warning }
+      return { ...(await queues.jobs.cancel(query, request)), result: null, warning }
     },
     remote: (node) => node.cancelJob(request),
   })
 }
 
-async function queryOf<Offsets extends readonly number[]>(
-  { catchUp, view }: JobStatusDeps,
-  { group, topic, partition }: QueuePartition,
-  offsets: Offsets,
-): Promise<JobQuery & { readonly offsets: Offsets }> {
-  validateGroupId(group)
-  if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and has no queues`)
-  if (view.image.topics.get(topic)?.partitions[partition] === undefined) await catchUp.ensurePartitions(topic, [{ partition }])
-  const source = view.image.topics.get(topic)
-  if (source === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
-  if (source.partitions[partition] === undefined) throw invalidRequest(`topic ${topic} has no partition ${partition}`, 'UNKNOWN_PARTITION')
-  return { source, queueId: { group, topicId: source.topicId, partition }, offsets }
+function checkIds({ view }: JobStatusDeps, { topic, group, partition }: QueuePartition, ids: readonly string[]): void {
+  if (ids.length > 0) checkAllNodesSupport(view.image, 'job-options')
+  for (const id of ids) {
+    const job = parseJobId(id)
+    if (job.topic !== topic || job.group !== group || job.partition !== partition)
+      throw invalidRequest(`the job ${id} is not in the queue of group ${group} on ${topic}-${partition}`)
+  }
 }

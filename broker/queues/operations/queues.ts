@@ -121,7 +121,7 @@ export function work(
     }
     const maxBytes = Math.min(jobRequest.maxBytes, memory.responseBytesMax, quotaBytes)
     pending = queue.submit(
-      { ...jobRequest, wanted: { ...jobRequest.wanted, ...(quotaBytes === 0 && { max: 0 }) }, maxBytes, check },
+      { ...jobRequest, wanted: { ...jobRequest.wanted, ...(quotaBytes === 0 && { max: 0 }) }, maxBytes, check, access: caller.access },
       (response) => {
         if (TidemarkError.is(response)) return done(response)
         memory.take(response.bytes)

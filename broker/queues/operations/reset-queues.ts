@@ -1,7 +1,7 @@
 /** Resets and deletes queues. Any node handles the request, and calls the partition leaders and the coordinators. */
 
 import { enableFeature } from '../../../controller/enable-feature.ts'
-import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { checkAllNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
@@ -17,6 +17,7 @@ import { THIS_NODE } from '../../records/router.ts'
 import type { QueueSummary } from '../coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues } from '../list-queues.ts'
+import { OPTIONS_PARTITION } from '../options/option-state.ts'
 import { callShared, hasPolicies } from '../policies/shared-calls.ts'
 import { SHARED_PARTITION } from '../policies/shared-state.ts'
 import type { QueueId } from '../queue-state.ts'
@@ -147,6 +148,13 @@ export async function checkDeletable(broker: ResetQueuesDeps, found: FoundQueue)
   if (broker.view.image.pushes.get(group)?.topic === topic)
     throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${group}; delete the webhook first`, { outcome: 'failed' })
   await checkUnused(broker, found)
+  const { router, queues } = broker
+  // Deleting the queue forgets its outcomes, so jobs that depend on them would wait forever.
+  for (const hold of await router.retry(THIS_NODE, router.failoverMs, () => queues.holds.of(found))) {
+    if (hold.topicId === found.topicId && hold.group === group) continue
+    if ((await listQueues(broker, hold, router.failoverMs)).some(({ blocked = 0 }) => blocked > 0))
+      throw inUse(found, 'may have jobs on which blocked jobs of another queue depend; let those finish, or purge this queue to fail them')
+  }
 }
 
 /** Throws `NON_EMPTY_GROUP` if the queue has jobs in progress or waiting workers. */
@@ -162,6 +170,7 @@ async function checkUnused(broker: ResetQueuesDeps, found: FoundQueue): Promise<
 export async function removeQueue(context: RequestContext, broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
   // Delete the shared state first. Without partitions, the queue would not be found when a failed request is repeated.
   if (hasPolicies(broker)) await change(context, broker, found, SHARED_PARTITION, undefined)
+  if (broker.view.image.featureLevel >= levelOf('job-options')) await change(context, broker, found, OPTIONS_PARTITION, undefined)
   if (found.queues.some(({ filter = [] }) => filter.length > 0)) await refreshAll(broker, found)
   await changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
 }
@@ -262,7 +271,7 @@ async function change(
     local: () => queues.coordinator.reset(topic, queueId, offset),
     remote: (node) => node.resetQueue(topic, queueId, offset),
   })
-  if (partition === SHARED_PARTITION) return
+  if (partition < 0) return
   await refresh(broker, topic, queueId).catch((error: unknown) => {
     throw withOutcome(TidemarkError.from(error), 'indeterminate')
   })

@@ -210,6 +210,7 @@ class ShareFetch implements PendingShareFetch {
         takesBatches: true,
         takesRest,
         check: () => this.#authorize(at),
+        access: this.#context.access,
       },
       (response) => {
         const lost = this.#results[at]?.lost ?? []

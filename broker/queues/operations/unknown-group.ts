@@ -8,7 +8,7 @@ import type { Access } from '../../access/access.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { QueueSummary } from '../coordinator.ts'
 import { type ListQueuesDeps, listQueues } from '../list-queues.ts'
-import type { JobQuery } from '../results/job-requests.ts'
+import type { QueuePlace } from '../results/job-queries.ts'
 
 export type UnknownGroupDeps = ListQueuesDeps & Pick<NodeServices, 'runtime'>
 
@@ -19,7 +19,7 @@ const LIST_MS = 2000
 export async function unknownGroupWarning(
   access: Access,
   broker: UnknownGroupDeps,
-  { source, queueId }: JobQuery,
+  { source, queueId }: QueuePlace,
 ): Promise<string | undefined> {
   const { group, topicId } = queueId
   if ((await broker.queues.coordinator.peek(queueId, 0)).nextOffset !== undefined) return undefined

@@ -6,6 +6,7 @@
  */
 import type { Draft } from '../draft.ts'
 import type { ScannedJob, ScannedRange } from '../intake.ts'
+import { withOptions } from '../options/option-decisions.ts'
 import { type Job, NEW_JOB } from '../queue-state.ts'
 import type { RoundPolicy } from '../round.ts'
 import { latestKeyOf, SUPERSEDING_BLOCKS_MAX, supersede } from './latest.ts'
@@ -40,7 +41,10 @@ export function recheck(draft: Draft, range: ScannedRange, logStartOffset: numbe
       next = record.offset
       break
     }
-    const job = draft.job(record.offset)
+    let job = draft.job(record.offset)
+    // A restored job has lost its options.
+    if (isAfterLoss && job?.state === 'ready' && job.options === undefined && record.options !== undefined)
+      draft.set(record.offset, (job = withOptions(draft, job, record.options)))
     if (job !== undefined) addKey(draft, record, job)
     else if (isAfterLoss) moveRestored(draft, record)
   }
@@ -60,11 +64,11 @@ function addKey(draft: Draft, { offset, key, digest }: ScannedJob, job: Job): vo
 }
 
 /** Moves a restored job (see `restoreSuperseded`) to a newer record of its key, which had been superseded too. */
-function moveRestored(draft: Draft, { offset, key, digest }: ScannedJob): void {
+function moveRestored(draft: Draft, { offset, key, digest, options }: ScannedJob): void {
   if (digest === undefined || offset >= (draft.backlogs.get(key)?.offset ?? Number.POSITIVE_INFINITY)) return
   const newest = draft.offsetsOfDigest(digest).at(-1)
   if (newest === undefined || newest > offset || draft.job(newest)?.state !== 'ready') return
-  draft.set(offset, { ...NEW_JOB, key, latest: latestKeyOf(digest, offset) })
+  draft.set(offset, withOptions(draft, { ...NEW_JOB, key, latest: latestKeyOf(digest, offset) }, options))
   draft.totals.superseded--
   supersede(draft, digest)
 }

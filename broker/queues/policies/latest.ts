@@ -4,6 +4,7 @@
  * Keys are compared by their digest (`Job.latest`). The 32-bit hash in `Job.key` only orders jobs, where a collision costs time but no job.
  */
 import type { Draft } from '../draft.ts'
+import { isBlocked } from '../options/option-state.ts'
 import { type Job, type LatestKey, NEW_JOB } from '../queue-state.ts'
 
 /**
@@ -25,6 +26,7 @@ export function replacesJob(draft: Draft, digest: string | undefined): boolean {
 /** Finishes the waiting jobs of a key, except its newest job. */
 export function supersede(draft: Draft, digest: string): void {
   const offsets = draft.offsetsOfDigest(digest)
+  while (offsets.length > 0 && !maySupersede(draft.job(offsets.at(-1) as number) as Job)) offsets.pop()
   const newest = offsets.pop()
   if (newest === undefined) return
   for (const offset of offsets) {
@@ -38,6 +40,11 @@ export function supersede(draft: Draft, digest: string): void {
     const inherited = { firstOffset: Math.min(firstOffset, older.firstOffset), rank: attempts === 0 ? Math.min(rank, older.rank) : rank }
     draft.set(newest, { ...job, latest: { digest, ...inherited } })
   }
+}
+
+/** A job supersedes none while it may depend on them, or if it has failed without running. */
+function maySupersede(job: Job): boolean {
+  return !isBlocked(job) && (job.state !== 'dead' || job.attempts > 0)
 }
 
 /** Supersedes the jobs that are waiting again after a retry, a release or a lease expiry, if their key has a newer job. */

@@ -1,6 +1,8 @@
 /** The state changes that move outcomes to the results topic, and that drop the index entries of expired ones. Pure. */
+import { isTimedToken } from '../../../protocol/job-ids.ts'
 import type { QueueRecord, QueueState } from '../queue-state.ts'
 import { endIndexOf, PAGE_OFFSETS, pageOf, withEntries } from './index-page.ts'
+import { withTokens } from './page-tokens.ts'
 import { type JobOutcome, type ResultRecord, type ResultsLocation, sizeOfOutcome } from './result-state.ts'
 
 /** One archiving step ends with the slot that reaches one of these limits. They keep its state change within one batch. */
@@ -62,13 +64,26 @@ export function indexStep(state: QueueState, step: ArchiveStep, positions: reado
     const position = positions[at]
     if (position !== undefined && present.has(outcome)) written.set(outcome, position)
   }
-  const entries = [...written]
-    .map(([{ offset }, position]) => [offset, position] as const)
-    .filter(([offset, position]) => results.positionOf(offset) !== position)
-  const byPage = [...Map.groupBy(entries, ([offset]) => pageOf(offset))]
-  const records = byPage
-    .slice(0, STEP_PAGES)
-    .map(([page, added]): ResultRecord => ({ kind: 'result-page', page, value: withEntries(results.pages.get(page), added) }))
+  const entries = [...written].filter(([{ offset }, position]) => results.positionOf(offset) !== position)
+  const byPage = [...Map.groupBy(entries, ([{ offset }]) => pageOf(offset))]
+  const records = byPage.slice(0, STEP_PAGES).map(([page, added]): ResultRecord => {
+    const before = results.pages.get(page)
+    const tokens = withTokens(
+      before?.tokens,
+      added.flatMap(([{ offset, token }]) => (isTimedToken(token) ? [[offset, token] as const] : [])),
+    )
+    return {
+      kind: 'result-page',
+      page,
+      value: {
+        ...withEntries(
+          before,
+          added.map(([{ offset }, position]) => [offset, position]),
+        ),
+        tokens,
+      },
+    }
+  })
   for (const [slot, stored] of byPage.length <= STEP_PAGES ? slots : []) {
     const kept = stored.filter((outcome) => !written.has(outcome) && isValid(state, outcome))
     if (kept.length === stored.length) continue

@@ -13,6 +13,14 @@ export interface IndexPage {
   readonly end: number
   /** Three numbers per run, sorted by job: the first job's index in the page, the number of jobs, and the first position minus `base`. */
   readonly runs: Float64Array
+  readonly tokens?: PageTokens | undefined
+}
+
+/** See `page-tokens.ts`, and `QueuePageTokens` for the fields. */
+export interface PageTokens {
+  readonly fromMs: number
+  readonly toMs: number
+  readonly entries: Uint32Array
 }
 
 export function pageOf(offset: number): number {
@@ -67,7 +75,8 @@ export function withEntries(page: IndexPage | undefined, entries: Iterable<reado
 /** Returns the page without the jobs from `index` on, or null if none remains. */
 export function truncatePage(page: IndexPage, index: number): IndexPage | null {
   const kept = [...entriesOf(page)].filter(([other]) => other < index)
-  return kept.length === 0 ? null : withEntries(undefined, kept)
+  const tokens = page.tokens && { ...page.tokens, entries: page.tokens.entries.filter((entry) => entry % PAGE_OFFSETS < index) }
+  return kept.length === 0 ? null : { ...withEntries(undefined, kept), tokens }
 }
 
 function* entriesOf({ base, runs }: IndexPage): Generator<[index: number, position: number]> {

@@ -11,7 +11,18 @@ import type { QueueCoordinator } from '../coordinator.ts'
 import { hashOf } from '../job-reader.ts'
 import type { LiveQueue } from '../live-queue.ts'
 import type { QueueId } from '../queue-state.ts'
-import { cancelJob, isFinal, type JobLookup, type JobStatus, lookUpJob, lostStatus, plainStatus, statusOfOutcome } from './job-status.ts'
+import {
+  cancelJob,
+  hasEnded,
+  isFinal,
+  type JobLookup,
+  type JobStatus,
+  lookUpJob,
+  lostStatus,
+  plainStatus,
+  sizeOfStatus,
+  statusOfOutcome,
+} from './job-status.ts'
 import type { JobWaiter } from './job-watch.ts'
 import type { ResultsLocation } from './result-state.ts'
 import type { ResultsTopic, ResultsTopicDeps } from './results-topic.ts'
@@ -19,7 +30,7 @@ import type { ResultsTopic, ResultsTopicDeps } from './results-topic.ts'
 export type JobRequestsDeps = ResultsTopicDeps & Pick<PartitionServices, 'purgatory'>
 
 /** A response ends before the result that would exceed this size, so that it fits the default message limit of gRPC clients. */
-const RESPONSE_BYTES = 3 * 1024 * 1024
+export const RESPONSE_BYTES = 3 * 1024 * 1024
 
 /** How often a wait checks whether a queue that does not exist has been created. */
 const MISSING_QUEUE_POLL_MS = 100
@@ -29,6 +40,7 @@ export interface JobQuery {
   readonly queueId: QueueId
   /** Sorted, without duplicates. */
   readonly offsets: readonly number[]
+  readonly omitsResults?: boolean | undefined
 }
 
 export interface WaitOptions {
@@ -79,13 +91,13 @@ export class JobRequests {
         return plainStatus(job.offset, job.offset < startOffset ? 'finished' : 'unknown')
       })
       const isOver = wait.signal.aborted || this.#broker.runtime.clock.monotonic() >= wait.untilMs
-      if (isOver || known.some((job) => isFinal(job) || job.state === 'unknown')) return this.#resolve(query, { ...snapshot, jobs: known })
+      if (isOver || known.some(hasEnded)) return this.#resolve(query, { ...snapshot, jobs: known })
       await this.#waitForChange(query, queue, keys, wait)
     }
   }
 
   /** Resolves with the job's status once its cancellation is committed. Rejects with `UNKNOWN_JOB` in a gap or beyond the log end. */
-  async cancel(query: JobQuery & { readonly offsets: readonly [number] }): Promise<JobStatus> {
+  async cancel(query: JobQuery & { readonly offsets: readonly [number] }, token: string | undefined): Promise<JobStatus> {
     const { source, queueId } = query
     const [offset] = query.offsets
     if (isLost(query, offset)) {
@@ -102,7 +114,7 @@ export class JobRequests {
         },
       )
     const keys = new Map<number, number>()
-    const context = { logStartOffset, keys, unfinishedMax: this.#broker.config.queues.unfinished }
+    const context = { logStartOffset, keys, token, unfinishedMax: this.#broker.config.queues.unfinished }
     for (;;) {
       const found = await this.#coordinator.change(source.name, queueId, (state, nowMs) => ({
         records: cancelJob(state, offset, { ...context, nowMs }),
@@ -151,11 +163,12 @@ export class JobRequests {
   }
 
   /** Reads the archived outcomes, and omits the jobs whose results do not fit into the response. */
-  async #resolve({ queueId }: JobQuery, { jobs, location }: Snapshot): Promise<JobStatus[]> {
+  async #resolve({ queueId, omitsResults }: JobQuery, { jobs, location }: Snapshot): Promise<JobStatus[]> {
     const statuses: JobStatus[] = []
     let bytes = 0
-    const add = (status: JobStatus): boolean => {
-      bytes += (status.result?.length ?? 0) + status.progress.length + status.reason.length
+    const add = (full: JobStatus): boolean => {
+      const status = omitsResults === true ? { ...full, result: null, progress: '' } : full
+      bytes += sizeOfStatus(status)
       return bytes <= RESPONSE_BYTES && statuses.push(status) > 0
     }
     const archived = new Map<number, number>()

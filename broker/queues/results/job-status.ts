@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isFinalState, type JobStateName } from '../../../protocol/job-states.ts'
 import { Draft } from '../draft.ts'
+import type { JobPosition } from '../options/claim-table.ts'
 import { FINISHED_JOB, type QueueRecord, type QueueState } from '../queue-state.ts'
 import { blockedError } from '../settle-jobs.ts'
 import type { JobOutcome } from './result-state.ts'
@@ -18,6 +19,12 @@ export interface JobStatus {
   readonly finishedMs: number
   /** See `operations/unknown-group.ts`. */
   readonly warning?: string | undefined
+  /** Set if the job was requested by its id. */
+  readonly id?: string | undefined
+  /** The token that the queue has stored for the job. It is not sent to the caller. */
+  readonly token?: string | undefined
+  readonly duplicateOf?: JobPosition | undefined
+  readonly waitingFor?: readonly string[] | undefined
 }
 
 /** What the state of a queue says about a job. For the last two, the caller must read a log to find out more. */
@@ -39,6 +46,15 @@ export function isFinal({ state }: JobLookup): boolean {
   return state === 'archived' || (state !== 'needs-key' && isFinalState(state))
 }
 
+/** Whether a wait for the job is over. */
+export function hasEnded(job: JobLookup | undefined): boolean {
+  return job !== undefined && (isFinal(job) || job.state === 'unknown')
+}
+
+export function sizeOfStatus({ result, progress, reason }: JobStatus): number {
+  return (result?.length ?? 0) + progress.length + reason.length
+}
+
 export function plainStatus(offset: number, state: JobStatus['state']): JobStatus {
   const reason = state === 'expired' ? 'retention has deleted its outcome from the results topic' : state === 'finished' ? NOT_RECORDED : ''
   return { ...NO_DETAILS, offset, state, reason }
@@ -50,6 +66,10 @@ export function lostStatus(offset: number): JobStatus {
 }
 
 export function statusOfOutcome({ state, ...outcome }: JobOutcome): JobStatus {
+  if (state === 'duplicate') {
+    const [partition = 0, offset = 0] = outcome.reason.split('-').map(Number)
+    return { ...outcome, state: 'finished', progress: '', duplicateOf: { partition, offset } }
+  }
   return state === 'withdrawn' ? plainStatus(outcome.offset, 'finished') : { ...outcome, state, progress: '' }
 }
 
@@ -62,8 +82,9 @@ export function lookUpJob(state: QueueState, offset: number, keys: KeyHashes): J
     if (isInBacklog !== false) return isInBacklog ? plainStatus(offset, 'waiting') : { offset, state: 'needs-key' }
   } else if (job.state !== 'finished' && job.isCancelled !== true) {
     const { attempts, reason, timeMs } = job
-    if (job.state === 'dead') return { ...NO_DETAILS, offset, state: 'failed', attempts, reason, finishedMs: timeMs }
-    return { ...NO_DETAILS, offset, state: job.state === 'leased' ? 'running' : timeMs > 0 ? 'delayed' : 'waiting', attempts }
+    const token = job.options?.token
+    if (job.state === 'dead') return { ...NO_DETAILS, offset, state: 'failed', attempts, reason, finishedMs: timeMs, token }
+    return { ...NO_DETAILS, offset, state: job.state === 'leased' ? 'running' : timeMs > 0 ? 'delayed' : 'waiting', attempts, token }
   }
   const { results } = state
   const outcome = results.unarchived(offset)
@@ -86,6 +107,8 @@ export interface CancelContext {
   readonly logStartOffset: number
   readonly keys: KeyHashes
   readonly unfinishedMax: number
+  /** The token in the job's id, which the queue does not have before it tracks the job. */
+  readonly token?: string | undefined
 }
 
 /**
@@ -104,7 +127,8 @@ export function cancelJob(state: QueueState, offset: number, context: CancelCont
     else draft.set(offset, undefined)
     draft.totals.cancelled++
   }
-  draft.addOutcome({ offset, state: 'cancelled', attempts: job?.attempts ?? 0, finishedMs: context.nowMs, result: null, reason: '' })
+  const token = job?.options?.token || context.token
+  draft.addOutcome({ offset, state: 'cancelled', attempts: job?.attempts ?? 0, finishedMs: context.nowMs, result: null, reason: '', token })
   return draft.records()
 }
 

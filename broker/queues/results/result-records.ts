@@ -18,6 +18,7 @@ const STATES: Readonly<Record<JobOutcome['state'], QueueOutcomeState>> = {
   failed: QueueOutcomeState.FAILED,
   cancelled: QueueOutcomeState.CANCELLED,
   superseded: QueueOutcomeState.SUPERSEDED,
+  duplicate: QueueOutcomeState.DUPLICATE,
   withdrawn: QueueOutcomeState.WITHDRAWN,
 }
 
@@ -36,7 +37,8 @@ export function encodeResultRecord(record: ResultRecord): { readonly subject: Su
       return { subject: { $case: 'outcomes', value: record.slot }, value }
     }
     case 'result-page': {
-      const page = record.value && { ...record.value, runs: [...record.value.runs] }
+      const tokens = record.value?.tokens && { ...record.value.tokens, entries: [...record.value.tokens.entries] }
+      const page = record.value && { ...record.value, runs: [...record.value.runs], tokens }
       return { subject: { $case: 'resultPage', value: record.page }, value: page && asBuffer(QueueResultPageValue.encode(page).finish()) }
     }
   }
@@ -54,7 +56,8 @@ export function decodeResultRecord(subject: Subject, value: Buffer | null): Resu
       const page = value && QueueResultPageValue.decode(value)
       if (page !== null && !areValidRuns(page.runs))
         throw new TidemarkError('CORRUPT_LOG', `page ${subject.value} of the result index is malformed`)
-      return { kind: 'result-page', page: subject.value, value: page && { ...page, runs: Float64Array.from(page.runs) } }
+      const tokens = page?.tokens && { ...page.tokens, entries: Uint32Array.from(page.tokens.entries) }
+      return { kind: 'result-page', page: subject.value, value: page && { ...page, runs: Float64Array.from(page.runs), tokens } }
     }
     default:
       return undefined

@@ -4,18 +4,21 @@
  * An outcome is first stored in the state log, in the same batch as the change that finishes its job, so neither can be lost without the
  * other. `archiver.ts` then moves it to the queue's results topic, and only its position remains here, in an index page.
  */
+import { isTimedToken } from '../../../protocol/job-ids.ts'
 import { endIndexOf, type IndexPage, PAGE_OFFSETS, pageOf, positionIn, truncatePage } from './index-page.ts'
 
 export interface JobOutcome {
   readonly offset: number
   /** `withdrawn` revokes an outcome that was stored with an acknowledgement in a transaction, because the transaction has aborted. */
-  readonly state: 'completed' | 'failed' | 'cancelled' | 'superseded' | 'withdrawn'
+  readonly state: 'completed' | 'failed' | 'cancelled' | 'superseded' | 'duplicate' | 'withdrawn'
   readonly attempts: number
   /** In milliseconds since 1970. 0 for a superseded job. */
   readonly finishedMs: number
   readonly result: Buffer | null
-  /** The failure reason. Empty unless the job failed. */
+  /** Why the job has no result. For a duplicate, `PARTITION-OFFSET` of the first job. */
   readonly reason: string
+  /** The token in the job's id. */
+  readonly token?: string | undefined
 }
 
 /** Where a queue's outcomes are archived. A queue that has this record also stores the outcomes of failed and superseded jobs. */
@@ -47,6 +50,8 @@ export class ResultState {
   readonly #slots = new Map<number, readonly JobOutcome[]>()
   /** The latest outcome of each job in `#slots`. */
   readonly #unarchived = new Map<number, JobOutcome>()
+  /** The entries of `#unarchived` whose ids have no offset, by token. */
+  readonly #byToken = new Map<string, JobOutcome>()
   readonly #pages = new Map<number, IndexPage>()
   #unarchivedBytes = 0
   /** All slots below this one are in use. */
@@ -77,6 +82,10 @@ export class ResultState {
 
   unarchived(offset: number): JobOutcome | undefined {
     return this.#unarchived.get(offset)
+  }
+
+  unarchivedOffsetOf(token: string): number | undefined {
+    return this.#byToken.get(token)?.offset
   }
 
   /** The offset of a job's archived outcome in the results topic. */
@@ -124,6 +133,7 @@ export class ResultState {
     for (const outcome of this.#slots.get(slot) ?? []) {
       this.#unarchivedBytes -= sizeOfOutcome(outcome)
       if (this.#unarchived.get(outcome.offset) === outcome) this.#unarchived.delete(outcome.offset)
+      if (isTimedToken(outcome.token) && this.#byToken.get(outcome.token) === outcome) this.#byToken.delete(outcome.token)
     }
     // Delete before setting, because the order of the map must be the order of the log.
     this.#slots.delete(slot)
@@ -133,6 +143,7 @@ export class ResultState {
     for (const outcome of outcomes) {
       this.#unarchivedBytes += sizeOfOutcome(outcome)
       this.#unarchived.set(outcome.offset, outcome)
+      if (isTimedToken(outcome.token)) this.#byToken.set(outcome.token, outcome)
     }
   }
 }

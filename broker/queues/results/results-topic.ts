@@ -36,7 +36,7 @@ const CONFIGS = {
   'segment.ms': '1h',
 }
 
-const STORED_STATES = ['completed', 'failed', 'cancelled', 'superseded'] as const
+const STORED_STATES = ['completed', 'failed', 'cancelled', 'superseded', 'duplicate'] as const
 
 /** By job offset: the position of the outcome in the results topic, or the error with which the topic has refused it. */
 export type WriteResults = Map<number, number | TidemarkError>
@@ -142,13 +142,14 @@ function keyOf({ partition }: QueueId, offset: number): string {
   return `${partition}-${offset}`
 }
 
-function headersOf({ state, attempts, finishedMs, reason }: JobOutcome): HeaderEntry[] {
+function headersOf({ state, attempts, finishedMs, reason, token }: JobOutcome): HeaderEntry[] {
   const headers: HeaderEntry[] = [
     [RESULT_HEADERS.state, Buffer.from(state)],
     [RESULT_HEADERS.attempts, Buffer.from(String(attempts))],
     [RESULT_HEADERS.finished, Buffer.from(String(finishedMs))],
   ]
   if (reason !== '') headers.push([RESULT_HEADERS.reason, Buffer.from(reason)])
+  if (token !== undefined) headers.push([RESULT_HEADERS.token, Buffer.from(token)])
   return headers
 }
 
@@ -158,5 +159,13 @@ function outcomeOf({ key, value, headers }: RecordView, queueId: QueueId, offset
   const state = STORED_STATES.find((name) => name === text(RESULT_HEADERS.state))
   if (state === undefined || key?.toString() !== keyOf(queueId, offset)) return undefined
   const [attempts, finishedMs] = [Number(text(RESULT_HEADERS.attempts)), Number(text(RESULT_HEADERS.finished))]
-  return { offset, state, attempts, finishedMs, result: value, reason: text(RESULT_HEADERS.reason) }
+  return {
+    offset,
+    state,
+    attempts,
+    finishedMs,
+    result: value,
+    reason: text(RESULT_HEADERS.reason),
+    token: text(RESULT_HEADERS.token) || undefined,
+  }
 }

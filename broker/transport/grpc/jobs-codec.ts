@@ -3,10 +3,16 @@ import type { JobState, JobStatus as JobStatusMessage } from '../../../protocol/
 import type { JobStatus } from '../../queues/results/job-status.ts'
 import { JOB_STATE_NAMES } from '../../../protocol/job-states.ts'
 
-export function encodeJobStatus({ state, result, ...job }: JobStatus): JobStatusMessage {
-  return { ...job, state: JOB_STATE_NAMES.indexOf(state) as JobState, result: result ?? undefined }
+export function encodeJobStatus({ state, result, duplicateOf, waitingFor, ...job }: JobStatus): JobStatusMessage {
+  return {
+    ...job,
+    state: JOB_STATE_NAMES.indexOf(state) as JobState,
+    result: result ?? undefined,
+    duplicateOf,
+    waitingFor: waitingFor && { ids: [...waitingFor] },
+  }
 }
 
 export function decodeJobStatus({ state, result, ...job }: JobStatusMessage): JobStatus {
-  return { ...job, state: JOB_STATE_NAMES[state] ?? 'finished', result: result ?? null }
+  return { ...job, state: JOB_STATE_NAMES[state] ?? 'finished', result: result ?? null, waitingFor: job.waitingFor?.ids }
 }

@@ -39,6 +39,8 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
     offsets: scanned.jobs.map(({ offset }) => offset),
     keys: scanned.jobs.some(({ key }) => key !== 0) ? scanned.jobs.map(({ key }) => key) : [],
     digests: digestsOf(scanned),
+    options: optionsOf(scanned),
+    isDedupeFull: request.isDedupeFull,
     filtered: [...(scanned.filtered ?? [])],
     policy: policy && { ...policy, order: ORDERINGS.indexOf(policy.ordering) as JobOrder },
     logStartOffset,
@@ -55,8 +57,13 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
       offsets: rescanned.jobs.map(({ offset }) => offset),
       keys: rescanned.jobs.map(({ key }) => key),
       digests: digestsOf(rescanned),
+      options: optionsOf(rescanned),
     },
   }
+}
+
+function optionsOf({ jobs }: ScannedRange): RescannedRange['options'] {
+  return jobs.map(({ options }, index) => options && { ...options, index }).filter((options) => options !== undefined)
 }
 
 function digestsOf({ jobs }: ScannedRange): string[] {
@@ -78,7 +85,8 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
         settlements: settlements.map(decodeSettlement),
         wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
       })),
-      scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests }), filtered },
+      scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests, options: message.options }), filtered },
+      isDedupeFull: message.isDedupeFull,
       policy: policy && { ...policy, ordering: ORDERINGS[policy.order as 0 | 1 | 2] ?? 'key' },
       rescanned: rescanned && decodeRange(rescanned),
       hasMixedOrdering,
@@ -91,8 +99,13 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
   }
 }
 
-function decodeRange({ from, upTo, offsets, keys, digests }: RescannedRange): ScannedRange {
-  return { from, upTo, jobs: offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0, digest: digests[at] || undefined })) }
+function decodeRange({ from, upTo, offsets, keys, digests, options }: RescannedRange): ScannedRange {
+  const byIndex = new Map(options.map((one) => [one.index, one]))
+  return {
+    from,
+    upTo,
+    jobs: offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0, digest: digests[at] || undefined, options: byIndex.get(at) })),
+  }
 }
 
 export function encodeListing({ queues, filters, loadedShards = [] }: QueueListing): ListQueueStatesResponse {

@@ -1,6 +1,8 @@
 /** The `QueueCoordinator` service, which only other nodes call. */
 import type {
   ChangeSharedQueueRequest,
+  ClaimIdsRequest,
+  HoldResultsRequest,
   ListQueueStatesRequest,
   PeekQueueStateRequest,
   PurgeQueueStateRequest,
@@ -62,6 +64,8 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
       (_, { queues }, { token, ...place }: VerifyPermitsRequest) => queues.coordinator.verifyPermits(place, token),
       () => ({}),
     ),
+    claimIds: handle(same, (_, { queues }, request: ClaimIdsRequest) => queues.deduplicator.claim(request), same),
+    holdResults: handle(same, (_, { queues }, request: HoldResultsRequest) => queues.holds.change(request), same),
     refresh: handle(
       same,
       async (_, { queues }, { topic, keepsPosition, ...place }: RefreshQueueRequest) => {

@@ -12,7 +12,8 @@ import type { TrackedJob } from '../../queues/coordinator.ts'
 import type { Inspection, RemoteOriginals } from '../../queues/dead-letters/originals.ts'
 import type { RemotePeek } from '../../queues/operations/at-leader.ts'
 import type { RemoteDeadLetters } from '../../queues/operations/dead-letters.ts'
-import type { RemoteJobStatus } from '../../queues/operations/job-status.ts'
+import type { RemoteJobOptions } from '../../queues/options/option-services.ts'
+import type { RemoteJobStatus } from '../../queues/results/job-queries.ts'
 import type { RemoteJobs } from '../../queues/operations/jobs.ts'
 import type { RemoteQueues } from '../../queues/remote-queues.ts'
 import type { Hop, RemoteNode } from '../../records/remote-node.ts'
@@ -104,7 +105,7 @@ function scheduleCalls(call: NodeCall): RemoteSchedules {
   }
 }
 
-function queueCalls(call: NodeCall): RemoteQueues {
+function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
   return {
     async decideJobs(topic, queueId, request) {
       const { decodeDecided, encodeDecideRequest } = await import('./queue-coordinator-codec.ts')
@@ -125,6 +126,8 @@ function queueCalls(call: NodeCall): RemoteQueues {
       return call('QueueCoordinator', 'changeShared', { group, topic, topicId, initialFilter, filter, starts, permits, pauseMs })
     },
     verifyPermits: async (queueId, token) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token })),
+    claimIds: (request) => call('QueueCoordinator', 'claimIds', request),
+    holdResults: (request) => call('QueueCoordinator', 'holdResults', request),
     async peekQueue(queueId, maxJobs) {
       const { jobs, nextOffset, initialPartitionCount } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
       return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }
@@ -147,7 +150,9 @@ function jobCalls(call: NodeCall, nodeId: number): RemoteJobs & RemotePeek & Rem
     },
     async describeJobs(request) {
       const { decodeJobStatus } = await import('./jobs-codec.ts')
-      return (await call('Jobs', 'describeJobs', { ...request, offsets: [...request.offsets] })).jobs.map(decodeJobStatus)
+      return (await call('Jobs', 'describeJobs', { ...request, offsets: [...request.offsets], byId: request.byId })).jobs.map(
+        decodeJobStatus,
+      )
     },
     async cancelJob(request) {
       const { decodeJobStatus } = await import('./jobs-codec.ts')

@@ -53,6 +53,12 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
       isNew: () => Promise.resolve(false),
       call: () => Promise.resolve({ filter: [], waitMs: 0 }),
     },
+    options: {
+      name: { group: 'crew', topic: 'jobs' },
+      isEnabled: () => false,
+      enable: () => Promise.resolve(),
+      claim: () => Promise.resolve({ count: 0, duplicates: [] }),
+    },
     mixedOrdering: '',
     log: silentLog,
     ...parts,

@@ -1,5 +1,6 @@
 /** Fuzz targets for the records of `__queue_state`. */
 import { decodeJournal } from '../../../broker/queues/dead-letters/letter-queue.ts'
+import { claimOf } from '../../../broker/queues/options/claim-table.ts'
 import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
 import { BLOCK_OFFSETS, QueueState } from '../../../broker/queues/queue-state.ts'
 import { type IndexPage, PAGE_OFFSETS, positionIn, withEntries } from '../../../broker/queues/results/index-page.ts'
@@ -37,6 +38,15 @@ function validBlock(chance: Chance): Buffer {
     reasons: { 1: 'failed' },
     extras: pick(chance, [undefined, { excusedCounts: each(0, 2), flags: each(0, 1, 2, 4, 8), finished: [2], pendingAcks }]),
     latest: pick(chance, [undefined, { offsets, digests: each('x', 'y'), firstOffsets: each(0, 3), ranks: each(0, 9) }]),
+    options: pick(chance, [
+      undefined,
+      {
+        offsets,
+        tokens: each('', 'aAAAAAAAAAAAA', 'd000000001AAAAAAAAAAAA').join(),
+        expiriesMs: each(0, 5, -5),
+        blockedSinceMs: each(0, 9),
+      },
+    ]),
   }
   return asBuffer(QueueBlockValue.encode(value).finish())
 }
@@ -44,6 +54,11 @@ function validBlock(chance: Chance): Buffer {
 function validPage(chance: Chance): Buffer {
   const entries = [0, 1, 2, 9, PAGE_OFFSETS - 1].map((offset) => [offset, offset + pick(chance, [0, 0, 5000])] as const)
   return encodeRecord({ ...QUEUE, kind: 'result-page', page: 0, value: withEntries(undefined, entries) }).value as Buffer
+}
+
+function validClaims(chance: Chance): Buffer {
+  const claims = Buffer.concat([1, 2, 3].map((offset) => claimOf(Buffer.from(pick(chance, ['a', 'b'])), offset, 5)))
+  return encodeRecord({ ...QUEUE, kind: 'claims', slot: 1, value: { partition: 0, leaderEpoch: 1, claimedMs: 5, claims } }).value as Buffer
 }
 
 const KINDS: readonly (readonly [QueueRecordKey['subject'], ValueGenerator])[] = [
@@ -54,6 +69,10 @@ const KINDS: readonly (readonly [QueueRecordKey['subject'], ValueGenerator])[] =
   [{ $case: 'outcomes', value: 2 }, sampleOf('QueueOutcomesValue')],
   [{ $case: 'resultPage', value: 0 }, sampleOf('QueueResultPageValue')],
   [{ $case: 'resultPage', value: 1 }, validPage],
+  [{ $case: 'claims', value: 0 }, sampleOf('QueueClaimsValue')],
+  [{ $case: 'claims', value: 1 }, validClaims],
+  [{ $case: 'holds', value: true }, sampleOf('QueueHoldsValue')],
+  [{ $case: 'cancelledToken', value: 'd000000001AAAAAAAAAAAA' }, sampleOf('QueueCancellationValue')],
 ]
 
 function sampleRecord(chance: Chance): Buffer {

@@ -131,6 +131,7 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Queues/DeleteQueue': { request: (topic, group) => ({ topic, group }) },
   'Queues/PeekJobs': { request: (topic, group) => ({ topic, group }) },
   'Jobs/DescribeJobs': { request: (topic, group) => ({ topic, group, offsets: [0] }) },
+  'Jobs/PrepareJobs': { request: (topic, group) => ({ topic, group }) },
   'Jobs/CancelJob': { request: (topic, group) => ({ topic, group }) },
   'Queues/PurgeQueues': { request: (topic, group) => ({ topic, group }) },
   'DeadLetters/ListDeadLetters': { request: (topic, group) => ({ topic, group }) },

@@ -396,7 +396,7 @@ describe('a rate limit', () => {
 
 describe('a job', () => {
   it('is delivered promptly if the coordinator that leased it dies before responding', () =>
-    play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1 } } }, async (s) => {
+    play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1, dedupeIds: 1000 } } }, async (s) => {
       const { begun, work } = crewOf(s, 10 * 60_000)
       work('a')
       await until(s, () => s.cluster.leaderOf('__queue_state') !== undefined)
@@ -414,7 +414,7 @@ describe('a job', () => {
     }))
 
   it.each([HOUR_MS, -HOUR_MS])('keeps its lease when a node whose clock is %s ms off takes over the queue', (offMs) =>
-    play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1 } } }, async (s) => {
+    play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1, dedupeIds: 1000 } } }, async (s) => {
       const { begun, work } = crewOf(s)
       await s.send(1)
       work('a', forever)
@@ -438,7 +438,7 @@ describe('a job', () => {
 
 describe('a retry backoff', () => {
   it('is not prolonged by a new coordinator whose clock is an hour behind', () =>
-    play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1 } } }, async (s) => {
+    play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1, dedupeIds: 1000 } } }, async (s) => {
       await s.send(1)
       const jobs = s.cluster.openClient('a').tm.queue(TOPIC, { group: 'crew' }).receive()
       let retriedCount = 0

@@ -4,6 +4,7 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
+import { ErrorDetail } from "./errors.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -13,15 +14,15 @@ export const protobufFileName = "tidemark/v1/jobs.proto";
 export const JobState = {
   /** UNSPECIFIED - The partition has no record at this offset yet, or the record was lost in a restore. */
   UNSPECIFIED: 0,
-  /** WAITING - Waiting for a worker, or for an earlier job with the same key. */
+  /** WAITING - Waiting for a worker, for its dependencies, or for an earlier job with the same key. */
   WAITING: 1,
-  /** DELAYED - Waiting for a retry backoff to end. */
+  /** DELAYED - Waiting for its due time, or for a retry backoff to end. */
   DELAYED: 2,
   /** RUNNING - Leased to a worker. */
   RUNNING: 3,
-  /** COMPLETED - Acknowledged by a worker that reports results. */
+  /** COMPLETED - Acknowledged. For a job without an id, only if its worker reports results. */
   COMPLETED: 4,
-  /** FAILED - Rejected or out of attempts. */
+  /** FAILED - Rejected, out of attempts or overdue, or a dependency did not complete. */
   FAILED: 5,
   CANCELLED: 6,
   /** EXPIRED - Finished, but retention has deleted the outcome. */
@@ -52,12 +53,27 @@ export interface DescribeJobsRequest {
   group: string;
   topic: string;
   partition: number;
-  /** At most 1000. With an empty list, the call only checks that every node supports job results. */
+  /** At most 1000, together with `by_id`. Without any job, the call only checks that every node supports job results. */
   offsets: number[];
   /** Maximum time to wait for one of the jobs to finish. 0 returns immediately. */
   maxWaitMs: number;
-  /** Omit the jobs that have not finished. */
+  /** Omit the jobs that have not finished. With `omits_results`, duplicates are still returned. */
   finishedOnly: boolean;
+  /** Further jobs of this group, topic and partition. */
+  byId:
+    | JobIds
+    | undefined;
+  /** Return only the states of the jobs. */
+  omitsResults?:
+    | boolean
+    | undefined;
+  /** Return `waiting_for`. The request must be for one job. */
+  listsDependencies?: boolean | undefined;
+}
+
+/** A list of job ids. */
+export interface JobIds {
+  ids: string[];
 }
 
 /** The jobs, by offset. */
@@ -72,6 +88,8 @@ export interface CancelJobRequest {
   topic: string;
   partition: number;
   offset: number;
+  /** The id of a job of this group, topic and partition. It replaces `offset`. */
+  id?: string | undefined;
 }
 
 /** The job after the request. */
@@ -82,6 +100,7 @@ export interface CancelJobResponse {
 
 /** The status of one job. */
 export interface JobStatus {
+  /** 0 if the job's record is not in the topic yet. */
   offset: number;
   state: JobState;
   /** How many times the job has been delivered. */
@@ -92,16 +111,72 @@ export interface JobStatus {
   result?:
     | Buffer
     | undefined;
-  /** Why the job has no result. Empty unless it has finished without completing, or was lost in a restore. */
+  /** Why the job has no result. Empty unless it has finished without one, or does not exist. */
   reason: string;
   /** When the job finished, in milliseconds since 1970. 0 if it has not finished or the time is unknown. */
   finishedMs: number;
   /** Set if the group has no queue with workers on the topic, so that its name may be mistyped. */
-  warning?: string | undefined;
+  warning?:
+    | string
+    | undefined;
+  /** Set if the job was requested by its id. */
+  id?:
+    | string
+    | undefined;
+  /** Set for a duplicate. The state and the result are those of this job. */
+  duplicateOf:
+    | JobPosition
+    | undefined;
+  /** WAITING: the dependencies that have not finished, and those that the caller may not read. */
+  waitingFor: JobIds | undefined;
+}
+
+/** A job of the same queue. */
+export interface JobPosition {
+  partition: number;
+  offset: number;
+}
+
+/** The queue of the new jobs, and their dependencies. The caller needs the permissions of DescribeJobs for each dependency. */
+export interface PrepareJobsRequest {
+  group: string;
+  topic: string;
+  /** At most 10,000 job ids. */
+  dependencies: string[];
+  /** The dependencies in the same transaction, which do not exist yet. One id for each queue is enough. */
+  unwritten: string[];
+  /** The longest delay of the new jobs. */
+  delayMs: number;
+}
+
+/** The result of the check. */
+export interface PrepareJobsResponse {
+  /** The time from which delays count, in milliseconds since 1970. */
+  nowMs: number;
+  refused: RefusedDependency[];
+  /** The dependencies that are still delayed records. A job that depends on one should be due after it. */
+  delayed: string[];
+  partitionCount: number;
+}
+
+/** A job that cannot be a dependency. */
+export interface RefusedDependency {
+  id: string;
+  error: ErrorDetail | undefined;
 }
 
 function createBaseDescribeJobsRequest(): DescribeJobsRequest {
-  return { group: "", topic: "", partition: 0, offsets: [], maxWaitMs: 0, finishedOnly: false };
+  return {
+    group: "",
+    topic: "",
+    partition: 0,
+    offsets: [],
+    maxWaitMs: 0,
+    finishedOnly: false,
+    byId: undefined,
+    omitsResults: undefined,
+    listsDependencies: undefined,
+  };
 }
 
 export const DescribeJobsRequest: MessageFns<DescribeJobsRequest> = {
@@ -127,6 +202,15 @@ export const DescribeJobsRequest: MessageFns<DescribeJobsRequest> = {
     }
     if (message.finishedOnly !== false) {
       writer.uint32(48).bool(message.finishedOnly);
+    }
+    if (message.byId !== undefined) {
+      JobIds.encode(message.byId, writer.uint32(58).fork()).join();
+    }
+    if (message.omitsResults !== undefined) {
+      writer.uint32(64).bool(message.omitsResults);
+    }
+    if (message.listsDependencies !== undefined) {
+      writer.uint32(72).bool(message.listsDependencies);
     }
     return writer;
   },
@@ -202,6 +286,30 @@ export const DescribeJobsRequest: MessageFns<DescribeJobsRequest> = {
             message.finishedOnly = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.byId = JobIds.decode(reader, reader.uint32());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.omitsResults = reader.bool();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.listsDependencies = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -225,6 +333,64 @@ export const DescribeJobsRequest: MessageFns<DescribeJobsRequest> = {
     message.offsets = object.offsets?.map((e) => e) || [];
     message.maxWaitMs = object.maxWaitMs ?? 0;
     message.finishedOnly = object.finishedOnly ?? false;
+    message.byId = (object.byId !== undefined && object.byId !== null) ? JobIds.fromPartial(object.byId) : undefined;
+    message.omitsResults = object.omitsResults ?? undefined;
+    message.listsDependencies = object.listsDependencies ?? undefined;
+    return message;
+  },
+};
+
+function createBaseJobIds(): JobIds {
+  return { ids: [] };
+}
+
+export const JobIds: MessageFns<JobIds> = {
+  encode(message: JobIds, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.ids) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobIds {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobIds();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.ids.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<JobIds>, I>>(base?: I): JobIds {
+    return JobIds.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<JobIds>, I>>(object: I): JobIds {
+    const message = createBaseJobIds();
+    message.ids = object.ids?.map((e) => e) || [];
     return message;
   },
 };
@@ -285,7 +451,7 @@ export const DescribeJobsResponse: MessageFns<DescribeJobsResponse> = {
 };
 
 function createBaseCancelJobRequest(): CancelJobRequest {
-  return { group: "", topic: "", partition: 0, offset: 0 };
+  return { group: "", topic: "", partition: 0, offset: 0, id: undefined };
 }
 
 export const CancelJobRequest: MessageFns<CancelJobRequest> = {
@@ -301,6 +467,9 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
     }
     if (message.offset !== 0) {
       writer.uint32(32).uint64(message.offset);
+    }
+    if (message.id !== undefined) {
+      writer.uint32(42).string(message.id);
     }
     return writer;
   },
@@ -350,6 +519,14 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
             message.offset = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -371,6 +548,7 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
     message.topic = object.topic ?? "";
     message.partition = object.partition ?? 0;
     message.offset = object.offset ?? 0;
+    message.id = object.id ?? undefined;
     return message;
   },
 };
@@ -440,6 +618,9 @@ function createBaseJobStatus(): JobStatus {
     reason: "",
     finishedMs: 0,
     warning: undefined,
+    id: undefined,
+    duplicateOf: undefined,
+    waitingFor: undefined,
   };
 }
 
@@ -468,6 +649,15 @@ export const JobStatus: MessageFns<JobStatus> = {
     }
     if (message.warning !== undefined) {
       writer.uint32(66).string(message.warning);
+    }
+    if (message.id !== undefined) {
+      writer.uint32(74).string(message.id);
+    }
+    if (message.duplicateOf !== undefined) {
+      JobPosition.encode(message.duplicateOf, writer.uint32(82).fork()).join();
+    }
+    if (message.waitingFor !== undefined) {
+      JobIds.encode(message.waitingFor, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -549,6 +739,30 @@ export const JobStatus: MessageFns<JobStatus> = {
             message.warning = reader.string();
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.duplicateOf = JobPosition.decode(reader, reader.uint32());
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.waitingFor = JobIds.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -574,6 +788,343 @@ export const JobStatus: MessageFns<JobStatus> = {
     message.reason = object.reason ?? "";
     message.finishedMs = object.finishedMs ?? 0;
     message.warning = object.warning ?? undefined;
+    message.id = object.id ?? undefined;
+    message.duplicateOf = (object.duplicateOf !== undefined && object.duplicateOf !== null)
+      ? JobPosition.fromPartial(object.duplicateOf)
+      : undefined;
+    message.waitingFor = (object.waitingFor !== undefined && object.waitingFor !== null)
+      ? JobIds.fromPartial(object.waitingFor)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseJobPosition(): JobPosition {
+  return { partition: 0, offset: 0 };
+}
+
+export const JobPosition: MessageFns<JobPosition> = {
+  encode(message: JobPosition, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partition !== 0) {
+      writer.uint32(8).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(16).uint64(message.offset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobPosition {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobPosition();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<JobPosition>, I>>(base?: I): JobPosition {
+    return JobPosition.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<JobPosition>, I>>(object: I): JobPosition {
+    const message = createBaseJobPosition();
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
+    return message;
+  },
+};
+
+function createBasePrepareJobsRequest(): PrepareJobsRequest {
+  return { group: "", topic: "", dependencies: [], unwritten: [], delayMs: 0 };
+}
+
+export const PrepareJobsRequest: MessageFns<PrepareJobsRequest> = {
+  encode(message: PrepareJobsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    for (const v of message.dependencies) {
+      writer.uint32(26).string(v!);
+    }
+    for (const v of message.unwritten) {
+      writer.uint32(34).string(v!);
+    }
+    if (message.delayMs !== 0) {
+      writer.uint32(40).uint64(message.delayMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PrepareJobsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePrepareJobsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.dependencies.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.unwritten.push(reader.string());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.delayMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PrepareJobsRequest>, I>>(base?: I): PrepareJobsRequest {
+    return PrepareJobsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PrepareJobsRequest>, I>>(object: I): PrepareJobsRequest {
+    const message = createBasePrepareJobsRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.dependencies = object.dependencies?.map((e) => e) || [];
+    message.unwritten = object.unwritten?.map((e) => e) || [];
+    message.delayMs = object.delayMs ?? 0;
+    return message;
+  },
+};
+
+function createBasePrepareJobsResponse(): PrepareJobsResponse {
+  return { nowMs: 0, refused: [], delayed: [], partitionCount: 0 };
+}
+
+export const PrepareJobsResponse: MessageFns<PrepareJobsResponse> = {
+  encode(message: PrepareJobsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nowMs !== 0) {
+      writer.uint32(8).uint64(message.nowMs);
+    }
+    for (const v of message.refused) {
+      RefusedDependency.encode(v!, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.delayed) {
+      writer.uint32(26).string(v!);
+    }
+    if (message.partitionCount !== 0) {
+      writer.uint32(32).uint32(message.partitionCount);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PrepareJobsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePrepareJobsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.nowMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.refused.push(RefusedDependency.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.delayed.push(reader.string());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.partitionCount = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PrepareJobsResponse>, I>>(base?: I): PrepareJobsResponse {
+    return PrepareJobsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PrepareJobsResponse>, I>>(object: I): PrepareJobsResponse {
+    const message = createBasePrepareJobsResponse();
+    message.nowMs = object.nowMs ?? 0;
+    message.refused = object.refused?.map((e) => RefusedDependency.fromPartial(e)) || [];
+    message.delayed = object.delayed?.map((e) => e) || [];
+    message.partitionCount = object.partitionCount ?? 0;
+    return message;
+  },
+};
+
+function createBaseRefusedDependency(): RefusedDependency {
+  return { id: "", error: undefined };
+}
+
+export const RefusedDependency: MessageFns<RefusedDependency> = {
+  encode(message: RefusedDependency, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RefusedDependency {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRefusedDependency();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RefusedDependency>, I>>(base?: I): RefusedDependency {
+    return RefusedDependency.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RefusedDependency>, I>>(object: I): RefusedDependency {
+    const message = createBaseRefusedDependency();
+    message.id = object.id ?? "";
+    message.error = (object.error !== undefined && object.error !== null)
+      ? ErrorDetail.fromPartial(object.error)
+      : undefined;
     return message;
   },
 };
@@ -602,6 +1153,16 @@ export const JobsService = {
     responseSerialize: (value: CancelJobResponse): Buffer => Buffer.from(CancelJobResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CancelJobResponse => CancelJobResponse.decode(value),
   },
+  /** Checks the dependencies of jobs before their records are written, and keeps the results of the dependencies for them. */
+  prepareJobs: {
+    path: "/tidemark.v1.Jobs/PrepareJobs" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: PrepareJobsRequest): Buffer => Buffer.from(PrepareJobsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): PrepareJobsRequest => PrepareJobsRequest.decode(value),
+    responseSerialize: (value: PrepareJobsResponse): Buffer => Buffer.from(PrepareJobsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): PrepareJobsResponse => PrepareJobsResponse.decode(value),
+  },
 } as const;
 
 export interface JobsServer extends UntypedServiceImplementation {
@@ -609,6 +1170,8 @@ export interface JobsServer extends UntypedServiceImplementation {
   describeJobs: handleUnaryCall<DescribeJobsRequest, DescribeJobsResponse>;
   /** Cancels a job, so that it is not delivered again and its worker cannot settle it. Has no effect on a finished job. */
   cancelJob: handleUnaryCall<CancelJobRequest, CancelJobResponse>;
+  /** Checks the dependencies of jobs before their records are written, and keeps the results of the dependencies for them. */
+  prepareJobs: handleUnaryCall<PrepareJobsRequest, PrepareJobsResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

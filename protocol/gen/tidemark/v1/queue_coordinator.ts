@@ -4,7 +4,8 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
-import { QueueTotals } from "./queue_records.ts";
+import { JobPosition } from "./jobs.ts";
+import { QueueHold, QueueTotals } from "./queue_records.ts";
 import { JobOrder, QueueFilter, QueueWarning, Settlement } from "./queues.ts";
 
 export const protobufPackage = "tidemark.v1";
@@ -64,6 +65,63 @@ export interface DecideJobsRequest {
   filtered: number[];
   /** Maximum number of leased jobs across all partitions. Absent: no limit. */
   concurrency?: number | undefined;
+  options: ScannedOptions[];
+  /** Set while the leader reads no further because the queue has too many deduplication ids. */
+  isDedupeFull?: boolean | undefined;
+}
+
+/** The job options in the headers of a record. */
+export interface ScannedOptions {
+  /** The position of the record in `offsets`. */
+  index: number;
+  token: string;
+  expiresMs: number;
+  dropsOverdue: boolean;
+  hasDependencies: boolean;
+  /** If set, the job is dead-lettered with this reason. */
+  problem?: string | undefined;
+  duplicateOf: JobPosition | undefined;
+}
+
+/** Records of one partition that have deduplication ids. Repeating the request has no further effect. */
+export interface ClaimIdsRequest {
+  group: string;
+  topic: string;
+  topicId: string;
+  partition: number;
+  leaderEpoch: number;
+  /** In the format of QueueClaimsValue, sorted by offset. */
+  claims: Buffer;
+  /** First forget the partition's claims of earlier leader epochs from this offset on, because their records may be lost. */
+  forgetFrom?: number | undefined;
+}
+
+/** The duplicates among the records. */
+export interface ClaimIdsResponse {
+  /** The number of records that were processed. The others must wait, because the queue has too many ids. */
+  count: number;
+  duplicates: ClaimedId[];
+}
+
+/** A duplicate, and the position of the first record with its id. */
+export interface ClaimedId {
+  /** The position of the duplicate in `claims`. */
+  index: number;
+  partition: number;
+  offset: number;
+}
+
+/** The queue whose results are held. */
+export interface HoldResultsRequest {
+  group: string;
+  topic: string;
+  topicId: string;
+  hold: QueueHold | undefined;
+}
+
+/** All holds on the results of the queue. */
+export interface HoldResultsResponse {
+  holds: QueueHold[];
 }
 
 /** The ordering and the limits that apply to a round. */
@@ -90,6 +148,7 @@ export interface RescannedRange {
   offsets: number[];
   keys: number[];
   digests: string[];
+  options: ScannedOptions[];
 }
 
 /** The request of one worker. */
@@ -228,7 +287,11 @@ export interface QueueSummary {
     | boolean
     | undefined;
   /** True if some keys have a backlog (see QueueKeyBacklog). */
-  hasBacklogs?: boolean | undefined;
+  hasBacklogs?:
+    | boolean
+    | undefined;
+  /** The part of `ready` that is waiting for dependencies. */
+  blocked?: number | undefined;
 }
 
 /** The queue to peek at. */
@@ -427,6 +490,8 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     digests: [],
     filtered: [],
     concurrency: undefined,
+    options: [],
+    isDedupeFull: undefined,
   };
 }
 
@@ -506,6 +571,12 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.concurrency !== undefined) {
       writer.uint32(168).uint32(message.concurrency);
+    }
+    for (const v of message.options) {
+      ScannedOptions.encode(v!, writer.uint32(242).fork()).join();
+    }
+    if (message.isDedupeFull !== undefined) {
+      writer.uint32(248).bool(message.isDedupeFull);
     }
     return writer;
   },
@@ -721,6 +792,22 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             message.concurrency = reader.uint32();
             continue;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.options.push(ScannedOptions.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 31: {
+            if (tag !== 248) {
+              break;
+            }
+
+            message.isDedupeFull = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -763,6 +850,572 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     message.digests = object.digests?.map((e) => e) || [];
     message.filtered = object.filtered?.map((e) => e) || [];
     message.concurrency = object.concurrency ?? undefined;
+    message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
+    message.isDedupeFull = object.isDedupeFull ?? undefined;
+    return message;
+  },
+};
+
+function createBaseScannedOptions(): ScannedOptions {
+  return {
+    index: 0,
+    token: "",
+    expiresMs: 0,
+    dropsOverdue: false,
+    hasDependencies: false,
+    problem: undefined,
+    duplicateOf: undefined,
+  };
+}
+
+export const ScannedOptions: MessageFns<ScannedOptions> = {
+  encode(message: ScannedOptions, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.index !== 0) {
+      writer.uint32(8).uint32(message.index);
+    }
+    if (message.token !== "") {
+      writer.uint32(18).string(message.token);
+    }
+    if (message.expiresMs !== 0) {
+      writer.uint32(24).uint64(message.expiresMs);
+    }
+    if (message.dropsOverdue !== false) {
+      writer.uint32(32).bool(message.dropsOverdue);
+    }
+    if (message.hasDependencies !== false) {
+      writer.uint32(40).bool(message.hasDependencies);
+    }
+    if (message.problem !== undefined) {
+      writer.uint32(50).string(message.problem);
+    }
+    if (message.duplicateOf !== undefined) {
+      JobPosition.encode(message.duplicateOf, writer.uint32(58).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ScannedOptions {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseScannedOptions();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.index = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.token = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.expiresMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.dropsOverdue = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.hasDependencies = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.problem = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.duplicateOf = JobPosition.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ScannedOptions>, I>>(base?: I): ScannedOptions {
+    return ScannedOptions.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ScannedOptions>, I>>(object: I): ScannedOptions {
+    const message = createBaseScannedOptions();
+    message.index = object.index ?? 0;
+    message.token = object.token ?? "";
+    message.expiresMs = object.expiresMs ?? 0;
+    message.dropsOverdue = object.dropsOverdue ?? false;
+    message.hasDependencies = object.hasDependencies ?? false;
+    message.problem = object.problem ?? undefined;
+    message.duplicateOf = (object.duplicateOf !== undefined && object.duplicateOf !== null)
+      ? JobPosition.fromPartial(object.duplicateOf)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseClaimIdsRequest(): ClaimIdsRequest {
+  return {
+    group: "",
+    topic: "",
+    topicId: "",
+    partition: 0,
+    leaderEpoch: 0,
+    claims: Buffer.alloc(0),
+    forgetFrom: undefined,
+  };
+}
+
+export const ClaimIdsRequest: MessageFns<ClaimIdsRequest> = {
+  encode(message: ClaimIdsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(26).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(32).int32(message.partition);
+    }
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(40).uint32(message.leaderEpoch);
+    }
+    if (message.claims.length !== 0) {
+      writer.uint32(50).bytes(message.claims);
+    }
+    if (message.forgetFrom !== undefined) {
+      writer.uint32(56).uint64(message.forgetFrom);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ClaimIdsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseClaimIdsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.leaderEpoch = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.claims = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.forgetFrom = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ClaimIdsRequest>, I>>(base?: I): ClaimIdsRequest {
+    return ClaimIdsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ClaimIdsRequest>, I>>(object: I): ClaimIdsRequest {
+    const message = createBaseClaimIdsRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.leaderEpoch = object.leaderEpoch ?? 0;
+    message.claims = object.claims ?? Buffer.alloc(0);
+    message.forgetFrom = object.forgetFrom ?? undefined;
+    return message;
+  },
+};
+
+function createBaseClaimIdsResponse(): ClaimIdsResponse {
+  return { count: 0, duplicates: [] };
+}
+
+export const ClaimIdsResponse: MessageFns<ClaimIdsResponse> = {
+  encode(message: ClaimIdsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.count !== 0) {
+      writer.uint32(8).uint32(message.count);
+    }
+    for (const v of message.duplicates) {
+      ClaimedId.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ClaimIdsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseClaimIdsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.count = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.duplicates.push(ClaimedId.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ClaimIdsResponse>, I>>(base?: I): ClaimIdsResponse {
+    return ClaimIdsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ClaimIdsResponse>, I>>(object: I): ClaimIdsResponse {
+    const message = createBaseClaimIdsResponse();
+    message.count = object.count ?? 0;
+    message.duplicates = object.duplicates?.map((e) => ClaimedId.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseClaimedId(): ClaimedId {
+  return { index: 0, partition: 0, offset: 0 };
+}
+
+export const ClaimedId: MessageFns<ClaimedId> = {
+  encode(message: ClaimedId, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.index !== 0) {
+      writer.uint32(8).uint32(message.index);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(24).uint64(message.offset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ClaimedId {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseClaimedId();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.index = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ClaimedId>, I>>(base?: I): ClaimedId {
+    return ClaimedId.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ClaimedId>, I>>(object: I): ClaimedId {
+    const message = createBaseClaimedId();
+    message.index = object.index ?? 0;
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
+    return message;
+  },
+};
+
+function createBaseHoldResultsRequest(): HoldResultsRequest {
+  return { group: "", topic: "", topicId: "", hold: undefined };
+}
+
+export const HoldResultsRequest: MessageFns<HoldResultsRequest> = {
+  encode(message: HoldResultsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(26).string(message.topicId);
+    }
+    if (message.hold !== undefined) {
+      QueueHold.encode(message.hold, writer.uint32(34).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): HoldResultsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseHoldResultsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.hold = QueueHold.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<HoldResultsRequest>, I>>(base?: I): HoldResultsRequest {
+    return HoldResultsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<HoldResultsRequest>, I>>(object: I): HoldResultsRequest {
+    const message = createBaseHoldResultsRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.topicId = object.topicId ?? "";
+    message.hold = (object.hold !== undefined && object.hold !== null) ? QueueHold.fromPartial(object.hold) : undefined;
+    return message;
+  },
+};
+
+function createBaseHoldResultsResponse(): HoldResultsResponse {
+  return { holds: [] };
+}
+
+export const HoldResultsResponse: MessageFns<HoldResultsResponse> = {
+  encode(message: HoldResultsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.holds) {
+      QueueHold.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): HoldResultsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseHoldResultsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.holds.push(QueueHold.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<HoldResultsResponse>, I>>(base?: I): HoldResultsResponse {
+    return HoldResultsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<HoldResultsResponse>, I>>(object: I): HoldResultsResponse {
+    const message = createBaseHoldResultsResponse();
+    message.holds = object.holds?.map((e) => QueueHold.fromPartial(e)) || [];
     return message;
   },
 };
@@ -859,7 +1512,7 @@ export const RoundPolicy: MessageFns<RoundPolicy> = {
 };
 
 function createBaseRescannedRange(): RescannedRange {
-  return { from: 0, upTo: 0, offsets: [], keys: [], digests: [] };
+  return { from: 0, upTo: 0, offsets: [], keys: [], digests: [], options: [] };
 }
 
 export const RescannedRange: MessageFns<RescannedRange> = {
@@ -886,6 +1539,9 @@ export const RescannedRange: MessageFns<RescannedRange> = {
     }
     for (const v of message.digests) {
       writer.uint32(42).string(v!);
+    }
+    for (const v of message.options) {
+      ScannedOptions.encode(v!, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -963,6 +1619,14 @@ export const RescannedRange: MessageFns<RescannedRange> = {
             message.digests.push(reader.string());
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.options.push(ScannedOptions.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -985,6 +1649,7 @@ export const RescannedRange: MessageFns<RescannedRange> = {
     message.offsets = object.offsets?.map((e) => e) || [];
     message.keys = object.keys?.map((e) => e) || [];
     message.digests = object.digests?.map((e) => e) || [];
+    message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
     return message;
   },
 };
@@ -1886,6 +2551,7 @@ function createBaseQueueSummary(): QueueSummary {
     isProvisional: undefined,
     hasWorkers: undefined,
     hasBacklogs: undefined,
+    blocked: undefined,
   };
 }
 
@@ -1938,6 +2604,9 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     if (message.hasBacklogs !== undefined) {
       writer.uint32(112).bool(message.hasBacklogs);
+    }
+    if (message.blocked !== undefined) {
+      writer.uint32(240).uint64(message.blocked);
     }
     return writer;
   },
@@ -2083,6 +2752,14 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.hasBacklogs = reader.bool();
             continue;
           }
+          case 30: {
+            if (tag !== 240) {
+              break;
+            }
+
+            message.blocked = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2118,6 +2795,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     message.isProvisional = object.isProvisional ?? undefined;
     message.hasWorkers = object.hasWorkers ?? undefined;
     message.hasBacklogs = object.hasBacklogs ?? undefined;
+    message.blocked = object.blocked ?? undefined;
     return message;
   },
 };
@@ -3801,6 +4479,26 @@ export const QueueCoordinatorService = {
       Buffer.from(VerifyPermitsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): VerifyPermitsResponse => VerifyPermitsResponse.decode(value),
   },
+  /** Registers the deduplication ids of records, and returns the duplicates among them. */
+  claimIds: {
+    path: "/tidemark.v1.QueueCoordinator/ClaimIds" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ClaimIdsRequest): Buffer => Buffer.from(ClaimIdsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ClaimIdsRequest => ClaimIdsRequest.decode(value),
+    responseSerialize: (value: ClaimIdsResponse): Buffer => Buffer.from(ClaimIdsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ClaimIdsResponse => ClaimIdsResponse.decode(value),
+  },
+  /** Returns the holds on the results of a queue, optionally after adding one. */
+  holdResults: {
+    path: "/tidemark.v1.QueueCoordinator/HoldResults" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: HoldResultsRequest): Buffer => Buffer.from(HoldResultsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): HoldResultsRequest => HoldResultsRequest.decode(value),
+    responseSerialize: (value: HoldResultsResponse): Buffer => Buffer.from(HoldResultsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): HoldResultsResponse => HoldResultsResponse.decode(value),
+  },
 } as const;
 
 export interface QueueCoordinatorServer extends UntypedServiceImplementation {
@@ -3825,6 +4523,10 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
   changeShared: handleUnaryCall<ChangeSharedQueueRequest, ChangeSharedQueueResponse>;
   /** Makes a partition's coordinator return the permits that it does not use. The coordinator of the shared state calls it. */
   verifyPermits: handleUnaryCall<VerifyPermitsRequest, VerifyPermitsResponse>;
+  /** Registers the deduplication ids of records, and returns the duplicates among them. */
+  claimIds: handleUnaryCall<ClaimIdsRequest, ClaimIdsResponse>;
+  /** Returns the holds on the results of a queue, optionally after adding one. */
+  holdResults: handleUnaryCall<HoldResultsRequest, HoldResultsResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

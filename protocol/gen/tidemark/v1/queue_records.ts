@@ -37,6 +37,8 @@ export const QueueOutcomeState = {
   /** WITHDRAWN - Revokes the job's previous outcome, which belonged to a transaction that has aborted. */
   WITHDRAWN: 4,
   SUPERSEDED: 5,
+  /** DUPLICATE - The reason is `PARTITION-OFFSET` of the first job. */
+  DUPLICATE: 6,
 } as const;
 
 export type QueueOutcomeState = typeof QueueOutcomeState[keyof typeof QueueOutcomeState];
@@ -48,6 +50,7 @@ export namespace QueueOutcomeState {
   export type CANCELLED = typeof QueueOutcomeState.CANCELLED;
   export type WITHDRAWN = typeof QueueOutcomeState.WITHDRAWN;
   export type SUPERSEDED = typeof QueueOutcomeState.SUPERSEDED;
+  export type DUPLICATE = typeof QueueOutcomeState.DUPLICATE;
 }
 
 /**
@@ -75,6 +78,15 @@ export interface QueueRecordKey {
     | //
     /** Marks the record whose value is the QueueResultPageValue with this page number. */
     { $case: "resultPage"; value: number }
+    | //
+    /** Marks the record whose value is the QueueClaimsValue in this slot. Only in partition -2. */
+    { $case: "claims"; value: number }
+    | //
+    /** Marks the record whose value is a QueueHoldsValue. Always true if present. Only in partition -2. */
+    { $case: "holds"; value: boolean }
+    | //
+    /** Marks the record whose value is the QueueCancellationValue of the job with this token. */
+    { $case: "cancelledToken"; value: string }
     | undefined;
 }
 
@@ -202,6 +214,9 @@ export interface QueueTotals {
   filtered: number;
   superseded: number;
   cancelled: number;
+  duplicates: number;
+  /** Overdue jobs that were dropped instead of dead-lettered. */
+  overdue: number;
 }
 
 /**
@@ -266,12 +281,28 @@ export interface QueueBlockValue {
     | QueueBlockExtras
     | undefined;
   /** The jobs that were tracked with `latest` ordering. Omitted if there are none. */
-  latest: QueueBlockLatest | undefined;
+  latest:
+    | QueueBlockLatest
+    | undefined;
+  /** Omitted if no job has options. */
+  options: QueueBlockOptions | undefined;
 }
 
 export interface QueueBlockValue_ReasonsEntry {
   key: number;
   value: string;
+}
+
+/** Parallel lists with one entry for each job of a block that has an id, an expiry time or dependencies. A list of zeros is omitted. */
+export interface QueueBlockOptions {
+  /** Relative to the start of the block. */
+  offsets: number[];
+  /** The tokens of the ids, separated by commas. */
+  tokens: string;
+  /** In milliseconds since 1970. Negative if the job is then dropped instead of dead-lettered. */
+  expiriesMs: number[];
+  /** Since when the job has been waiting for its dependencies, in milliseconds since 1970. 0 if it is not waiting for any. */
+  blockedSinceMs: number[];
 }
 
 /** Parallel lists with one entry for each job of a block that can supersede others or be superseded. */
@@ -335,6 +366,7 @@ export interface QueueOutcome {
   finishedMs: number;
   result?: Buffer | undefined;
   reason: string;
+  token?: string | undefined;
 }
 
 /** The positions (offsets in the results topic) of the archived outcomes in a range of 4096 job offsets. */
@@ -348,6 +380,46 @@ export interface QueueResultPageValue {
    * the number of jobs, and the first position minus `base`.
    */
   runs: number[];
+  tokens: QueuePageTokens | undefined;
+}
+
+/** The jobs of a result page whose ids have no offset. */
+export interface QueuePageTokens {
+  /** The range of the times in their tokens (inclusive). */
+  fromMs: number;
+  toMs: number;
+  /** Sorted. The upper 20 bits are a hash of the token, and the others the job's offset relative to the start of the page. */
+  entries: number[];
+}
+
+/** Up to 64 records of one partition that were the first with their deduplication id. */
+export interface QueueClaimsValue {
+  partition: number;
+  leaderEpoch: number;
+  /** When the last claim was added, in milliseconds since 1970. */
+  claimedMs: number;
+  /** 32 bytes for each record: the first 16 bytes of the id's SHA-256 hash, then its offset and timestamp as little-endian doubles. */
+  claims: Buffer;
+}
+
+/** The queues whose jobs depend on the jobs of this queue. */
+export interface QueueHoldsValue {
+  holds: QueueHold[];
+}
+
+/** Keeps results for the unfinished jobs of another queue. */
+export interface QueueHold {
+  topicId: string;
+  group: string;
+  /** The longest time between adding such a job and the timestamp of its record. */
+  delayMs: number;
+  /** No such job has a later timestamp. */
+  untilMs: number;
+}
+
+/** The cancellation of a job whose offset is not known yet. */
+export interface QueueCancellationValue {
+  cancelledMs: number;
 }
 
 function createBaseQueueRecordKey(): QueueRecordKey {
@@ -380,6 +452,15 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
         break;
       case "resultPage":
         writer.uint32(64).uint64(message.subject.value);
+        break;
+      case "claims":
+        writer.uint32(240).uint32(message.subject.value);
+        break;
+      case "holds":
+        writer.uint32(248).bool(message.subject.value);
+        break;
+      case "cancelledToken":
+        writer.uint32(258).string(message.subject.value);
         break;
     }
     return writer;
@@ -462,6 +543,30 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
             message.subject = { $case: "resultPage", value: longToNumber(reader.uint64()) };
             continue;
           }
+          case 30: {
+            if (tag !== 240) {
+              break;
+            }
+
+            message.subject = { $case: "claims", value: reader.uint32() };
+            continue;
+          }
+          case 31: {
+            if (tag !== 248) {
+              break;
+            }
+
+            message.subject = { $case: "holds", value: reader.bool() };
+            continue;
+          }
+          case 32: {
+            if (tag !== 258) {
+              break;
+            }
+
+            message.subject = { $case: "cancelledToken", value: reader.string() };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -510,6 +615,24 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
       case "resultPage": {
         if (object.subject?.value !== undefined && object.subject?.value !== null) {
           message.subject = { $case: "resultPage", value: object.subject.value };
+        }
+        break;
+      }
+      case "claims": {
+        if (object.subject?.value !== undefined && object.subject?.value !== null) {
+          message.subject = { $case: "claims", value: object.subject.value };
+        }
+        break;
+      }
+      case "holds": {
+        if (object.subject?.value !== undefined && object.subject?.value !== null) {
+          message.subject = { $case: "holds", value: object.subject.value };
+        }
+        break;
+      }
+      case "cancelledToken": {
+        if (object.subject?.value !== undefined && object.subject?.value !== null) {
+          message.subject = { $case: "cancelledToken", value: object.subject.value };
         }
         break;
       }
@@ -1178,6 +1301,8 @@ function createBaseQueueTotals(): QueueTotals {
     filtered: 0,
     superseded: 0,
     cancelled: 0,
+    duplicates: 0,
+    overdue: 0,
   };
 }
 
@@ -1218,6 +1343,12 @@ export const QueueTotals: MessageFns<QueueTotals> = {
     }
     if (message.cancelled !== 0) {
       writer.uint32(96).uint64(message.cancelled);
+    }
+    if (message.duplicates !== 0) {
+      writer.uint32(240).uint64(message.duplicates);
+    }
+    if (message.overdue !== 0) {
+      writer.uint32(248).uint64(message.overdue);
     }
     return writer;
   },
@@ -1331,6 +1462,22 @@ export const QueueTotals: MessageFns<QueueTotals> = {
             message.cancelled = longToNumber(reader.uint64());
             continue;
           }
+          case 30: {
+            if (tag !== 240) {
+              break;
+            }
+
+            message.duplicates = longToNumber(reader.uint64());
+            continue;
+          }
+          case 31: {
+            if (tag !== 248) {
+              break;
+            }
+
+            message.overdue = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1360,6 +1507,8 @@ export const QueueTotals: MessageFns<QueueTotals> = {
     message.filtered = object.filtered ?? 0;
     message.superseded = object.superseded ?? 0;
     message.cancelled = object.cancelled ?? 0;
+    message.duplicates = object.duplicates ?? 0;
+    message.overdue = object.overdue ?? 0;
     return message;
   },
 };
@@ -1657,6 +1806,7 @@ function createBaseQueueBlockValue(): QueueBlockValue {
     leasesMs: [],
     extras: undefined,
     latest: undefined,
+    options: undefined,
   };
 }
 
@@ -1729,6 +1879,9 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
     }
     if (message.latest !== undefined) {
       QueueBlockLatest.encode(message.latest, writer.uint32(98).fork()).join();
+    }
+    if (message.options !== undefined) {
+      QueueBlockOptions.encode(message.options, writer.uint32(242).fork()).join();
     }
     return writer;
   },
@@ -1925,6 +2078,14 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
             message.latest = QueueBlockLatest.decode(reader, reader.uint32());
             continue;
           }
+          case 30: {
+            if (tag !== 242) {
+              break;
+            }
+
+            message.options = QueueBlockOptions.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1965,6 +2126,9 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
       : undefined;
     message.latest = (object.latest !== undefined && object.latest !== null)
       ? QueueBlockLatest.fromPartial(object.latest)
+      : undefined;
+    message.options = (object.options !== undefined && object.options !== null)
+      ? QueueBlockOptions.fromPartial(object.options)
       : undefined;
     return message;
   },
@@ -2033,6 +2197,139 @@ export const QueueBlockValue_ReasonsEntry: MessageFns<QueueBlockValue_ReasonsEnt
     const message = createBaseQueueBlockValue_ReasonsEntry();
     message.key = object.key ?? 0;
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseQueueBlockOptions(): QueueBlockOptions {
+  return { offsets: [], tokens: "", expiriesMs: [], blockedSinceMs: [] };
+}
+
+export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
+  encode(message: QueueBlockOptions, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.offsets.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.offsets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.tokens !== "") {
+      writer.uint32(18).string(message.tokens);
+    }
+    if (message.expiriesMs.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.expiriesMs) {
+        writer.double(v);
+      }
+      writer.join();
+    }
+    if (message.blockedSinceMs.length !== 0) {
+      writer.uint32(34).fork();
+      for (const v of message.blockedSinceMs) {
+        writer.double(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueBlockOptions {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueBlockOptions();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.offsets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.offsets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.tokens = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag === 25) {
+              message.expiriesMs.push(reader.double());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.expiriesMs.push(reader.double());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 4: {
+            if (tag === 33) {
+              message.blockedSinceMs.push(reader.double());
+
+              continue;
+            }
+
+            if (tag === 34) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.blockedSinceMs.push(reader.double());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueBlockOptions>, I>>(base?: I): QueueBlockOptions {
+    return QueueBlockOptions.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueBlockOptions>, I>>(object: I): QueueBlockOptions {
+    const message = createBaseQueueBlockOptions();
+    message.offsets = object.offsets?.map((e) => e) || [];
+    message.tokens = object.tokens ?? "";
+    message.expiriesMs = object.expiriesMs?.map((e) => e) || [];
+    message.blockedSinceMs = object.blockedSinceMs?.map((e) => e) || [];
     return message;
   },
 };
@@ -2531,7 +2828,7 @@ export const QueueOutcomesValue: MessageFns<QueueOutcomesValue> = {
 };
 
 function createBaseQueueOutcome(): QueueOutcome {
-  return { offset: 0, state: 0, attempts: 0, finishedMs: 0, result: undefined, reason: "" };
+  return { offset: 0, state: 0, attempts: 0, finishedMs: 0, result: undefined, reason: "", token: undefined };
 }
 
 export const QueueOutcome: MessageFns<QueueOutcome> = {
@@ -2553,6 +2850,9 @@ export const QueueOutcome: MessageFns<QueueOutcome> = {
     }
     if (message.reason !== "") {
       writer.uint32(50).string(message.reason);
+    }
+    if (message.token !== undefined) {
+      writer.uint32(58).string(message.token);
     }
     return writer;
   },
@@ -2618,6 +2918,14 @@ export const QueueOutcome: MessageFns<QueueOutcome> = {
             message.reason = reader.string();
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.token = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2641,12 +2949,13 @@ export const QueueOutcome: MessageFns<QueueOutcome> = {
     message.finishedMs = object.finishedMs ?? 0;
     message.result = object.result ?? undefined;
     message.reason = object.reason ?? "";
+    message.token = object.token ?? undefined;
     return message;
   },
 };
 
 function createBaseQueueResultPageValue(): QueueResultPageValue {
-  return { base: 0, end: 0, runs: [] };
+  return { base: 0, end: 0, runs: [], tokens: undefined };
 }
 
 export const QueueResultPageValue: MessageFns<QueueResultPageValue> = {
@@ -2663,6 +2972,9 @@ export const QueueResultPageValue: MessageFns<QueueResultPageValue> = {
         writer.uint64(v);
       }
       writer.join();
+    }
+    if (message.tokens !== undefined) {
+      QueuePageTokens.encode(message.tokens, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -2714,6 +3026,14 @@ export const QueueResultPageValue: MessageFns<QueueResultPageValue> = {
 
             break;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.tokens = QueuePageTokens.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2734,6 +3054,394 @@ export const QueueResultPageValue: MessageFns<QueueResultPageValue> = {
     message.base = object.base ?? 0;
     message.end = object.end ?? 0;
     message.runs = object.runs?.map((e) => e) || [];
+    message.tokens = (object.tokens !== undefined && object.tokens !== null)
+      ? QueuePageTokens.fromPartial(object.tokens)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseQueuePageTokens(): QueuePageTokens {
+  return { fromMs: 0, toMs: 0, entries: [] };
+}
+
+export const QueuePageTokens: MessageFns<QueuePageTokens> = {
+  encode(message: QueuePageTokens, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.fromMs !== 0) {
+      writer.uint32(8).uint64(message.fromMs);
+    }
+    if (message.toMs !== 0) {
+      writer.uint32(16).uint64(message.toMs);
+    }
+    if (message.entries.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.entries) {
+        writer.fixed32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueuePageTokens {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueuePageTokens();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.fromMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.toMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag === 29) {
+              message.entries.push(reader.fixed32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.entries.push(reader.fixed32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueuePageTokens>, I>>(base?: I): QueuePageTokens {
+    return QueuePageTokens.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueuePageTokens>, I>>(object: I): QueuePageTokens {
+    const message = createBaseQueuePageTokens();
+    message.fromMs = object.fromMs ?? 0;
+    message.toMs = object.toMs ?? 0;
+    message.entries = object.entries?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseQueueClaimsValue(): QueueClaimsValue {
+  return { partition: 0, leaderEpoch: 0, claimedMs: 0, claims: Buffer.alloc(0) };
+}
+
+export const QueueClaimsValue: MessageFns<QueueClaimsValue> = {
+  encode(message: QueueClaimsValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partition !== 0) {
+      writer.uint32(8).int32(message.partition);
+    }
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(16).uint32(message.leaderEpoch);
+    }
+    if (message.claimedMs !== 0) {
+      writer.uint32(24).uint64(message.claimedMs);
+    }
+    if (message.claims.length !== 0) {
+      writer.uint32(34).bytes(message.claims);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueClaimsValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueClaimsValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.leaderEpoch = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.claimedMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.claims = Buffer.from(reader.bytes());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueClaimsValue>, I>>(base?: I): QueueClaimsValue {
+    return QueueClaimsValue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueClaimsValue>, I>>(object: I): QueueClaimsValue {
+    const message = createBaseQueueClaimsValue();
+    message.partition = object.partition ?? 0;
+    message.leaderEpoch = object.leaderEpoch ?? 0;
+    message.claimedMs = object.claimedMs ?? 0;
+    message.claims = object.claims ?? Buffer.alloc(0);
+    return message;
+  },
+};
+
+function createBaseQueueHoldsValue(): QueueHoldsValue {
+  return { holds: [] };
+}
+
+export const QueueHoldsValue: MessageFns<QueueHoldsValue> = {
+  encode(message: QueueHoldsValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.holds) {
+      QueueHold.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueHoldsValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueHoldsValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.holds.push(QueueHold.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueHoldsValue>, I>>(base?: I): QueueHoldsValue {
+    return QueueHoldsValue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueHoldsValue>, I>>(object: I): QueueHoldsValue {
+    const message = createBaseQueueHoldsValue();
+    message.holds = object.holds?.map((e) => QueueHold.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseQueueHold(): QueueHold {
+  return { topicId: "", group: "", delayMs: 0, untilMs: 0 };
+}
+
+export const QueueHold: MessageFns<QueueHold> = {
+  encode(message: QueueHold, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.group !== "") {
+      writer.uint32(18).string(message.group);
+    }
+    if (message.delayMs !== 0) {
+      writer.uint32(24).uint64(message.delayMs);
+    }
+    if (message.untilMs !== 0) {
+      writer.uint32(32).uint64(message.untilMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueHold {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueHold();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.delayMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.untilMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueHold>, I>>(base?: I): QueueHold {
+    return QueueHold.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueHold>, I>>(object: I): QueueHold {
+    const message = createBaseQueueHold();
+    message.topicId = object.topicId ?? "";
+    message.group = object.group ?? "";
+    message.delayMs = object.delayMs ?? 0;
+    message.untilMs = object.untilMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseQueueCancellationValue(): QueueCancellationValue {
+  return { cancelledMs: 0 };
+}
+
+export const QueueCancellationValue: MessageFns<QueueCancellationValue> = {
+  encode(message: QueueCancellationValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.cancelledMs !== 0) {
+      writer.uint32(8).uint64(message.cancelledMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueCancellationValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueCancellationValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.cancelledMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueCancellationValue>, I>>(base?: I): QueueCancellationValue {
+    return QueueCancellationValue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueCancellationValue>, I>>(object: I): QueueCancellationValue {
+    const message = createBaseQueueCancellationValue();
+    message.cancelledMs = object.cancelledMs ?? 0;
     return message;
   },
 };

@@ -1,0 +1,107 @@
+/** Checks the dependencies of new jobs, and lists those for which a job is waiting. Neither reveals anything about a queue that the caller may not read. */
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import type { TidemarkError } from '../../../protocol/errors.ts'
+import { DELAY_MAX_MS } from '../../../protocol/delays.ts'
+import { DEPENDENCIES_MAX, parseJobHeaders } from '../../../protocol/job-headers.ts'
+import { isDelayedToken, parseJobId, partitionOfId, queueOfId, timeOfToken } from '../../../protocol/job-ids.ts'
+import type { PreparedJobs } from '../../../protocol/job-options.ts'
+import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
+import { missingResultError } from '../../../protocol/job-states.ts'
+import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import { mayReadQueue } from '../options/leader-options.ts'
+import { queuesOf } from '../options/record-options.ts'
+import { recordsAt, type TokenSearchDeps } from '../options/token-search.ts'
+import type { Queues } from '../queues.ts'
+import { placeOf, type QueuePlace } from '../results/job-queries.ts'
+import { hasEnded, type JobStatus } from '../results/job-status.ts'
+
+export type JobDependencyDeps = TokenSearchDeps & { readonly queues: Queues }
+
+/** See `jobs.proto`. */
+export interface PrepareJobsRequest {
+  readonly topic: string
+  readonly group: string
+  readonly dependencies: readonly string[]
+  readonly unwritten: readonly string[]
+  readonly delayMs: number
+}
+
+const CONCURRENT_LOOKUPS = 16
+
+export async function prepareJobs(
+  context: RequestContext,
+  broker: JobDependencyDeps,
+  { topic, group, dependencies, unwritten, delayMs }: PrepareJobsRequest,
+): Promise<PreparedJobs & { readonly partitionCount: number }> {
+  const { router, queues } = broker
+  const { access, signal } = context
+  broker.checkServing()
+  access.check('write', 'topic', topic)
+  const all = [...dependencies, ...unwritten]
+  checkCount('dependencies', all.length, DEPENDENCIES_MAX)
+  for (const id of all) parseJobId(id)
+  const { source, queueId } = await placeOf(broker, { topic, group, partition: 0 })
+  await enableFeature(broker, 'job-options', signal)
+  const errors = new Map<string, TidemarkError>()
+  for (const ids of Map.groupBy(all, queueOfId).values()) {
+    const queue = parseJobId(ids[0])
+    const refusal = access.refusal('describe', 'group', queue.group) ?? access.refusal('read', 'topic', queue.topic)
+    if (refusal !== undefined) for (const id of ids) errors.set(id, refusal)
+  }
+  const isValid = (id: string): boolean => !errors.has(id)
+  const delayed = new Set<string>()
+  let longestMs = Math.min(delayMs, DELAY_MAX_MS)
+  for (const [id, status] of await describeAll(context, broker, dependencies.filter(isValid))) {
+    const { token } = parseJobId(id)
+    if (status.state === 'unknown' || status.state === 'expired') errors.set(id, missingResultError(id, status) as TidemarkError)
+    else if (status.state === 'delayed' && status.attempts === 0 && isDelayedToken(token)) {
+      delayed.add(id)
+      longestMs = Math.max(longestMs, timeOfToken(token) - broker.time.atMost())
+    }
+  }
+  for (const dependency of queuesOf(all.filter(isValid)))
+    await router.retry(context, router.failoverMs, () => queues.holds.place(dependency, queueId, longestMs))
+  const nowMs = delayMs > 0 ? (await broker.lazySchedules.load()).nowMs() : broker.runtime.clock.now()
+  return { nowMs: Math.floor(nowMs), errors, delayed, partitionCount: source.partitions.length }
+}
+
+/** Adds `waitingFor` to the status of a waiting job with dependencies. */
+export async function withDependencies(
+  context: RequestContext,
+  broker: JobDependencyDeps,
+  place: QueuePlace,
+  job: JobStatus,
+): Promise<JobStatus> {
+  if (job.state !== 'waiting' || job.attempts > 0) return job
+  const { partition, offset } = job.duplicateOf ?? { ...place.queueId, offset: job.offset }
+  const token = job.id === undefined || job.duplicateOf !== undefined ? undefined : parseJobId(job.id).token
+  let after: readonly string[] = []
+  for await (const [record] of recordsAt(broker, { ...place, queueId: { ...place.queueId, partition } }, [offset]))
+    try {
+      const parsed = parseJobHeaders(record?.headers ?? [], place.source.name)
+      if (parsed !== undefined && (token ?? parsed.token) === parsed.token) after = parsed.after
+    } catch {
+      // The queue dead-letters a job with malformed options.
+    }
+  const readable = [...Map.groupBy(after, queueOfId).values()].filter(([id]) => mayReadQueue(context.access, parseJobId(id)))
+  const statuses = await describeAll(context, broker, readable.flat())
+  const waitingFor = after.filter((id) => !hasEnded(statuses.get(id)))
+  return waitingFor.length === 0 ? job : { ...job, waitingFor }
+}
+
+async function describeAll(
+  context: RequestContext,
+  { router, queues }: JobDependencyDeps,
+  ids: readonly string[],
+): Promise<Map<string, JobStatus>> {
+  const statuses = new Map<string, JobStatus>()
+  await forEachConcurrently([...Map.groupBy(new Set(ids), partitionOfId).values()], CONCURRENT_LOOKUPS, async (all) => {
+    for (let at = 0; at < all.length; at += DESCRIBED_JOBS_MAX) {
+      const attempt = () => queues.jobs.describeIds(all.slice(at, at + DESCRIBED_JOBS_MAX), 0, context.signal)
+      for (const status of await router.retry(context, router.failoverMs, attempt)) statuses.set(status.id as string, status)
+    }
+  })
+  return statuses
+}

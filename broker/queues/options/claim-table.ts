@@ -1,0 +1,170 @@
+/**
+ * The deduplication ids of a queue, over all its partitions. A *claim* says that a record was the first with its id. Records with that id
+ * are duplicates if their timestamps are within the window of the claim's. Pure.
+ */
+import { hash } from 'node:crypto'
+import { ClaimIndex } from './claim-index.ts'
+
+/** See `QueueClaimsValue` for the format. */
+export const CLAIM_BYTES = 32
+const DIGEST_BYTES = 16
+const TIMESTAMP_AT = 24
+
+/** A page is rewritten whenever a claim is added to it, so it is small. */
+const PAGE_BYTES = 64 * CLAIM_BYTES
+
+export interface ClaimPage {
+  readonly partition: number
+  readonly leaderEpoch: number
+  readonly claimedMs: number
+  readonly claims: Buffer
+}
+
+export interface ClaimRecord {
+  readonly kind: 'claims'
+  readonly slot: number
+  readonly value: ClaimPage | null
+}
+
+export interface JobPosition {
+  readonly partition: number
+  readonly offset: number
+}
+
+export interface ClaimResult {
+  /** The number of claims that were processed. */
+  readonly count: number
+  readonly duplicates: (JobPosition & { readonly index: number })[]
+}
+
+export interface ClaimRules {
+  readonly windowMs: number
+  /** Whether the table may grow to `size` for a record with this timestamp. */
+  readonly hasRoom: (size: number, timestampMs: number) => boolean
+  /** Whether a restore has lost the record. */
+  readonly isLost: (position: JobPosition) => boolean
+}
+
+export function claimOf(id: Buffer, offset: number, timestampMs: number): Buffer {
+  const claim = Buffer.from(hash('sha256', id, 'hex'), 'hex')
+  claim.writeDoubleLE(offset, DIGEST_BYTES)
+  claim.writeDoubleLE(timestampMs, TIMESTAMP_AT)
+  return claim
+}
+
+export class ClaimTable {
+  readonly #pages = new Map<number, ClaimPage & { readonly newestMs: number }>()
+  readonly #index = new ClaimIndex()
+  /** The slots of each partition's pages. `last` is the one that was written last. */
+  readonly #partitions = new Map<number, { readonly slots: Set<number>; last: number }>()
+  /** All slots below this one are in use. */
+  #firstFreeSlot = 0
+  #size = 0
+
+  get size(): number {
+    return this.#size
+  }
+
+  apply({ slot, value }: ClaimRecord): void {
+    const before = this.#pages.get(slot)
+    const keptBytes =
+      before !== undefined && value?.claims.subarray(0, before.claims.length).equals(before.claims) ? before.claims.length : 0
+    if (before !== undefined) {
+      for (let at = keptBytes; at < before.claims.length; at += CLAIM_BYTES) this.#index.delete(before.claims.readUInt32LE(at), slot)
+      this.#partitions.get(before.partition)?.slots.delete(slot)
+    }
+    this.#size += ((value?.claims.length ?? 0) - (before?.claims.length ?? 0)) / CLAIM_BYTES
+    if (value === null) {
+      this.#pages.delete(slot)
+      this.#firstFreeSlot = Math.min(this.#firstFreeSlot, slot)
+      return
+    }
+    // A slice would keep a larger buffer in memory.
+    const claims = Buffer.allocUnsafeSlow(value.claims.length).fill(value.claims)
+    let newestMs = 0
+    for (let at = 0; at < claims.length; at += CLAIM_BYTES) {
+      if (at >= keptBytes) this.#index.add(claims.readUInt32LE(at), slot)
+      newestMs = Math.max(newestMs, claims.readDoubleLE(at + TIMESTAMP_AT))
+    }
+    this.#pages.set(slot, { ...value, claims, newestMs })
+    this.#partitions.set(value.partition, { slots: (this.#partitions.get(value.partition)?.slots ?? new Set()).add(slot), last: slot })
+  }
+
+  /** Decides the claims in `request`, in order, until there is no room. A record that has claimed its id before is not a duplicate. */
+  claim(request: ClaimPage, rules: ClaimRules): ClaimResult & { readonly records: ClaimRecord[] } {
+    const { partition, claims } = request
+    const duplicates: ClaimResult['duplicates'] = []
+    const added: Buffer[] = []
+    const addedByHash = new Map<number, Pick<ClaimPage, 'partition' | 'claims'>[]>()
+    let index = 0
+    for (; index < claims.length / CLAIM_BYTES; index++) {
+      const claim = claims.subarray(index * CLAIM_BYTES, (index + 1) * CLAIM_BYTES)
+      const key = claim.readUInt32LE(0)
+      const earlier = addedByHash.get(key) ?? []
+      const stored = [...new Set(this.#index.slotsOf(key))].map((slot) => this.#pages.get(slot) as ClaimPage)
+      const matches = [...stored, ...earlier].flatMap((page) => matchesIn(page, claim, rules))
+      if (matches.some((match) => match.partition === partition && match.offset === claim.readDoubleLE(DIGEST_BYTES))) continue
+      if (matches[0] !== undefined) duplicates.push({ index, ...matches[0] })
+      else if (rules.hasRoom(this.#size + added.length + 1, claim.readDoubleLE(TIMESTAMP_AT))) {
+        added.push(claim)
+        addedByHash.set(key, [...earlier, { partition, claims: claim }])
+      } else break
+    }
+    return { count: index, duplicates, records: added.length === 0 ? [] : this.#append(request, added) }
+  }
+
+  /** The records that remove a partition's claims from `offset` on, if they were made before `leaderEpoch`. */
+  forget(partition: number, leaderEpoch: number, offset: number): ClaimRecord[] {
+    return [...(this.#partitions.get(partition)?.slots ?? [])].flatMap((slot): ClaimRecord[] => {
+      const page = this.#pages.get(slot) as ClaimPage
+      let end = page.claims.length
+      while (page.leaderEpoch < leaderEpoch && end > 0 && offsetBefore(page.claims, end) >= offset) end -= CLAIM_BYTES
+      if (end === page.claims.length) return []
+      return [{ kind: 'claims', slot, value: end === 0 ? null : { ...page, claims: page.claims.subarray(0, end) } }]
+    })
+  }
+
+  /** The records that remove at most `max` pages whose timestamps and whose time of the last claim are below these limits. */
+  evict(timestampMs: number, claimedMs: number, max: number): ClaimRecord[] {
+    const old = this.#pages.entries().filter(([, page]) => page.newestMs < timestampMs && page.claimedMs < claimedMs)
+    return Array.from(old.take(max), ([slot]) => ({ kind: 'claims', slot, value: null }))
+  }
+
+  #append(request: ClaimPage, added: readonly Buffer[]): ClaimRecord[] {
+    const last = this.#partitions.get(request.partition)?.last ?? -1
+    const page = this.#pages.get(last)
+    const isOpen =
+      page?.partition === request.partition &&
+      page.leaderEpoch === request.leaderEpoch &&
+      page.claims.length < PAGE_BYTES &&
+      offsetBefore(page.claims, page.claims.length) < offsetBefore(added[0] as Buffer, CLAIM_BYTES)
+    const claims = Buffer.concat(isOpen ? [page.claims, ...added] : added)
+    const records: ClaimRecord[] = []
+    while (this.#pages.has(this.#firstFreeSlot)) this.#firstFreeSlot++
+    for (let at = 0, free = this.#firstFreeSlot; at < claims.length; at += PAGE_BYTES) {
+      while (this.#pages.has(free)) free++
+      records.push({
+        kind: 'claims',
+        slot: isOpen && at === 0 ? last : free++,
+        value: { ...request, claims: claims.subarray(at, at + PAGE_BYTES) },
+      })
+    }
+    return records
+  }
+}
+
+/** The offset in the claim that ends at `end`. */
+function offsetBefore(claims: Buffer, end: number): number {
+  return claims.readDoubleLE(end - CLAIM_BYTES + DIGEST_BYTES)
+}
+
+function matchesIn({ partition, claims }: Pick<ClaimPage, 'partition' | 'claims'>, claim: Buffer, rules: ClaimRules): JobPosition[] {
+  const matches: JobPosition[] = []
+  for (let at = 0; at < claims.length; at += CLAIM_BYTES) {
+    if (claims[at] !== claim[0] || claim.compare(claims, at, at + DIGEST_BYTES, 0, DIGEST_BYTES) !== 0) continue
+    const position = { partition, offset: claims.readDoubleLE(at + DIGEST_BYTES) }
+    const distanceMs = Math.abs(claims.readDoubleLE(at + TIMESTAMP_AT) - claim.readDoubleLE(TIMESTAMP_AT))
+    if (distanceMs < rules.windowMs && !rules.isLost(position)) matches.push(position)
+  }
+  return matches
+}

@@ -1,0 +1,103 @@
+/**
+ * Serves the claims of a queue's partition leaders (`claim-table.ts`), and evicts the claims that no record can match any more.
+ *
+ * Eviction follows the queue's *watermark*, the timestamp of its oldest unread record, and not the clock. The result therefore does not
+ * depend on how long the records have waited.
+ */
+import { gapsOf } from '../../../controller/metadata/archives.ts'
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { listQueues } from '../list-queues.ts'
+import type { QueueId, QueueState } from '../queue-state.ts'
+import type { ClaimRecord, ClaimResult, ClaimRules, ClaimTable } from './claim-table.ts'
+import { atOptionsCoordinator, type ClaimRequest, type OptionDeps, oldestTimestamp, optionsQueueOf } from './option-services.ts'
+
+/** How far a record's timestamp may be behind those of earlier records. A producer retries for two minutes by default. */
+const LATE_MS = 150_000
+
+const EVICT_MS = 10_000
+const CROWDED_EVICT_MS = 500
+
+/** The maximum number of pages that one decision removes. */
+const PAGES_MAX = 500
+
+interface Eviction {
+  /** When the last pass ended (monotonic). Infinite while one is running. */
+  endedMs: number
+  watermarkMs: number
+}
+
+export class Deduplicator {
+  readonly #broker: OptionDeps
+  readonly #evictions = new WeakMap<QueueState, Eviction>()
+
+  constructor(broker: OptionDeps) {
+    this.#broker = broker
+  }
+
+  /** Sends a partition leader's claims to their coordinator. */
+  send(request: ClaimRequest): Promise<ClaimResult> {
+    return atOptionsCoordinator(this.#broker, request, { local: () => this.claim(request), remote: (node) => node.claimIds(request) })
+  }
+
+  /** Resolves once the claims are committed. */
+  async claim(request: ClaimRequest): Promise<ClaimResult> {
+    const { topic, topicId, partition, leaderEpoch, claims, forgetFrom } = request
+    const { queues, view, config, catchUp } = this.#broker
+    const queueId = optionsQueueOf(request)
+    if (forgetFrom !== undefined) await this.#remove(topic, queueId, (table) => table.forget(partition, leaderEpoch, forgetFrom))
+    await catchUp.ensurePartitions(topic, [{ partition }])
+    return queues.coordinator.change(topic, queueId, (state, claimedMs) => {
+      const source = topicById(view.image, topicId)
+      // The records of a deposed leader may be lost, and its successor may have removed their claims already.
+      if (source === undefined || (source.partitions[partition]?.leaderEpoch ?? 0) > leaderEpoch)
+        throw new TidemarkError('FENCED_LEADER_EPOCH', `leader epoch ${leaderEpoch} of ${topic}-${partition} is stale`, {
+          outcome: 'failed',
+        })
+      const [windowMs, max] = [source.config.dedupeWindowMs, config.queues.dedupeIds]
+      const nearMs = (this.#evictions.get(state)?.watermarkMs ?? 0) + Math.max(windowMs, EVICT_MS)
+      const rules: ClaimRules = {
+        windowMs,
+        // Half of the room is kept for the partitions that are furthest behind, because no claim is evicted until those advance.
+        hasRoom: (size, timestampMs) => size <= (timestampMs <= nearMs ? max : max / 2),
+        isLost: (first) => gapAt(gapsOf(source, first.partition), first.offset) !== undefined,
+      }
+      const { records, ...result } = state.options.claims.claim({ partition, leaderEpoch, claims, claimedMs }, rules)
+      return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => result }
+    })
+  }
+
+  tick(state: QueueState): void {
+    const { runtime, config } = this.#broker
+    const eviction = this.#evictions.get(state) ?? { endedMs: Number.NEGATIVE_INFINITY, watermarkMs: 0 }
+    const isCrowded = state.options.claimCount + 1 > config.queues.dedupeIds / 2
+    this.#evictions.set(state, eviction)
+    if (runtime.clock.monotonic() < eviction.endedMs + (isCrowded ? CROWDED_EVICT_MS : EVICT_MS)) return
+    eviction.endedMs = Number.POSITIVE_INFINITY
+    void this.#evict(state, eviction, isCrowded)
+      .catch((error: unknown) => runtime.log.debug('queue.unwritten', { ...state.queueId, error: TidemarkError.from(error).message }))
+      .finally(() => (eviction.endedMs = runtime.clock.monotonic()))
+  }
+
+  async #evict({ queueId, options }: QueueState, eviction: Eviction, isCrowded: boolean): Promise<void> {
+    const broker = this.#broker
+    const source = topicById(broker.view.image, queueId.topicId)
+    if (source === undefined) return
+    const windowMs = source.config.dedupeWindowMs
+    const keptMs = windowMs + (isCrowded ? Math.min(windowMs, LATE_MS) : LATE_MS)
+    // Records with old timestamps, as in an import, are behind the watermark whenever the queue has read them all.
+    const claimedMs = isCrowded ? Number.POSITIVE_INFINITY : (broker.time.atLeast() ?? 0) - keptMs
+    if (options.claims.evict(Number.POSITIVE_INFINITY, claimedMs, 1).length === 0) return
+    eviction.watermarkMs = await oldestTimestamp(broker, queueId, await listQueues(broker, queueId, 0), 'nextOffset')
+    await this.#remove(source.name, queueId, (table) => table.evict(eviction.watermarkMs - keptMs, claimedMs, PAGES_MAX))
+  }
+
+  async #remove(topic: string, queueId: QueueId, select: (table: ClaimTable) => readonly ClaimRecord[]): Promise<void> {
+    for (let count = PAGES_MAX; count === PAGES_MAX; )
+      count = await this.#broker.queues.coordinator.change(topic, queueId, ({ options }) => {
+        const records = select(options.claims).slice(0, PAGES_MAX)
+        return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => records.length }
+      })
+  }
+}

@@ -1,0 +1,266 @@
+/**
+ * Describes and cancels jobs by id or by offset, on the coordinator of their queue. It translates ids to offsets, checks that the job at an
+ * offset has the id's token, and follows a duplicate to the first job. `JobRequests` does the rest.
+ */
+import type { TidemarkError } from '../../../protocol/errors.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { isTimedToken, parseJobId, timeOfToken } from '../../../protocol/job-ids.ts'
+import { missingResultError } from '../../../protocol/job-states.ts'
+import { logRangeOf } from '../../records/read-batches.ts'
+import { LONG_POLL_GRACE_MS, type Router, THIS_NODE } from '../../records/router.ts'
+import {
+  type CancelJobRequest,
+  checkNotDeleted,
+  type DescribeJobsRequest,
+  placeOf,
+  type QueuePlace,
+  type RemoteJobStatus,
+} from '../results/job-queries.ts'
+import { type JobRequests, RESPONSE_BYTES, type WaitOptions } from '../results/job-requests.ts'
+import { hasEnded, type JobStatus, plainStatus, sizeOfStatus } from '../results/job-status.ts'
+import type { JobPosition } from './claim-table.ts'
+import type { OptionDeps } from './option-services.ts'
+import { cancelToken, offsetFinder, unreadOffset } from './token-decisions.ts'
+import type { TokenSearch } from './token-search.ts'
+
+export type ResolverDeps = { readonly router: Router<RemoteJobStatus> } & OptionDeps
+
+/** The range of the intervals at which a wait looks for a job that has no offset in this partition. */
+const POLL_MIN_MS = 20
+const POLL_MAX_MS = 1000
+
+const NEVER_ABORTED = new AbortController().signal
+
+const NOT_FOUND = 'it was not added, its transaction has not committed, or it and its outcome have been removed'
+
+type Selection = Pick<DescribeJobsRequest, 'offsets' | 'byId' | 'omitsResults'>
+
+/** A requested job. */
+interface Target {
+  readonly id?: string
+  readonly token?: string
+  offset: number | undefined
+  /** The offsets at which other jobs were found. */
+  readonly rejected: number[]
+  duplicateOf?: JobPosition
+  status?: JobStatus | undefined
+}
+
+export class JobResolver {
+  readonly #broker: ResolverDeps
+  readonly #jobs: JobRequests
+  readonly #search: TokenSearch
+  readonly #onCancelled: (place: QueuePlace) => void
+
+  constructor(broker: ResolverDeps, jobs: JobRequests, search: TokenSearch, onCancelled: (place: QueuePlace) => void) {
+    this.#broker = broker
+    this.#jobs = jobs
+    this.#search = search
+    this.#onCancelled = onCancelled
+  }
+
+  /** Waits until one of the jobs has ended. Omits the jobs whose results do not fit into a response. */
+  async describe(place: QueuePlace, selection: Selection, wait: WaitOptions): Promise<JobStatus[]> {
+    const statuses = (await this.#resolve(place, selection, wait)).flatMap((target) =>
+      target.status ? [statusOf(target, target.status)] : [],
+    )
+    let bytes = 0
+    const fitting = new Set(
+      [...statuses.filter(hasEnded), ...statuses.filter((one) => !hasEnded(one))].filter(
+        (one) => (bytes += sizeOfStatus(one)) <= RESPONSE_BYTES,
+      ),
+    )
+    return statuses.filter((status) => fitting.has(status))
+  }
+
+  /**
+   * Makes one attempt to describe jobs of one queue partition on its coordinator, without their results and without checking permissions.
+   * The jobs of a topic or partition that does not exist are unknown.
+   */
+  async describeIds(ids: string[], maxWaitMs: number, signal: AbortSignal): Promise<readonly JobStatus[]> {
+    const { view, catchUp } = this.#broker
+    const { topic, group, partition } = parseJobId(ids[0])
+    const exists = (): boolean => !isInternalTopic(topic) && view.image.topics.get(topic)?.partitions[partition] !== undefined
+    if (!exists()) await catchUp.requireSync()
+    if (!exists()) return ids.map((id) => ({ ...plainStatus(0, 'unknown'), id, reason: `there is no partition ${topic}-${partition}` }))
+    return this.#route(
+      { topic, group, partition, offsets: [], byId: { ids }, maxWaitMs, finishedOnly: maxWaitMs > 0, omitsResults: true },
+      signal,
+    )
+  }
+
+  /** Resolves with the job's status once its cancellation is committed. */
+  async cancel(place: QueuePlace, request: CancelJobRequest): Promise<JobStatus> {
+    const { id } = request
+    for (;;) {
+      const selection = { offsets: [], byId: { ids: [id as string] }, omitsResults: true }
+      const [target = { offset: request.offset, rejected: [] }] =
+        id === undefined ? [] : await this.#resolve(place, selection, this.#waitOf(place, 0))
+      const { offset, token, status: before, rejected }: Target = target
+      if (before?.state === 'unknown') throw missingResultError(id as string, before) as TidemarkError
+      if (before !== undefined && hasEnded(before)) return statusOf(target, before)
+      if (offset === undefined) {
+        const { logStartOffset } = await logRangeOf(this.#broker, request)
+        await this.#broker.queues.coordinator.change(place.source.name, place.queueId, (state, nowMs) => ({
+          records: cancelToken(state, token as string, rejected, {
+            nowMs,
+            logStartOffset,
+            unfinishedMax: this.#broker.config.queues.unfinished,
+          }),
+          respond: () => undefined,
+        }))
+        continue
+      }
+      const status = await this.#jobs.cancel({ ...place, offsets: [offset] }, token)
+      const { duplicateOf } = status
+      if (duplicateOf !== undefined)
+        return statusOf({ ...target, duplicateOf }, await this.#cancelFirst({ ...request, ...duplicateOf, id: undefined }))
+      if (status.state === 'cancelled') this.#onCancelled(place)
+      return statusOf(target, status)
+    }
+  }
+
+  async #resolve(place: QueuePlace, { offsets, byId, omitsResults }: Selection, wait: WaitOptions): Promise<Target[]> {
+    const { clock } = this.#broker.runtime
+    const startedMs = clock.monotonic()
+    const isExact = wait.untilMs <= startedMs
+    const targets: Target[] = sortedSet(offsets).map((offset) => ({ offset, rejected: [] }))
+    for (const id of new Set(byId?.ids)) {
+      const { token, offset } = parseJobId(id)
+      targets.push({ id, token, offset, rejected: [] })
+    }
+    const kindOf = ({ offset, duplicateOf }: Target) =>
+      offset === undefined ? 'unlocated' : (duplicateOf ?? place.queueId).partition === place.queueId.partition ? 'local' : 'remote'
+    for (;;) {
+      const { unlocated, remote } = Object.groupBy(targets, kindOf)
+      if (unlocated !== undefined) await this.#locate(place, unlocated, isExact)
+      if (remote !== undefined) await this.#describeFirst(place, remote, omitsResults, wait.signal)
+      const local = targets.filter((target) => kindOf(target) === 'local')
+      const pausesMs = targets.filter((target) => kindOf(target) !== 'local').map((target) => this.#pauseFor(target, startedMs))
+      const untilMs = Math.min(wait.untilMs, clock.monotonic() + Math.min(...pausesMs))
+      const statuses = await this.#jobs.describe({ ...place, offsets: sortedSet(local.map(offsetOf)), omitsResults }, { ...wait, untilMs })
+      const byOffset = new Map(statuses.map((status) => [status.offset, status]))
+      for (const target of local) target.status = byOffset.get(offsetOf(target))
+      const isAnyEnded = targets.some(({ status }) => hasEnded(status))
+      // A wait reads the records of unread jobs only if it has nothing to report, because it is repeated for each job that finishes.
+      const isSettled = await this.#verify(place, isAnyEnded && !isExact ? local.filter(({ status }) => hasEnded(status)) : local)
+      if (isSettled && (isAnyEnded || wait.signal.aborted || clock.monotonic() >= wait.untilMs)) return targets
+    }
+  }
+
+  /** Sets the offset of each target, or else its status. */
+  async #locate(place: QueuePlace, targets: readonly Target[], isExact: boolean): Promise<void> {
+    const tokensOf = (some: readonly Target[]): string[] => some.map(({ token }) => token).filter(isTimedToken)
+    const from = await this.#broker.queues.coordinator.inspect(place.queueId, ({ state }) => {
+      const find = offsetFinder(state, tokensOf(targets))
+      for (const target of targets) {
+        const finishedMs = state.options.cancelled.get(target.token as string)
+        target.offset = find(target.token as string, target.rejected)
+        target.status = finishedMs === undefined ? undefined : { ...plainStatus(0, 'cancelled'), finishedMs }
+      }
+      return unreadOffset(state)
+    })
+    const missing = targets.filter(({ offset, status }) => offset === undefined && status === undefined)
+    const found = await this.#search.find(place, tokensOf(missing), from, isExact)
+    for (const target of missing) {
+      const where = found.get(target.token as string)
+      if (typeof where === 'number' && !target.rejected.includes(where)) target.offset = where
+      else target.status = typeof where === 'string' ? plainStatus(0, where) : { ...plainStatus(0, 'unknown'), reason: NOT_FOUND }
+    }
+  }
+
+  /** Compares the tokens, and notes the duplicates. Returns false if a target has to be looked up again. */
+  async #verify(place: QueuePlace, targets: readonly Target[]): Promise<boolean> {
+    const unread = targets.flatMap(({ offset = 0, token, duplicateOf, status }) =>
+      token === undefined || duplicateOf || !status || status.token !== undefined || status.state === 'unknown' ? [] : [{ offset, token }],
+    )
+    const tokens = unread.length === 0 ? undefined : await this.#search.tokensAt(place, unread)
+    let isSettled = true
+    for (const target of targets) {
+      const { token, status, duplicateOf } = target
+      if (status === undefined) continue
+      if (token !== undefined && duplicateOf === undefined && !mayHaveToken(status, token, tokens?.get(status.offset))) {
+        target.rejected.push(status.offset)
+        target.offset = undefined
+      } else if (status.duplicateOf === undefined) continue
+      else target.duplicateOf = status.duplicateOf
+      isSettled = false
+    }
+    return isSettled
+  }
+
+  /** Sets the status of duplicates whose first jobs are in other partitions. */
+  async #describeFirst(
+    { source, queueId }: QueuePlace,
+    targets: readonly Target[],
+    omitsResults: boolean | undefined,
+    signal: AbortSignal,
+  ) {
+    for (const [partition, some] of Map.groupBy(targets, ({ duplicateOf }) => duplicateOf?.partition ?? 0)) {
+      const request = { topic: source.name, group: queueId.group, partition, offsets: some.map(offsetOf), omitsResults }
+      const statuses = await this.#route({ ...request, maxWaitMs: 0, finishedOnly: false }, signal)
+      const byOffset = new Map(statuses.map((status) => [status.offset, status]))
+      for (const target of some) target.status = byOffset.get(offsetOf(target))
+    }
+  }
+
+  /** How long until a job is looked up again whose changes do not wake the request. */
+  #pauseFor({ status, token, offset }: Target, startedMs: number): number {
+    const { clock } = this.#broker.runtime
+    if (hasEnded(status)) return 0
+    const isDelayed = offset === undefined && status?.state === 'delayed'
+    const pauseMs = isDelayed ? Math.abs(timeOfToken(token as string) - clock.now()) : (clock.monotonic() - startedMs) / 2
+    return Math.min(POLL_MAX_MS, Math.max(POLL_MIN_MS, pauseMs))
+  }
+
+  #waitOf(place: QueuePlace, maxWaitMs: number, signal = NEVER_ABORTED): WaitOptions {
+    const check = (): void => {
+      this.#broker.checkServing()
+      checkNotDeleted(this.#broker, place)
+    }
+    return { untilMs: this.#broker.runtime.clock.monotonic() + maxWaitMs, signal, check }
+  }
+
+  async #route(request: DescribeJobsRequest, signal: AbortSignal): Promise<readonly JobStatus[]> {
+    const place = await placeOf(this.#broker, request)
+    return this.#broker.router.toLeader<readonly JobStatus[]>(
+      { ...THIS_NODE, signal },
+      await this.#broker.queues.coordinatorOf(place.queueId),
+      {
+        kind: 'read',
+        timeoutMs: request.maxWaitMs + LONG_POLL_GRACE_MS,
+        local: () => this.describe(place, request, this.#waitOf(place, request.maxWaitMs, signal)),
+        remote: (node) => node.describeJobs(request),
+      },
+    )
+  }
+
+  async #cancelFirst(request: CancelJobRequest): Promise<JobStatus> {
+    const place = await placeOf(this.#broker, request)
+    return this.#broker.router.toLeader(THIS_NODE, await this.#broker.queues.coordinatorOf(place.queueId), {
+      kind: 'idempotent',
+      timeoutMs: LONG_POLL_GRACE_MS,
+      local: () => this.cancel(place, request),
+      remote: (node) => node.cancelJob(request),
+    })
+  }
+}
+
+/** If neither the queue nor the log has a token, the state decides: the queue would have the token of a job that it has admitted. */
+function mayHaveToken({ state, token: stored, duplicateOf }: JobStatus, token: string, inLog: string | undefined): boolean {
+  const known = stored ?? inLog
+  if (known !== undefined) return known === token
+  return !isTimedToken(token) && duplicateOf === undefined && ['unknown', 'waiting', 'cancelled', 'expired', 'finished'].includes(state)
+}
+
+function offsetOf({ offset, duplicateOf }: Target): number {
+  return duplicateOf?.offset ?? (offset as number)
+}
+
+function statusOf({ id, offset = 0, duplicateOf }: Target, status: JobStatus): JobStatus {
+  return id === undefined && duplicateOf === undefined ? status : { ...status, id, offset, duplicateOf: status.duplicateOf ?? duplicateOf }
+}
+
+function sortedSet(offsets: readonly number[]): number[] {
+  return [...new Set(offsets)].sort((a, b) => a - b)
+}

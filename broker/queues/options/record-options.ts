@@ -1,0 +1,42 @@
+/** Reads the job options of a record that the partition leader scans. Pure. */
+import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { parseJobHeaders, tokenOf } from '../../../protocol/job-headers.ts'
+import { type JobRef, parseJobId, queueOfId } from '../../../protocol/job-ids.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import { claimOf } from './claim-table.ts'
+import type { ScannedOptions } from './option-decisions.ts'
+
+/** The additional fields stay on the leader. */
+export interface RecordOptions extends ScannedOptions {
+  readonly claim?: Buffer | undefined
+  /** One dependency for each queue that has any. */
+  readonly dependencyQueues?: readonly JobRef[] | undefined
+}
+
+export function optionsOf(
+  { headers, offset, timestampMs }: RecordView,
+  partition: Pick<Partition, 'topic' | 'config'>,
+): RecordOptions | undefined {
+  try {
+    const parsed = parseJobHeaders(headers, partition.topic)
+    if (parsed === undefined) return undefined
+    const { token = '', dedupe, expiresMs = 0, after } = parsed
+    return {
+      token,
+      expiresMs,
+      dropsOverdue: expiresMs > 0 && partition.config.overdueJobs === 'drop',
+      hasDependencies: after.length > 0,
+      duplicateOf: undefined,
+      claim: dedupe && claimOf(dedupe, offset, timestampMs),
+      dependencyQueues: after.length > 0 ? queuesOf(after) : undefined,
+    }
+  } catch (error) {
+    const [token, problem] = [tokenOf(headers, partition.topic) ?? '', (error as Error).message.toWellFormed()]
+    return { token, expiresMs: 0, dropsOverdue: false, hasDependencies: false, duplicateOf: undefined, problem }
+  }
+}
+
+/** One of the jobs for each of their queues. */
+export function queuesOf(ids: readonly string[]): JobRef[] {
+  return Array.from(Map.groupBy(ids, queueOfId).values(), ([id]) => parseJobId(id))
+}

@@ -1,0 +1,17 @@
+/** The public types for adding jobs. */
+import type { JobOptions } from '../../protocol/job-options.ts'
+import type { OutgoingRecord } from '../types.ts'
+
+/** The type in which a key or value is added, if workers read it as `T`. Bytes can also be given as text. */
+export type Addable<T> = T extends Buffer ? Uint8Array | string : T
+
+/** The options of `add`. */
+export interface AddOptions<K = unknown> extends JobOptions, Pick<OutgoingRecord<K, never>, 'key' | 'headers' | 'partition'> {
+  /** Stops waiting. The job may still be added. */
+  readonly signal?: AbortSignal
+}
+
+/** A `Queue`, as far as `Transaction.add` needs its types. */
+export interface JobTarget<K, V> {
+  add(value: V | null, options?: AddOptions<K>): Promise<string>
+}

@@ -1,0 +1,201 @@
+/** Implements `Queue.add` and `Transaction.add`. The jobs that are added at about the same time share one `PrepareJobs` call. */
+import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { DEPENDENCIES_MAX } from '../../protocol/job-headers.ts'
+import { formatJobId, queueOfId } from '../../protocol/job-ids.ts'
+import { type CheckedJob, checkJobOptions, type PreparedJobs, planJob } from '../../protocol/job-options.ts'
+import { partitionForKey } from '../../protocol/partitioner.ts'
+import { untilAborted } from '../../protocol/retry.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { checkKnown, type KnownOptions } from '../known-options.ts'
+import { type EncodedRecord, EXACT_DUE, encodeRecord, withOwnBytes } from '../producer/record-encoding.ts'
+import { checkRecords } from '../producer/record-checks.ts'
+import type { TopicRef } from '../topic.ts'
+import type { TopicInfo } from '../topic-metadata.ts'
+import type { OutgoingRecord, Receipt } from '../types.ts'
+import type { AddOptions } from './add-types.ts'
+
+/** How long the cluster is not told again that jobs of a transaction depend on the same queue. */
+const ANNOUNCED_MS = 60_000
+
+const CLOCK_SKEW_MAX_MS = 60_000
+
+const KNOWN: KnownOptions<AddOptions<unknown>> = {
+  key: true,
+  headers: true,
+  partition: true,
+  delay: true,
+  deliverAt: true,
+  dedupe: true,
+  expires: true,
+  after: true,
+  ifDependencyFails: true,
+  signal: true,
+}
+
+export interface AdderHost {
+  readonly send: (topic: string, record: OutgoingRecord<Buffer, Buffer>, signal: AbortSignal | undefined) => Promise<Receipt>
+  /** Makes the client wait for `work` before it closes its producer. */
+  readonly keepOpen: (work: Promise<void>) => void
+}
+
+export interface BuiltJob {
+  readonly token: string
+  readonly record: EncodedRecord
+}
+
+interface Entry {
+  readonly job: CheckedJob
+  readonly record: EncodedRecord | Promise<EncodedRecord>
+  /** The ids of the earlier jobs in the same transaction. Undefined outside a transaction. */
+  readonly unwritten: ReadonlySet<string> | undefined
+}
+
+interface Waiting extends Entry {
+  /** Called in the order of the `add` calls. */
+  readonly proceed: (built: BuiltJob) => void
+  readonly reject: (error: TidemarkError) => void
+}
+
+/** The jobs that wait for a `PrepareJobs` call. The first ones stay in the list while it is in progress. */
+type Lane = Waiting[]
+
+export class JobAdder {
+  readonly #client: ClusterClient
+  readonly #ref: TopicRef<unknown, unknown>
+  readonly #group: string
+  readonly #host: AdderHost
+  /** Jobs with dependencies wait separately, so that the outage of another queue does not delay the others. */
+  readonly #lanes: Readonly<Record<'plain' | 'dependent', Lane>> = { plain: [], dependent: [] }
+  /** When (monotonic) each queue was last sent as `unwritten`. */
+  readonly #announcedMs = new Map<string, number>()
+  #isSupported = false
+  #lastNowMs = 0
+
+  constructor(client: ClusterClient, ref: TopicRef<unknown, unknown>, group: string, host: AdderHost) {
+    this.#client = client
+    this.#ref = ref
+    this.#group = group
+    this.#host = host
+  }
+
+  async add(value: unknown, options: AddOptions<unknown>, extra: readonly unknown[]): Promise<string> {
+    const entry = this.#entryOf(value, options, extra, undefined)
+    const topic = this.#ref.name
+    return this.#build(entry, options.signal, async ({ token, record: { key, value: bytes, headers, partition, due } }) => {
+      const record = { key, value: bytes, headers, partition, ...(due && { deliverAt: due.atMs, [EXACT_DUE]: due }) }
+      const receipt = await this.#host.send(topic, record as OutgoingRecord<Buffer, Buffer>, options.signal)
+      return formatJobId({ topic, group: this.#group, partition: partition ?? receipt.partition, token, offset: Number(receipt.offset) })
+    })
+  }
+
+  /** Builds the record of a job without sending it. `unwritten` has the ids of the transaction's earlier jobs. */
+  forTransaction(value: unknown, options: AddOptions<unknown>, extra: readonly unknown[], unwritten: ReadonlySet<string>) {
+    const topic = this.#ref.name
+    const built = this.#build(this.#entryOf(value, options, extra, unwritten), options.signal, async ({ token, record }) => ({
+      id: formatJobId({ topic, group: this.#group, partition: record.partition as number, token }),
+      record,
+    }))
+    return { topic, built }
+  }
+
+  #entryOf(value: unknown, options: AddOptions<unknown>, extra: readonly unknown[], unwritten: Entry['unwritten']): Entry {
+    try {
+      if (extra.length > 0 || typeof options !== 'object')
+        throw new TidemarkError('USAGE', 'add takes a value and options; jobs have no name')
+      checkKnown(options, KNOWN, 'add')
+      const { key, headers, partition, delay, deliverAt } = options
+      if (unwritten !== undefined && (delay ?? deliverAt) !== undefined)
+        throw new TidemarkError('USAGE', 'a job has delay or deliverAt, which a transaction does not support')
+      const nowMs = this.#client.runtime.clock.now()
+      const given = { key, value, headers, partition } as OutgoingRecord<unknown, unknown>
+      const job = checkJobOptions(options, nowMs)
+      checkRecords(this.#client.warnings, this.#ref, given)
+      return { job, record: withOwnBytes([encodeRecord(this.#ref, given, nowMs)], [given])[0] as Entry['record'], unwritten }
+    } catch (error) {
+      throw withOutcome(TidemarkError.from(error), 'failed')
+    }
+  }
+
+  /** Calls `use` with the job's final record: immediately if the job needs nothing from the cluster, and no earlier job is waiting. */
+  #build<Result>(entry: Entry, signal: AbortSignal | undefined, use: (built: BuiltJob) => Promise<Result>): Promise<Result> {
+    const lane = this.#lanes[entry.job.after.length > 0 ? 'dependent' : 'plain']
+    const info = this.#client.lastKnownTopic(this.#ref.name)
+    if (lane.length === 0 && info !== undefined && !(entry.record instanceof Promise) && !this.#needsCall(entry))
+      return use(this.#complete(entry, entry.record, info, undefined))
+    const result = new Promise<Result>((resolve, reject) => {
+      if (lane.push({ ...entry, proceed: (built) => resolve(use(built)), reject }) === 1) this.#host.keepOpen(this.#drain(lane))
+    })
+    return untilAborted(result, signal)
+  }
+
+  #needsCall({ job, unwritten }: Entry): boolean {
+    if (!this.#isSupported || job.due !== undefined) return true
+    const isAnnounced = (id: string): boolean =>
+      this.#client.runtime.clock.monotonic() - (this.#announcedMs.get(queueOfId(id)) ?? Number.NEGATIVE_INFINITY) < ANNOUNCED_MS
+    return job.after.some((id) => unwritten?.has(id) !== true || !isAnnounced(id))
+  }
+
+  /** Never rejects. */
+  async #drain(lane: Lane): Promise<void> {
+    // Let the jobs of this event loop turn join the first call.
+    await Promise.resolve()
+    while (lane.length > 0) {
+      let count = 0
+      const end = lane.findIndex(({ job }) => (count += job.after.length) > DEPENDENCIES_MAX)
+      const entries = lane.slice(0, end < 0 ? lane.length : end)
+      const ready = this.#prepare(entries)
+      for (const entry of entries)
+        try {
+          const { info, prepared } = await ready
+          entry.proceed(this.#complete(entry, await entry.record, info, prepared))
+        } catch (error) {
+          entry.reject(withOutcome(TidemarkError.from(error), 'failed'))
+        }
+      lane.splice(0, entries.length)
+    }
+  }
+
+  async #prepare(entries: readonly Entry[]): Promise<{ readonly info: TopicInfo; readonly prepared: PreparedJobs | undefined }> {
+    const client = this.#client
+    const { clock } = client.runtime
+    const topic = this.#ref.name
+    const known = client.lastKnownTopic(topic) ?? (await client.refresh(topic, true))
+    if (!entries.some((entry) => this.#needsCall(entry))) return { info: known, prepared: undefined }
+    const [dependencies, queues] = [new Set<string>(), new Map<string, string>()]
+    let delayMs = 0
+    for (const { job, unwritten } of entries) {
+      if (job.due !== undefined) delayMs = Math.max(1, delayMs, Math.ceil(job.due.atMs - clock.now()))
+      for (const id of job.after)
+        if (unwritten?.has(id)) queues.set(queueOfId(id), id)
+        else dependencies.add(id)
+    }
+    const request = { topic, group: this.#group, dependencies: [...dependencies], unwritten: [...queues.values()], delayMs }
+    const { nowMs, refused, delayed, partitionCount } = await client.call('prepareJobs', request)
+    const info = partitionCount === known.partitions.length ? known : await client.refresh(topic)
+    const errors = new Map(refused.flatMap(({ id, error }) => (error ? [[id, fromErrorDetail(error, 'failed')] as const] : [])))
+    for (const [queue, id] of queues) if (!errors.has(id)) this.#announcedMs.set(queue, clock.monotonic())
+    this.#isSupported = true
+    // Jobs with the same delay stay in order if the next call reaches a node whose clock is slightly behind.
+    if (nowMs > this.#lastNowMs || nowMs < this.#lastNowMs - CLOCK_SKEW_MAX_MS) this.#lastNowMs = nowMs
+    return { info, prepared: { nowMs: this.#lastNowMs, errors, delayed: new Set(delayed) } }
+  }
+
+  #complete({ job, unwritten }: Entry, record: EncodedRecord, info: TopicInfo, prepared: PreparedJobs | undefined): BuiltJob {
+    const { random } = this.#client.runtime
+    const { key, value } = record
+    const isTransactional = unwritten !== undefined
+    const { token, headers, due } = planJob(job, record, { topic: info.name, random, prepared, isTransactional })
+    let { partition } = record
+    // The id of a delayed or transactional job includes its partition, so the producer cannot choose that.
+    if (partition === undefined && (isTransactional || due !== undefined || (key === null && job.dedupe !== undefined))) {
+      const [hashed, count] = [key ?? job.dedupe, info.partitions.length]
+      partition = hashed === undefined ? Math.floor(random.float() * count) : partitionForKey(info.partitioner, hashed, count)
+    }
+    return { token, record: { ...record, headers, partition, due, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers) } }
+  }
+}
+
+/** The adder of each `Queue`, through which a transaction builds its jobs. */
+export const ADDERS: WeakMap<object, JobAdder> = new WeakMap()

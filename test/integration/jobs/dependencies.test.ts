@@ -1,0 +1,151 @@
+/** Jobs that wait for other jobs. */
+import { describe, expect, it } from 'vitest'
+import { Reject } from '../../../client/index.ts'
+import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { endOffsetOf, failureOf, newQueue, queueSettings, shareCluster, startWorker, textQueue, times } from './job-support.ts'
+
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  const shared = shareCluster(deploy)
+  const pair = async (name: string) =>
+    [await newQueue(shared(), `${name}-parts`, { partitions: 3 }), await newQueue(shared(), `${name}-joins`)] as const
+
+  it('starts a job after its dependencies, with their results, and delays no other job', async () => {
+    const [parts, joins] = await pair('basic')
+    const after = await Promise.all(['a', 'b', 'c'].map((value) => parts.add(value, { key: value })))
+    const id = await joins.add('join', { after })
+    expect(await joins.status(id)).toMatchObject({ state: 'waiting', waitingFor: after })
+    const joiner = startWorker(joins, {}, async (job) => (await job.resultsOf(parts)).join())
+    const gate = Promise.withResolvers<void>()
+    startWorker(parts, { concurrency: 3 }, ({ value }) => value === 'b' && gate.promise)
+    await expect.poll(() => joins.status(id)).toMatchObject({ attempts: 0, waitingFor: [after[1]] })
+    await joins.result(await joins.add('other'))
+    expect(joiner.started).toEqual(['other'])
+    gate.resolve()
+    expect(await joins.result(id)).toBe('A,B,C')
+  })
+
+  it('joins 10,000 jobs that one transaction has added', async () => {
+    const [parts, joins] = await pair('wide')
+    const id = await shared().tm.transaction(async (tx) =>
+      tx.add(joins, 'join', { after: await Promise.all(times(10_000, (at) => tx.add(parts, `p${at}`))) }),
+    )
+    const worker = startWorker(parts, { concurrency: 100 })
+    startWorker(joins, {}, async (job) => `${worker.started.length} ${(await job.resultsOf(parts)).join()}`)
+    expect(await joins.result(id)).toBe(`10000 ${times(10_000, (at) => `P${at}`).join()}`)
+  })
+
+  it.each(['failed', 'cancelled', 'purged', 'deleted'])('fails the jobs behind a %s dependency, unless they run anyway', async (fate) => {
+    const { admin } = shared().tm
+    const [parts, joins] = await pair(fate)
+    const part = await parts.add('part')
+    const child = await joins.add('child', { after: [part] })
+    const grandchild = await joins.add('grandchild', { after: [child] })
+    const cleanup = await joins.add('cleanup', { after: [part], ifDependencyFails: 'run' })
+    const worker = startWorker(joins, {}, ({ after }) => after.join())
+    if (fate === 'failed') startWorker(parts, {}, () => Promise.reject(new Reject('secret')))
+    if (fate === 'cancelled') await parts.cancel(part)
+    if (fate === 'purged') await admin.queues.purge({ topic: 'purged-parts', group: 'g' })
+    if (fate === 'deleted') await admin.deleteTopic('deleted-parts')
+    expect(await failureOf(joins.result(grandchild))).toContain(`its dependency ${child} did not complete`)
+    expect(await joins.status(child)).toMatchObject({ state: 'failed', attempts: 0, reason: `its dependency ${part} did not complete` })
+    expect(await joins.result(cleanup)).toBe(part)
+    expect(worker.started).toEqual(['cleanup'])
+  })
+
+  it('refuses to delete a queue for which jobs are waiting', async () => {
+    const { queues } = shared().tm.admin
+    const [parts, joins] = await pair('needed')
+    const name = { topic: 'needed-parts', group: 'g' }
+    await queues.reset(name, 'earliest')
+    const id = await joins.add('join', { after: [await parts.add('part')] })
+    startWorker(joins)
+    await joins.result(await joins.add('other'))
+    expect(await failureOf(queues.delete(name))).toMatch(/^NON_EMPTY_GROUP.*depend/)
+    await joins.cancel(id)
+    await queues.delete(name)
+  })
+
+  it.each(['key', 'latest'] as const)('runs a chain of jobs with one key under ordering: %s', async (ordering) => {
+    const queue = await newQueue(shared(), `chain-${ordering}`)
+    const first = await queue.add('a', { key: 'k', delay: ordering === 'key' ? 300 : 0 })
+    // Unlike `add`, a transaction writes its jobs ahead of a delayed dependency.
+    const last = await shared().tm.transaction(async (tx) =>
+      tx.add(queue, 'c', { key: 'k', after: [await tx.add(queue, 'b', { key: 'k', after: [first] })] }),
+    )
+    const worker = startWorker(queue, { ordering, concurrency: 4 })
+    await queue.result(last)
+    expect(worker.started).toEqual(['a', 'b', 'c'])
+  })
+
+  it('does not run an unblocked job beside a job of its key that has overtaken it', async () => {
+    const [parts, joins] = await pair('turn')
+    const after = [await parts.add('part')]
+    const [old, witness] = [await joins.add('old', { key: 'k', after }), await joins.add('witness', { after })]
+    await joins.add('young', { key: 'k' })
+    const gate = Promise.withResolvers<void>()
+    const worker = startWorker(joins, { ordering: 'key', concurrency: 4 }, ({ value }) => value === 'young' && gate.promise)
+    await expect.poll(() => worker.started).toEqual(['young'])
+    startWorker(parts)
+    await joins.result(witness)
+    expect(worker.started).toEqual(['young', 'witness'])
+    gate.resolve()
+    await joins.result(old)
+  })
+
+  it('does not let the dependents of a delayed job fill the queue before it', async () => {
+    const queue = await newQueue(await deploy({ settings: queueSettings({ unfinished: 5 }) }), 'crowd')
+    const worker = startWorker(queue)
+    const after = [await queue.add('first', { delay: 1500 })]
+    await Promise.all(times(30, async (at) => queue.result(await queue.add(String(at), { after }))))
+    expect(worker.started).toEqual(['first', ...times(30, String)])
+  })
+
+  it('keeps an early result beyond its retention until the dependent job has finished', async () => {
+    const cluster = await deploy({ settings: { retentionCheckMs: 100 } })
+    const { tm } = cluster
+    const [parts, control, joins] = [await newQueue(cluster, 'parts'), await newQueue(cluster, 'control'), await newQueue(cluster, 'joins')]
+    const part = await parts.add('early')
+    const id = await joins.add('join', { after: [part] })
+    const unneeded = await control.add('unneeded')
+    for (const [name, queue] of Object.entries({ parts, control })) {
+      startWorker(queue)
+      await expect.poll(() => endOffsetOf(tm, `${name}.g.results`)).toBe(1)
+      await tm.admin.alterConfigs(`${name}.g.results`, { set: { 'retention.ms': name === 'parts' ? '1s' : '2s' } })
+    }
+    await expect.poll(() => control.status(unneeded)).toMatchObject({ state: 'expired' })
+    startWorker(joins, {}, async (job) => (await job.resultsOf(parts)).join())
+    expect(await joins.result(id)).toBe('EARLY')
+    await expect.poll(() => parts.status(part)).toMatchObject({ state: 'expired' })
+    expect(await failureOf(joins.add('late', { after: [part] }))).toMatch(/^RESULT_EXPIRED/)
+  })
+})
+
+it('reveals nothing about a queue that the submitter or the worker may not read', async () => {
+  const cluster = await SECURED_CLUSTER.deploy()
+  const [hidden, joins] = [await newQueue(cluster, 'hidden'), await newQueue(cluster, 'joins')]
+  const { token } = await cluster.createUser('guest', [
+    { operation: 'all', topic: 'joins' },
+    { operation: 'all', group: 'g' },
+  ])
+  const guest = textQueue(await cluster.connect({ auth: { token } }), 'joins')
+  startWorker(hidden)
+  const secret = await hidden.add('secret')
+  await hidden.result(secret)
+  const refusal = await failureOf(guest.add('probe', { after: [secret] }))
+  expect(refusal).toMatch(/^TOPIC_AUTHORIZATION_FAILED/)
+  expect(await failureOf(guest.add('probe', { after: [secret.replace(/~0$/, '~99')] }))).toBe(refusal)
+  const id = await joins.add('join', { after: [secret] })
+  expect((await joins.status(id)).waitingFor).toBeUndefined()
+  expect((await guest.status(id)).waitingFor).toEqual([secret])
+  const worker = startWorker(guest)
+  expect(await failureOf(guest.result(id))).toContain('a worker may not read the dependency')
+  expect(worker.started).toEqual([])
+})
+
+it('stores no outcomes for a worker that is denied the results topic', async () => {
+  const cluster = await SECURED_CLUSTER.deploy()
+  await (await newQueue(cluster, 'jobs')).add('a')
+  await cluster.admin.admin.rules.add([{ user: 'app', operation: 'write', topic: 'jobs.g.results', denied: true }])
+  await cluster.untilInSync()
+  expect(await failureOf(cluster.tm.queue('jobs', { group: 'g' }).work(() => {}))).toMatch(/^TOPIC_AUTHORIZATION_FAILED/)
+})
