@@ -13,10 +13,10 @@ const OUTPUTS: Readonly<Record<string, readonly (string | RegExp)[]>> = {
   videos: [
     'Submitted 3 videos',
     'blurry.mov was cancelled before it started',
-    'holiday.mov: reading',
-    'holiday.mov: encoding',
-    'holiday.mov is ready: holiday-720p.mp4, 93 s',
-    /^notes.txt: the job videos-0 at offset 2 has failed: notes.txt is not a video$/,
+    'holiday.mov: waiting for 3 parts',
+    'holiday.mov: joining',
+    'holiday.mp4 is ready: holiday-1.mp4 + holiday-2.mp4 + holiday-3.mp4',
+    /^notes.txt: the job j~uploads~splitters~0~[\w-]+~2 has failed: notes.txt is not a video$/,
   ],
   search: [
     'Published 5 reviews',
