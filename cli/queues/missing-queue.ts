@@ -15,7 +15,10 @@ export async function noQueueMessage(admin: Admin, { topic, group }: QueueName):
 /** Describes a queue, and prints a note if it does not exist or only cancellations have created it. `effect` says what the command does. */
 export async function describeOrNote(admin: Admin, name: QueueName, effect = ''): Promise<QueueDescription[]> {
   const partitions = await admin.queues.describe(name)
-  if (partitions.length === 0) note(`${await noQueueMessage(admin, name)}${effect && `\n${effect}`}`)
+  if (partitions.length === 0) {
+    note(await noQueueMessage(admin, name))
+    if (effect !== '') note(effect)
+  }
   noteWithoutWorkers(partitions)
   return partitions
 }

@@ -50,3 +50,8 @@ it('each queue command points out a mistyped group, and suggests the existing on
   }
   expect(await cli(['queue', 'cancel', 'mails', '-g', 'mailers', ...job])).toMatchObject({ code: 0, stderr: 'the job is cancelled\n' })
 })
+
+it('queue reset says on a line of its own that it creates a missing queue', async () => {
+  const { stderr } = await cli(['queue', 'reset', await createTopic('fresh'), '-g', 'g', '--to', 'latest', '--yes'])
+  expect(stderr.split('\n')).toContain('the reset creates one')
+})
