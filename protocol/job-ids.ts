@@ -6,6 +6,7 @@
  */
 import type { Random } from '../runtime/runtime.ts'
 import { TidemarkError } from './errors.ts'
+import { validateGroupId } from './names.ts'
 
 export interface JobRef {
   readonly topic: string
@@ -20,7 +21,7 @@ const KINDS = { immediate: 'a', delayed: 'd', transactional: 't' } as const
 const TIME_DIGITS = 9
 const RANDOM_DIGITS = 12
 const TOKEN = /^(?:a|[dt][\da-z]{9})[\w-]{12}$/
-const ID = /^j~([\w.-]{1,249})~((?:[\w-]|\.[\da-f]{2}){1,996})~(0|[1-9]\d{0,8})~([\w-]{13,22})(?:~(0|[1-9]\d{0,15}))?$/
+const ID = /^j~([\w.-]{1,249})~([\w.-]{1,2988})~(0|[1-9]\d{0,8})~([\w-]{13,22})(?:~(0|[1-9]\d{0,15}))?$/
 
 /** Unused random digits. Requesting them for each job would take longer than encoding its record. */
 const RANDOM_POOLS = new WeakMap<Random, { text: string }>()
@@ -57,20 +58,37 @@ export function orderOfJob({ token, offset }: JobRef): number {
 }
 
 export function formatJobId({ topic, group, partition, token, offset }: JobRef): string {
-  const escaped = group.replaceAll(/[^\w-]+/g, (text) => Buffer.from(text).toString('hex').replaceAll(/../g, '.$&'))
-  return `j~${topic}~${escaped}~${partition}~${token}${isTimedToken(token) ? '' : `~${offset}`}`
+  return `j~${topic}~${escapeGroup(group)}~${partition}~${token}${isTimedToken(token) ? '' : `~${offset}`}`
+}
+
+/** The last conversion. A list of dependencies has the same group thousands of times. */
+let converted = { group: '', escaped: '' }
+
+/** Writes each byte of a character that is not URL-safe as a dot and two hexadecimal digits. */
+function escapeGroup(group: string): string {
+  if (group !== converted.group)
+    converted = { group, escaped: group.replaceAll(/[^\w-]+/g, (text) => Buffer.from(text).toString('hex').replaceAll(/../g, '.$&')) }
+  return converted.escaped
+}
+
+/** Undefined unless `escapeGroup` produces the text for a valid group, so that a job has only one id. */
+function unescapeGroup(escaped: string): string | undefined {
+  if (escaped === converted.escaped) return converted.group
+  const group = escaped.replaceAll(/(?:\...)+/g, (hex) => Buffer.from(hex.replaceAll('.', ''), 'hex').toString())
+  try {
+    validateGroupId(group)
+  } catch {
+    return undefined
+  }
+  return escapeGroup(group) === escaped ? group : undefined
 }
 
 /** Throws `INVALID_REQUEST` unless `id` is a job id. */
 export function parseJobId(id: unknown): JobRef {
   const [, topic = '', escaped = '', partition, token = '', digits] = (typeof id === 'string' && ID.exec(id)) || []
-  const offset = digits === undefined ? undefined : Number(digits)
-  if (isToken(token) && (isTimedToken(token) ? offset === undefined : Number.isSafeInteger(offset))) {
-    const ref = { topic, group: escaped, partition: Number(partition), token, offset }
-    if (!escaped.includes('.')) return ref
-    ref.group = escaped.replaceAll(/(?:\...)+/g, (hex) => Buffer.from(hex.replaceAll('.', ''), 'hex').toString())
-    if (formatJobId(ref) === id) return ref
-  }
+  const [group, offset] = [unescapeGroup(escaped), digits === undefined ? undefined : Number(digits)]
+  if (group !== undefined && isToken(token) && (isTimedToken(token) ? offset === undefined : Number.isSafeInteger(offset)))
+    return { topic, group, partition: Number(partition), token, offset }
   const given =
     typeof id === 'string' ? JSON.stringify(id.slice(0, 100)) : id instanceof Promise ? 'a promise' : `a value of type ${typeof id}`
   throw new TidemarkError('INVALID_REQUEST', `${given} is not a job id: use the string that adding the job has returned`, {

@@ -8,7 +8,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { decodeField } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
-import { jobPollsOf, selectJobs } from './job-polls.ts'
+import { idsUnsupportedError, jobPollsOf, selectJobs } from './job-polls.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { exactInteger } from '../consumer/positions.ts'
@@ -83,7 +83,8 @@ export class JobClient<Result> {
     const { partition, offset, id } = this.#check(job)
     const request = { ...this.#queue, partition, ...selectJobs([id ?? offset]), maxWaitMs: 0, finishedOnly: false, listsDependencies: true }
     const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs
-    return this.#decode(partition, status as JobStatusMessage)
+    if (status === undefined) throw idsUnsupportedError()
+    return this.#decode(partition, status)
   }
 
   async result(job: JobId | string, options: ResultOptions): Promise<Result> {
@@ -144,7 +145,8 @@ export class JobClient<Result> {
 
   #check(job: JobId | string): { readonly partition: number; readonly offset: number; readonly id?: string } {
     if (typeof job === 'string') {
-      if (this.owns(job)) return { partition: parseJobId(job).partition, offset: 0, id: job }
+      // A node of an earlier version ignores the id, and must find no job at the offset.
+      if (this.owns(job)) return { partition: parseJobId(job).partition, offset: Number.MAX_SAFE_INTEGER, id: job }
       throw new TidemarkError('USAGE', `the job ${job} is not in the queue of group ${this.#queue.group} on topic ${this.#queue.topic}`)
     }
     const { topic = this.#queue.topic, partition, offset: given } = job ?? {}

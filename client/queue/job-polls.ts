@@ -101,14 +101,15 @@ export class JobPolls {
     })
   }
 
-  /** Never rejects. */
+  /** Rejects only if the node does not support ids. */
   #checkGroup(key: JobKey): Promise<string | undefined> {
     const request = { ...this.#queue, ...selectJobs([key]), maxWaitMs: 0, finishedOnly: false }
     this.#groupWarning ??= this.#client.call('describeJobs', request).then(
       ({ jobs: [job] }) => {
+        if (job === undefined) throw idsUnsupportedError()
         // A worker may start at any time, so only the absence of a warning stays valid.
-        if (job?.warning !== undefined) this.#groupWarning = undefined
-        return job?.warning
+        if (job.warning !== undefined) this.#groupWarning = undefined
+        return job.warning
       },
       () => undefined,
     )
@@ -141,6 +142,11 @@ export class JobPolls {
       return (wait) => error.retriable || wait.end({ error })
     }
   }
+}
+
+/** A node of an earlier version responds to a request for ids with an empty list. */
+export function idsUnsupportedError(): TidemarkError {
+  return new TidemarkError('UPGRADE_REQUIRED', 'the node does not support job ids, so the id is from another cluster')
 }
 
 /** The fields of a `DescribeJobs` request that select these jobs. */

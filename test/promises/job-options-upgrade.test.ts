@@ -1,0 +1,30 @@
+/** Job ids and options fail clearly while a cluster has a node of an earlier version. */
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { usePlace } from '../faults/support.ts'
+import { extractVersion } from './history.ts'
+
+const place = usePlace()
+
+it('adds no job, cancels no other job and stores no setting through either node', async (context) => {
+  const directory = await place.directory()
+  const old = await place.node(join(directory, 'old'), ['--node-id', '1'])
+  old.sources = extractVersion(context, 'version-0.2.0')
+  await old.start()
+  const current = await place.node(join(directory, 'current'), ['--node-id', '2', '--set', `join=${old.address}`, '--set', 'roles=broker'])
+  await current.start()
+  for (const [topic, node] of Object.entries({ old, current })) {
+    const tm = await place.connect(node.address)
+    await tm.admin.createTopic(topic, { partitions: 1, replicas: 1 })
+    const receipt = await tm.producer().send(topic, { value: 'plain' })
+    const queue = tm.queue(topic, { group: 'g' })
+    const id = `j~${topic}~g~0~aAAAAAAAAAAAA~0`
+    await expect(queue.add('a', { dedupe: 'x' })).rejects.toMatchObject({ code: expect.stringMatching(/UPGRADE_REQUIRED|UNSUPPORTED/) })
+    await expect(queue.status(id)).rejects.toMatchObject({ code: 'UPGRADE_REQUIRED' })
+    await expect(queue.result(id)).rejects.toMatchObject({ code: 'UPGRADE_REQUIRED' })
+    await expect(queue.cancel(id)).rejects.toMatchObject({ code: expect.stringMatching(/UPGRADE_REQUIRED|UNKNOWN_JOB/) })
+    await expect(tm.admin.alterConfigs(topic, { set: { 'jobs.overdue': 'drop' } })).rejects.toThrow()
+    expect(await queue.status(receipt)).toMatchObject({ state: 'waiting' })
+    expect(await tm.admin.offsets(topic)).toMatchObject([{ highWatermark: 1n }])
+  }
+})
