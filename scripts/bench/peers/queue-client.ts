@@ -24,11 +24,14 @@ async function sendAll(count: number, send: (count: number) => Promise<unknown>)
   for (let sent = 0; sent < count; sent += SEND_AT_ONCE) await send(Math.min(SEND_AT_ONCE, count - sent))
 }
 
-/** Creates a countdown latch: `all` resolves when `done` has been called `count` times. */
-function countdown(count: number): { readonly all: Promise<void>; done(): void } {
+/** Creates a countdown latch: `all` resolves when `done` has been called `count` times. `check` throws after more calls. */
+function countdown(count: number): { readonly all: Promise<void>; done(): void; check(): void } {
   const { promise, resolve } = Promise.withResolvers<void>()
   let left = count
-  return { all: promise, done: () => void (--left === 0 && resolve()) }
+  const check = (): void => {
+    if (left < 0) throw new Error(`${-left} duplicates have run`)
+  }
+  return { all: promise, done: () => void (--left === 0 && resolve()), check }
 }
 
 function times<T>(count: number, make: (at: number) => T): T[] {
@@ -211,7 +214,88 @@ async function openBullmqOneAtATime(port: number, awaitsResult: boolean): Promis
   }
 }
 
+/** Every job is added twice with the same deduplication id. */
+async function openTidemarkDeduplicated(port: number): Promise<Run> {
+  const { connect } = await import('../../../client/index.ts')
+  const tm = await connect(`127.0.0.1:${port}`)
+  return async (name, count) => {
+    await tm.admin.createTopic(name, { partitions: 1, durability: 'fsync' })
+    const queue = tm.queue(name, { group: 'workers' })
+    const { all, done, check } = countdown(count)
+    const stop = new AbortController()
+    const working = times(WORKERS / 10, () => queue.work(done, { concurrency: JOBS_EACH * 10, signal: stop.signal }))
+    let added = 0
+    await sendAll(2 * count, (some) => Promise.all(times(some, () => queue.add(VALUE, { dedupe: `id-${added++ >> 1}` }))))
+    await all
+    stop.abort()
+    await Promise.all(working)
+    check()
+  }
+}
+
+async function openBullmqDeduplicated(port: number): Promise<Run> {
+  const { Queue, Worker } = await import('bullmq')
+  const connection = { host: '127.0.0.1', port, maxRetriesPerRequest: null }
+  const data = { value: VALUE.toString('latin1') }
+  return async (name, count) => {
+    const queue = new Queue(name, { connection })
+    const { all, done, check } = countdown(count)
+    const workers = times(WORKERS / 10, () => new Worker(name, async () => {}, { connection, concurrency: JOBS_EACH * 10 }))
+    for (const worker of workers) worker.on('completed', done)
+    let added = 0
+    const job = () => ({ name: 'job', data, opts: { deduplication: { id: `id-${added++ >> 1}`, ttl: 300_000 } } })
+    await sendAll(2 * count, (some) => queue.addBulk(times(some, job)))
+    await all
+    await Promise.all([...workers, queue].map((one) => one.close()))
+    check()
+  }
+}
+
+/** Adds `count` jobs and one that depends on them all, atomically. That job reads all their results. */
+async function openTidemarkFanIn(port: number): Promise<Run> {
+  const { connect, json } = await import('../../../client/index.ts')
+  const tm = await connect(`127.0.0.1:${port}`)
+  return async (name, count) => {
+    for (const topic of [name, `${name}-join`]) await tm.admin.createTopic(topic, { partitions: 1, durability: 'fsync' })
+    const parts = tm.queue(name, { group: 'workers', results: json<typeof RESULT>() })
+    const joins = tm.queue(`${name}-join`, { group: 'workers', results: json<number>() })
+    const stop = new AbortController()
+    const working = times(WORKERS / 10, () => parts.work(() => RESULT, { concurrency: JOBS_EACH * 10, signal: stop.signal }))
+    working.push(joins.work(async (job) => (await job.resultsOf(parts)).length, { signal: stop.signal }))
+    const id = await tm.transaction(async (tx) =>
+      tx.add(joins, VALUE, { after: await Promise.all(times(count, () => tx.add(parts, VALUE))) }),
+    )
+    if ((await joins.result(id)) !== count) throw new Error('results are missing')
+    stop.abort()
+    await Promise.all(working)
+  }
+}
+
+async function openBullmqFanIn(port: number): Promise<Run> {
+  const { FlowProducer, Worker } = await import('bullmq')
+  const connection = { host: '127.0.0.1', port, maxRetriesPerRequest: null }
+  const data = { value: VALUE.toString('latin1') }
+  return async (name, count) => {
+    const flows = new FlowProducer({ connection })
+    const workers = times(WORKERS / 10, () => new Worker(name, async () => RESULT, { connection, concurrency: JOBS_EACH * 10 }))
+    const joiner = new Worker(`${name}-join`, async (job) => Object.keys(await job.getChildrenValues()).length, { connection })
+    const joined = new Promise((resolve) => joiner.on('completed', (_, result) => resolve(result)))
+    await flows.add({
+      name: 'join',
+      queueName: `${name}-join`,
+      data,
+      children: times(count, () => ({ name: 'part', queueName: name, data })),
+    })
+    if ((await joined) !== count) throw new Error('results are missing')
+    await Promise.all([...workers, joiner, flows].map((one) => one.close()))
+  }
+}
+
 const LIBRARIES = {
+  'tidemark-deduplicated': openTidemarkDeduplicated,
+  'bullmq-deduplicated': openBullmqDeduplicated,
+  'tidemark-fan-in': openTidemarkFanIn,
+  'bullmq-fan-in': openBullmqFanIn,
   tidemark: openTidemark,
   'tidemark-results': openTidemarkResults,
   'tidemark-add': (port: number) => openTidemarkOneAtATime(port, false),

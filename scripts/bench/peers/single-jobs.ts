@@ -1,7 +1,8 @@
 /**
- * Compares tidemark and BullMQ with one job in flight, both with fsync: adding a job, and adding one and awaiting its result.
+ * Compares tidemark and BullMQ with one job in flight, both with fsync: adding a job, and adding one and awaiting its result. It then
+ * compares deduplicated jobs and a fan-in, which `--job-options` selects alone.
  *
- *   node scripts/run.mjs scripts/bench/peers/single-jobs.ts [--rounds 5] [--json out.json] [--publish]
+ *   node scripts/run.mjs scripts/bench/peers/single-jobs.ts [--job-options] [--rounds 5] [--json out.json] [--publish]
  *
  * README.md describes how to install Redis, and the method.
  */
@@ -17,15 +18,26 @@ import { tidemark } from './tidemark.ts'
 
 /** `jobs` is the size of a round, which takes one or two seconds. */
 const WORKLOADS = [
-  { kind: 'add', name: 'add one job at a time', jobs: 2500 },
-  { kind: 'round-trip', name: 'add one job at a time, and await its result', jobs: 800 },
+  { kind: 'add', name: 'add one job at a time', jobs: 2500, atLeast: 1 },
+  { kind: 'round-trip', name: 'add one job at a time, and await its result', jobs: 800, atLeast: 1 },
 ] as const
+const OPTION_WORKLOADS = [
+  { kind: 'deduplicated', name: 'add every job twice with a deduplication id, and run it once', jobs: 10_000, atLeast: 2 },
+  { kind: 'fan-in', name: 'run 10,000 jobs and one that joins their results', jobs: 10_000, atLeast: 2 },
+] as const
+type Workload = (typeof WORKLOADS | typeof OPTION_WORKLOADS)[number]
 const WARM_ROUNDS_MAX = 60
 
 const { values } = flagsOf({
-  options: { rounds: { type: 'string', default: '5' }, json: { type: 'string' }, publish: { type: 'boolean' } },
+  options: {
+    'job-options': { type: 'boolean' },
+    rounds: { type: 'string', default: '5' },
+    json: { type: 'string' },
+    publish: { type: 'boolean' },
+  },
 })
 const rounds = countOf('rounds', values.rounds, 1)
+if (values['job-options'] && values.publish) refuse('--publish needs all workloads, so omit --job-options')
 if (redis.version() === undefined) refuse('redis-server is not installed; see scripts/bench/peers/README.md')
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
@@ -35,7 +47,8 @@ console.log(report.heading)
 const results = await inDirectory(async (directory) => {
   const [ours, theirs] = await Promise.all([startPeer(tidemark, directory, true), startPeer(redis, directory, true)])
   const measured: Result[] = []
-  for (const workload of WORKLOADS) measured.push(await compare(workload, ours.port, theirs.port))
+  for (const workload of values['job-options'] ? OPTION_WORKLOADS : [...WORKLOADS, ...OPTION_WORKLOADS])
+    measured.push(await compare(workload, ours.port, theirs.port))
   await Promise.all([ours.stop(), theirs.stop()])
   return measured
 })
@@ -45,7 +58,7 @@ if (values.json !== undefined) writeReport(values.json, found)
 if (values.publish === true) publish('single-jobs', found)
 process.exit()
 
-async function compare({ kind, name, jobs }: (typeof WORKLOADS)[number], ourPort: number, theirPort: number): Promise<Result> {
+async function compare({ kind, name, jobs, atLeast }: Workload, ourPort: number, theirPort: number): Promise<Result> {
   const ours = { client: await queueClient(`tidemark-${kind}`, ourPort), rates: [] as number[] }
   const theirs = { client: await queueClient(`bullmq-${kind}`, theirPort), rates: [] as number[] }
   await warmUp(name, WARM_ROUNDS_MAX, async (round) => [
@@ -62,7 +75,7 @@ async function compare({ kind, name, jobs }: (typeof WORKLOADS)[number], ourPort
     baseline: median(theirs.rates),
     unit: 'jobs/s',
     against: `BullMQ on Redis ${redis.version()} with fsync`,
-    budget: '≥ 1.00',
-    atLeast: 1,
+    budget: `≥ ${atLeast.toFixed(2)}`,
+    atLeast,
   })
 }
