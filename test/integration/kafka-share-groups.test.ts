@@ -137,6 +137,27 @@ describe('a member of a share group', () => {
     expect(await member.fetch({ maxWaitMs: 30_000 })).toMatchObject({ ranges: ['1-1×1', '10-11×1'], values: ['1', '10', '11'] })
   })
 
+  it.each(['none', 'gzip'] as const)(
+    'acquires no duplicate, overdue or malformed job from a batch with compression %s',
+    async (compression) => {
+      const name = `options-${compression}`
+      await filled(name, 1)
+      const options = [
+        ['dedupe', 'x'],
+        ['dedupe', 'x'],
+        ['expires', '1000000000000'],
+        ['after', 'nothing'],
+        ['dedupe', 'y'],
+      ]
+      await tm.producer({ compression }).send(
+        name,
+        options.map(([option, text = ''], at) => ({ value: `${at + 1}`, headers: { [`tidemark-job-${option}`]: text } })),
+      )
+      const member = await Member.of(name, 'm', name)
+      expect(await member.fetch({ maxWaitMs: 30_000 })).toMatchObject({ values: ['0', '1', '5'] })
+    },
+  )
+
   it('that starts at the latest offset gets every record of a partition that is added later', async () => {
     await tm.admin.createTopic('grown', { partitions: 1 })
     await tm.producer().send('grown', { value: 'old' })

@@ -6,6 +6,8 @@ import { BLOCK_OFFSETS, QueueState } from '../../../broker/queues/queue-state.ts
 import { type IndexPage, PAGE_OFFSETS, positionIn, withEntries } from '../../../broker/queues/results/index-page.ts'
 import { asBuffer } from '../../../protocol/buffers.ts'
 import { QueueBlockValue, QueueRecordKey, QueueRecordState } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import { JOB_HEADERS, parseJobHeaders, withJobHeaders } from '../../../protocol/job-headers.ts'
+import { formatJobId, parseJobId } from '../../../protocol/job-ids.ts'
 import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { messageOf, sampleMessage, sampleMessages } from '../messages.ts'
 import { halves, isSameRecord, joined } from '../records.ts'
@@ -106,6 +108,27 @@ export const queueTargets: readonly Target[] = [
       for (const offset of state.available(BLOCK_OFFSETS)) must(state.job(offset)?.state === 'ready', 'an available job is ready')
       state.apply({ ...record, value: null })
       must(state.available(1).length + state.due(Number.MAX_VALUE, 1).length === 0, 'a tombstone removes all jobs of its record')
+    },
+  },
+  {
+    name: 'job-headers',
+    what: 'job ids and the option headers of a record (parseJobHeaders), with a round trip',
+    seeds: () =>
+      [
+        'aAAAAAAAAAAAA~jobs\nupload-1\n1800000000000\nj~t~g.2fh~0~aAAAAAAAAAAAA~7,~1~d000000001AAAAAAAAAAAA\nrun',
+        't000000001AAAAAAAAAAAA~jobs\nx',
+      ].map((text) => Buffer.from(text)),
+    weight: 0.2,
+    run(input) {
+      const lines = input.toString('latin1').split('\n')
+      const headers = Object.values(JOB_HEADERS).flatMap((name, at) =>
+        lines[at] ? [[name, Buffer.from(lines[at], 'latin1')] as const] : [],
+      )
+      const parsed = parseJobHeaders(headers, 'jobs')
+      if (parsed?.token === undefined) return
+      for (const id of parsed.after) must(formatJobId(parseJobId(id)) === id, 'a job has only one id')
+      const again = parseJobHeaders(withJobHeaders(headers, 'jobs', parsed.token, parsed), 'jobs')
+      must(again?.after.toSorted().join() === parsed.after.toSorted().join() && again.expiresMs === parsed.expiresMs, 'the same options')
     },
   },
   {
