@@ -141,23 +141,30 @@ function headersSizeBound(headers: readonly HeaderEntry[]): number {
   return bytes
 }
 
+/** Records repeat a few header names, and encoding one takes longer than copying it. */
+const ENCODED_NAMES = new Map<string, Buffer>()
+const ENCODED_NAMES_MAX = 256
+const ENCODED_NAME_BYTES_MAX = 128
+
+function encodedName(name: string): Buffer {
+  const known = ENCODED_NAMES.get(name)
+  if (known !== undefined) return known
+  const bytes = Buffer.from(name)
+  if (ENCODED_NAMES.size >= ENCODED_NAMES_MAX) ENCODED_NAMES.clear()
+  if (bytes.length <= ENCODED_NAME_BYTES_MAX) ENCODED_NAMES.set(name, bytes)
+  return bytes
+}
+
 /** The encoded size of the header count and the headers. */
 function headersSize(headers: readonly HeaderEntry[]): number {
   let bytes = varintSize(headers.length)
-  for (const [name, value] of headers) {
-    const nameBytes = Buffer.byteLength(name)
-    bytes += varintSize(nameBytes) + nameBytes + fieldSize(value)
-  }
+  for (const header of headers) bytes += fieldSize(encodedName(header[0])) + fieldSize(header[1])
   return bytes
 }
 
 function writeHeaders(buffer: Buffer, headers: readonly HeaderEntry[], position: number): number {
   let at = writeVarint(buffer, headers.length, position)
-  for (const [name, value] of headers) {
-    at = writeVarint(buffer, Buffer.byteLength(name), at)
-    at += buffer.write(name, at)
-    at = writeBytes(buffer, value, at)
-  }
+  for (const header of headers) at = writeBytes(buffer, header[1], writeBytes(buffer, encodedName(header[0]), at))
   return at
 }
 

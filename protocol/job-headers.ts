@@ -20,7 +20,7 @@ export const JOB_HEADERS = {
 export const DEPENDENCIES_MAX = 10_000
 export const DEDUPE_BYTES_MAX = 1024
 
-const OPTION_NAMES: ReadonlySet<string> = new Set(Object.values(JOB_HEADERS))
+const OPTION_NAMES: readonly string[] = Object.values(JOB_HEADERS)
 
 /** Two of `DEAD_HEADERS`. A dead letter has both, and a redriven record only the second. */
 const DEAD_TOPIC = 'tidemark-dead-topic'
@@ -37,7 +37,7 @@ export interface JobHeaders {
 
 /** Returns the headers of a new job. Those that the application has copied from another job or a dead letter are replaced. */
 export function withJobHeaders(given: readonly HeaderEntry[], topic: string, token: string, job: JobHeaders): HeaderEntry[] {
-  const headers = given.filter(([name]) => !OPTION_NAMES.has(name) && !name.startsWith('tidemark-dead-'))
+  const headers = given.filter(([name]) => !OPTION_NAMES.includes(name) && !name.startsWith('tidemark-dead-'))
   headers.push([JOB_HEADERS.id, Buffer.from(`${token}~${topic}`)])
   if (job.dedupe !== undefined) headers.push([JOB_HEADERS.dedupe, job.dedupe])
   if (job.expiresMs !== undefined) headers.push([JOB_HEADERS.expires, Buffer.from(String(job.expiresMs))])
@@ -53,45 +53,50 @@ export function withJobHeaders(given: readonly HeaderEntry[], topic: string, tok
  * record is a new job that was explicitly requested, so it keeps only its dependencies.
  */
 export function parseJobHeaders(headers: readonly HeaderEntry[], topic: string): JobHeaders | undefined {
-  if (!headers.some(([name]) => OPTION_NAMES.has(name)) || headers.some(([name]) => name === DEAD_TOPIC)) return undefined
-  const [token, owner] = valueOf(headers, JOB_HEADERS.id)?.toString().split('~') ?? []
-  if (token !== undefined && (owner === undefined || !isToken(token))) throw malformed(JOB_HEADERS.id, 'only tidemark sets it')
-  if (owner !== undefined && owner !== topic) return undefined
-  const policy = valueOf(headers, JOB_HEADERS.ifDependencyFails)?.toString() ?? 'fail'
+  if (headers.length === 0) return undefined
+  const values: (Buffer | undefined)[] = []
+  let isRedriven = false
+  let error: TidemarkError | undefined
+  for (const [name, value] of headers) {
+    if (name === DEAD_TOPIC) return undefined
+    isRedriven ||= name === DEAD_COUNT
+    const at = OPTION_NAMES.indexOf(name)
+    if (at < 0) continue
+    if (value?.length && values[at] === undefined) values[at] = value
+    else error ??= malformed(name, value?.length ? 'the record has it twice' : 'it is empty')
+  }
+  if (error !== undefined) throw error
+  if (values.length === 0) return undefined
+  const [id, dedupe, expiry, dependencies, onFailure] = values
+  const owned = id && splitId(id)
+  if (id !== undefined && owned === undefined) throw malformed(JOB_HEADERS.id, 'only tidemark sets it')
+  if (owned !== undefined && owned.topic !== topic) return undefined
+  const policy = onFailure?.toString() ?? 'fail'
   if (policy !== 'fail' && policy !== 'run') throw malformed(JOB_HEADERS.ifDependencyFails, 'expected fail or run')
-  const [after, runsAfterFailure] = [dependenciesOf(valueOf(headers, JOB_HEADERS.after)), policy === 'run']
-  if (headers.some(([name]) => name === DEAD_COUNT)) return { after, runsAfterFailure }
-  const dedupe = valueOf(headers, JOB_HEADERS.dedupe)
+  const [after, runsAfterFailure] = [dependencies ? dependenciesOf(dependencies) : [], policy === 'run']
+  if (isRedriven) return { after, runsAfterFailure }
   if (dedupe !== undefined && dedupe.length > DEDUPE_BYTES_MAX) throw malformed(JOB_HEADERS.dedupe, `it exceeds ${DEDUPE_BYTES_MAX} bytes`)
-  const expires = valueOf(headers, JOB_HEADERS.expires)?.toString()
+  const expires = expiry?.toString()
   if (expires !== undefined && !/^[1-9]\d{11,13}$/.test(expires))
     throw malformed(JOB_HEADERS.expires, 'expected milliseconds since 1970 as decimal text')
-  return { token, dedupe, expiresMs: expires === undefined ? undefined : Number(expires), after, runsAfterFailure }
+  return { token: owned?.token, dedupe, expiresMs: expires === undefined ? undefined : Number(expires), after, runsAfterFailure }
 }
 
 /** The token of a record in `topic`, without parsing its other options. Undefined unless the record was written by adding a job. */
 export function tokenOf(headers: readonly HeaderEntry[], topic: string): string | undefined {
-  const [token = '', owner] =
-    headers
-      .find(([name]) => name === JOB_HEADERS.id)?.[1]
-      ?.toString()
-      .split('~') ?? []
-  return owner === topic && isToken(token) && !headers.some(([name]) => name === DEAD_COUNT) ? token : undefined
+  const id = headers.find(([name]) => name === JOB_HEADERS.id)?.[1]
+  const owned = id && splitId(id)
+  return owned?.topic === topic && !headers.some(([name]) => name === DEAD_COUNT) ? owned.token : undefined
 }
 
-function valueOf(headers: readonly HeaderEntry[], wanted: string): Buffer | undefined {
-  let found: Buffer | undefined
-  for (const [name, value] of headers) {
-    if (name !== wanted) continue
-    if (found !== undefined) throw malformed(name, 'the record has it twice')
-    if (value === null || value.length === 0) throw malformed(name, 'it is empty')
-    found = value
-  }
-  return found
+function splitId(value: Buffer): { readonly token: string; readonly topic: string } | undefined {
+  const text = value.toString()
+  const token = text.slice(0, Math.max(0, text.indexOf('~')))
+  return isToken(token) ? { token, topic: text.slice(token.length + 1) } : undefined
 }
 
-function dependenciesOf(value: Buffer | undefined): string[] {
-  const entries = value?.toString().split(',', DEPENDENCIES_MAX + 1) ?? []
+function dependenciesOf(value: Buffer): string[] {
+  const entries = value.toString().split(',', DEPENDENCIES_MAX + 1)
   if (entries.length > DEPENDENCIES_MAX) throw malformed(JOB_HEADERS.after, `it lists more than ${DEPENDENCIES_MAX} jobs`)
   let queue = ''
   return entries.map((entry) => {

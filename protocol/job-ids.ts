@@ -21,7 +21,7 @@ const KINDS = { immediate: 'a', delayed: 'd', transactional: 't' } as const
 const TIME_DIGITS = 9
 const RANDOM_DIGITS = 12
 const TOKEN = /^(?:a|[dt][\da-z]{9})[\w-]{12}$/
-const ID = /^j~([\w.-]{1,249})~([\w.-]{1,2988})~(0|[1-9]\d{0,8})~([\w-]{13,22})(?:~(0|[1-9]\d{0,15}))?$/
+const ID = /^j~([\w.-]{1,249})~([\w.-]{1,2988})~(0|[1-9]\d{0,8})~((?:a|[dt][\da-z]{9})[\w-]{12})(?:~(0|[1-9]\d{0,15}))?$/
 
 /** Unused random digits. Requesting them for each job would take longer than encoding its record. */
 const RANDOM_POOLS = new WeakMap<Random, { text: string }>()
@@ -87,7 +87,7 @@ function unescapeGroup(escaped: string): string | undefined {
 export function parseJobId(id: unknown): JobRef {
   const [, topic = '', escaped = '', partition, token = '', digits] = (typeof id === 'string' && ID.exec(id)) || []
   const [group, offset] = [unescapeGroup(escaped), digits === undefined ? undefined : Number(digits)]
-  if (group !== undefined && isToken(token) && (isTimedToken(token) ? offset === undefined : Number.isSafeInteger(offset)))
+  if (group !== undefined && (isTimedToken(token) ? offset === undefined : Number.isSafeInteger(offset)))
     return { topic, group, partition: Number(partition), token, offset }
   const given =
     typeof id === 'string' ? JSON.stringify(id.slice(0, 100)) : id instanceof Promise ? 'a promise' : `a value of type ${typeof id}`

@@ -1,6 +1,7 @@
 /** Validates the options of a new job, and derives its due time, token and headers. The library and the HTTP API share this. Pure. */
 import type { Random } from '../runtime/runtime.ts'
 import type { HeaderEntry } from './batch-builder.ts'
+import { utf8Bytes } from './buffers.ts'
 import { DELAY_MAX_MS, type DueTime, dueTimeOf } from './delays.ts'
 import { TidemarkError } from './errors.ts'
 import { DEDUPE_BYTES_MAX, DEPENDENCIES_MAX, type JobHeaders, withJobHeaders } from './job-headers.ts'
@@ -56,7 +57,7 @@ export function checkJobOptions(options: JobOptions, nowMs: number): CheckedJob 
   const due = dueTimeOf(options, nowMs)
   const expiresMs = expires === undefined ? undefined : expiryOf(expires, nowMs)
   checkExpiry(expiresMs, due?.atMs ?? nowMs)
-  const bytes = dedupe === undefined ? undefined : Buffer.from(dedupe)
+  const bytes = dedupe === undefined ? undefined : utf8Bytes(dedupe)
   return { dedupe: bytes, expiresMs, after: [...(after as readonly string[])], runsAfterFailure: ifDependencyFails === 'run', due }
 }
 

@@ -148,7 +148,7 @@ function copyIfShared<T extends Buffer | null | Promise<Buffer>>(bytes: T, given
 function headerEntries(headers: OutgoingHeaders): readonly HeaderEntry[] {
   const isList = typeof headers === 'object' && Symbol.iterator in headers
   const entries: Iterable<readonly [string, HeaderValue | Uint8Array]> = isList ? headers : Object.entries(headers)
-  return Array.from(entries, ([name, value]): HeaderEntry => {
+  return [...entries].map(([name, value]): HeaderEntry => {
     if (typeof value === 'string') return [name, utf8Bytes(value)]
     if (value === null || Buffer.isBuffer(value)) return [name, value]
     if (isUint8Array(value)) return [name, Buffer.from(value.buffer, value.byteOffset, value.byteLength)]

@@ -7,17 +7,15 @@ import { JOB_CLIENTS } from './job-client.ts'
 import type { Lease } from './lease.ts'
 import type { QueueName } from './types.ts'
 
-/** Not enumerable, so that a job still compares, logs and clones as plain data. */
-const WITHOUT_DEPENDENCIES = { after: { value: Object.freeze([]) }, resultsOf: { value: (queue: object) => resultsOf(queue, []) } }
+const NO_DEPENDENCIES = { value: Object.freeze([]) }
+const NO_RESULTS = { value: (queue: object) => resultsOf(queue, []) }
 
-export function addOptionMembers(job: object, lease: Lease, { topic, group }: QueueName): void {
+export function addOptionMembers(job: { readonly topic: string; id?: string }, lease: Lease, { topic, group }: QueueName): void {
   const { token, after } = optionsOf(lease, topic) ?? {}
-  if (token !== undefined)
-    Object.assign(job, { id: formatJobId({ topic, group, partition: lease.partition, token, offset: lease.record.offset }) })
-  Object.defineProperties(
-    job,
-    after?.length ? { after: { value: after }, resultsOf: { value: (queue: object) => resultsOf(queue, after) } } : WITHOUT_DEPENDENCIES,
-  )
+  if (token !== undefined) job.id = formatJobId({ topic, group, partition: lease.partition, token, offset: lease.record.offset })
+  // Not enumerable, so that a job still compares, logs and clones as plain data.
+  Object.defineProperty(job, 'after', after?.length ? { value: after } : NO_DEPENDENCIES)
+  Object.defineProperty(job, 'resultsOf', after?.length ? { value: (queue: object) => resultsOf(queue, after) } : NO_RESULTS)
 }
 
 /**

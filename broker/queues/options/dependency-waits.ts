@@ -11,7 +11,7 @@ const MAX_WAIT_MS = 10_000
 const RETRY_MS = 250
 
 /** A poll is repeated after 1 ms for this many jobs, so that a long list is not sent again for each job that finishes. */
-const JOBS_PER_PAUSE_MS = 50
+const JOBS_PER_PAUSE_MS = 10
 
 export interface DependencyListener {
   /** Called after each poll: with the dependency's status if the response has it, or with the error. */

@@ -4,6 +4,7 @@ import { topicById } from '../../../controller/metadata/lookup.ts'
 import { BatchBuilder, type HeaderEntry } from '../../../protocol/batch-builder.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
 import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { utf8Bytes } from '../../../protocol/buffers.ts'
 import { deadLetterTopicOptions } from '../../../protocol/dead-letters.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { RESULT_HEADERS, resultsTopics } from '../../../protocol/job-results.ts'
@@ -122,7 +123,7 @@ export class ResultsTopic {
     const nowMs = this.#broker.time.atMost()
     const batches: OutcomeBatch[] = []
     for (const outcome of outcomes) {
-      const [key, headers] = [Buffer.from(keyOf(queueId, outcome.offset)), headersOf(outcome)]
+      const [key, headers] = [utf8Bytes(keyOf(queueId, outcome.offset)), headersOf(outcome)]
       const bytes = BatchBuilder.sizeBoundBytes(key, outcome.result, headers)
       if ((batches.at(-1)?.builder.sizeBytes ?? bytesMax) + bytes > bytesMax) batches.push({ builder: new BatchBuilder(), members: [] })
       const { builder, members } = batches.at(-1) as OutcomeBatch
@@ -144,12 +145,12 @@ function keyOf({ partition }: QueueId, offset: number): string {
 
 function headersOf({ state, attempts, finishedMs, reason, token }: JobOutcome): HeaderEntry[] {
   const headers: HeaderEntry[] = [
-    [RESULT_HEADERS.state, Buffer.from(state)],
-    [RESULT_HEADERS.attempts, Buffer.from(String(attempts))],
-    [RESULT_HEADERS.finished, Buffer.from(String(finishedMs))],
+    [RESULT_HEADERS.state, utf8Bytes(state)],
+    [RESULT_HEADERS.attempts, utf8Bytes(String(attempts))],
+    [RESULT_HEADERS.finished, utf8Bytes(String(finishedMs))],
   ]
-  if (reason !== '') headers.push([RESULT_HEADERS.reason, Buffer.from(reason)])
-  if (token !== undefined) headers.push([RESULT_HEADERS.token, Buffer.from(token)])
+  if (reason !== '') headers.push([RESULT_HEADERS.reason, utf8Bytes(reason)])
+  if (token !== undefined) headers.push([RESULT_HEADERS.token, utf8Bytes(token)])
   return headers
 }
 
