@@ -20,6 +20,8 @@ import type { RemoteSeals } from './archive/operations/delete-topics.ts'
 import type { RemoteArchive } from './archive/operations/describe.ts'
 import type { RemotePoints } from './archive/points/steps.ts'
 import type { OpenStore } from './archive/store/object-store.ts'
+import type { Backlogs } from './backlogs/backlogs.ts'
+import type { RemoteBacklogs } from './backlogs/operations/describe-backlog.ts'
 import type { ConfigSourceEntry } from './config/config.ts'
 import type { NodeConfig } from './config/node-config.ts'
 import { LazyCoordinator } from './coordinator/lazy-coordinator.ts'
@@ -77,6 +79,7 @@ export type RemoteBroker = RemoteNode &
   RemoteOriginals &
   RemoteDeadLetters &
   RemoteRoutes &
+  RemoteBacklogs &
   RemoteArchive &
   RemotePoints &
   RemoteSeals &
@@ -152,6 +155,10 @@ export class Broker implements PartitionServices {
   readonly lazyRoutes: LazyCoordinator<Routes> = new LazyCoordinator(async () => {
     const [{ Routes }] = await Promise.all([import('./routes/routes.ts'), this.lazyGroups.load(), this.lazyTransactions.load()])
     return new Routes(this)
+  })
+  readonly lazyBacklogs: LazyCoordinator<Backlogs> = new LazyCoordinator(async () => {
+    const { Backlogs } = await import('./backlogs/backlogs.ts')
+    return new Backlogs(this)
   })
   readonly lazyArchive: LazyCoordinator<Archive> = new LazyCoordinator(async () => {
     const { Archive } = await import('./archive/archive.ts')
@@ -290,6 +297,10 @@ export class Broker implements PartitionServices {
       load(topics.has(SCHEDULED_TOPIC), 'schedules.not-loaded', this.lazySchedules)
       // From this feature level on, partitions accept transactional batches, and must resolve those that stay open.
       load(featureLevel >= levelOf('transactions'), 'transactions.not-loaded', this.lazyTransactions)
+      if (featureLevel >= levelOf('backlog-limit') && this.lazyBacklogs.present === undefined) {
+        const hasLimit = [...topics.values()].some(({ config }) => Number.isFinite(config.backlogMaxRecords))
+        load(hasLimit, 'backlogs.not-loaded', this.lazyBacklogs)
+      }
       load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
       load(routes.size > 0, 'routes.not-loaded', this.lazyRoutes)
       load(this.config.archive.url !== '' || featureLevel >= levelOf('archive'), 'archive.not-loaded', this.lazyArchive)
@@ -311,6 +322,7 @@ export class Broker implements PartitionServices {
     this.lazyTransactions.close(reason)
     this.lazyWebhooks.close(reason)
     this.lazyRoutes.close(reason)
+    this.lazyBacklogs.close(reason)
     this.lazyShares.close(reason)
     for (const drain of [...this.#drains]) drain()
   }

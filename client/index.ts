@@ -14,6 +14,7 @@ export type {
   NodeInfo,
   PartitionDescription,
   PartitionOffsets,
+  PartitionBacklog,
   PartitionsCall,
   TopicDescription,
   TopicName,

@@ -18,6 +18,7 @@ import type { PartitionerName } from '../protocol/topic-config.ts'
 import type { Clock } from '../runtime/runtime.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { formatAddress } from '../protocol/addresses.ts'
+import { batchRecordsMax } from '../protocol/backlog.ts'
 import { inRequests } from './transport/transport.ts'
 
 export interface PartitionLeader {
@@ -33,6 +34,8 @@ export interface TopicInfo {
   readonly topicId: Buffer
   readonly partitioner: PartitionerName
   readonly maxMessageBytes: number
+  /** The maximum number of records in a batch. Set only if the topic has a backlog limit. */
+  readonly batchRecordsMax?: number | undefined
   readonly partitions: readonly PartitionLeader[]
   /** Monotonic times at which this metadata was requested and received. */
   readonly requestedAtMs: number
@@ -238,11 +241,13 @@ function mergeMetadata(known: TopicInfo | undefined, received: TopicInfo): Topic
 
 function infoOf(description: TopicDescription, nodes: readonly NodeDescription[], requestedAtMs: number, receivedAtMs: number): TopicInfo {
   const addresses = new Map(nodes.map((node) => [node.nodeId, formatAddress(node.host, node.port)]))
+  const backlogMax = Number(description.configs['backlog.max.records'])
   return {
     name: description.name,
     topicId: description.topicId,
     partitioner: description.partitioner as PartitionerName,
     maxMessageBytes: description.maxMessageBytes,
+    batchRecordsMax: backlogMax > 0 ? batchRecordsMax(backlogMax) : undefined,
     partitions: description.partitions.map(({ leader, leaderEpoch }) => ({ address: addresses.get(leader), leaderEpoch })),
     requestedAtMs,
     receivedAtMs,

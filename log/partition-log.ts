@@ -228,6 +228,11 @@ export class PartitionLog {
     return this.#producers.knows(producerId)
   }
 
+  /** Whether the batch is a retry of one that the log already has. */
+  isDuplicate(batch: ProducerBatch): boolean {
+    return this.#producers.originalOf(batch) !== undefined
+  }
+
   producerSummaries(): ProducerSummary[] {
     return this.#producers.summaries()
   }

@@ -108,12 +108,17 @@ export class ProducerState {
     }
     const expected = sequenceAfter(last.lastSequence, 1)
     if (batch.baseSequence === expected) return undefined
+    const metadata = this.originalOf(batch)
+    if (metadata !== undefined) return metadata
+    throw producerError('OUT_OF_ORDER_SEQUENCE', `producer ${batch.producerId} sent sequence ${batch.baseSequence}, expected ${expected}`)
+  }
+
+  /** The offsets of the recent batch that `batch` repeats, if there is one. */
+  originalOf(batch: ProducerBatch): { readonly baseOffset: number; readonly lastOffset: number } | undefined {
     const lastSequence = sequenceAfter(batch.baseSequence, batch.recordCount - 1)
     const isSame = (one: BatchMetadata): boolean =>
       one.epoch === batch.epoch && one.baseSequence === batch.baseSequence && one.lastSequence === lastSequence
-    const metadata = producer.batches.slice(-DUPLICATE_WINDOW).find(isSame)
-    if (metadata !== undefined) return metadata
-    throw producerError('OUT_OF_ORDER_SEQUENCE', `producer ${batch.producerId} sent sequence ${batch.baseSequence}, expected ${expected}`)
+    return this.#producers.get(batch.producerId)?.batches.slice(-DUPLICATE_WINDOW).find(isSame)
   }
 
   /** Whether a retry of the batch at `baseOffset` would be recognised as a duplicate. */

@@ -481,6 +481,13 @@ export const ERRORS = {
     text: 'the node has reached a limit on work in progress',
     help: 'Retry after the delay given in the error. The client does this automatically, with jittered backoff.',
   },
+  BACKLOG_FULL: {
+    number: 1080,
+    grpc: GRPC.UNAVAILABLE,
+    retriable: true,
+    text: 'the backlog of the partition has reached backlog.max.records',
+    help: 'Retry later, add workers or consumers, or raise `backlog.max.records`. A worker that writes to its own full topic can deadlock.',
+  },
   LIMIT_EXCEEDED: {
     number: 1012,
     grpc: GRPC.RESOURCE_EXHAUSTED,

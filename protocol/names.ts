@@ -33,7 +33,8 @@ export function validateGroupId(id: string): void {
   if (problem !== undefined) throw new TidemarkError('INVALID_GROUP_ID', `group id ${quote(id)} ${problem}`)
 }
 
-function groupIdProblem(id: string): string | undefined {
+/** Returns the rule that a group id violates, or undefined if it is valid. */
+export function groupIdProblem(id: string): string | undefined {
   if (id.length === 0) return 'is empty'
   if (id.length > GROUP_ID_MAX_LENGTH) return `has ${id.length} characters, at most ${GROUP_ID_MAX_LENGTH} are allowed`
   if (/\p{Cc}/u.test(id)) return 'has control characters'

@@ -1,14 +1,16 @@
 /** The value types that node, topic, group and cluster settings share, and their parser. */
 import { TidemarkError } from './errors.ts'
+import { groupIdProblem } from './names.ts'
 import { formatDuration, formatSize, parseSize, parseStoredDuration } from './units.ts'
 
 export type SettingType =
   | { readonly kind: 'duration'; readonly min: number; readonly max: number; readonly unlimited?: boolean }
   | { readonly kind: 'size'; readonly min: number; readonly max: number; readonly unlimited?: boolean }
-  | { readonly kind: 'integer'; readonly min: number; readonly max: number }
+  | { readonly kind: 'integer'; readonly min: number; readonly max: number; readonly unlimited?: boolean }
   | { readonly kind: 'ratio'; readonly min: number; readonly max: number }
   | { readonly kind: 'choice'; readonly values: readonly string[] }
   | { readonly kind: 'boolean' }
+  | { readonly kind: 'group ids' }
 
 export interface Range {
   readonly min: number
@@ -31,7 +33,10 @@ export function parseSetting(key: string, { type }: { readonly type: SettingType
       if (!type.values.includes(text))
         throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected one of ${type.values.join(', ')}`)
       return text
+    case 'group ids':
+      return parseGroupIds(key, text)
     case 'integer':
+      if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
       if (!/^\d+$/.test(text)) throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a whole number`)
       return inRange(key, Number(text), type, String)
     case 'ratio':
@@ -45,6 +50,16 @@ export function parseSetting(key: string, { type }: { readonly type: SettingType
       if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
       return inRange(key, parseSize(text, key), type, formatSize)
   }
+}
+
+/** Returns the distinct ids of a comma-separated list, joined by commas. */
+function parseGroupIds(key: string, text: string): string {
+  const ids = new Set(text === '' ? [] : text.split(',').map((id) => id.trim()))
+  for (const id of ids) {
+    const problem = groupIdProblem(id)
+    if (problem !== undefined) throw new TidemarkError('INVALID_CONFIG', `a group id in ${key} ${problem}`)
+  }
+  return [...ids].join()
 }
 
 /** Whether the text means "no limit": `unlimited`, or -1 as in Kafka. */

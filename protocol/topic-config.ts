@@ -39,6 +39,9 @@ export interface TopicConfig {
   readonly retentionMs: number
   readonly retentionBytes: number
   readonly holdsUnfinished: boolean
+  readonly backlogMaxRecords: number
+  /** Group ids, joined by commas. */
+  readonly backlogGroups: string
   readonly isArchived: boolean
   readonly deletesArchiveOnDisable: boolean
   readonly localRetentionMs: number
@@ -183,6 +186,19 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     defaultText: 'false',
     text: 'If true, retention deletes a record only after every queue of the topic (workers, share groups, webhooks) has finished processing it, and deletes nothing while the topic has no queue. Consumer groups do not delay retention, and compaction is not affected.',
   },
+  'backlog.max.records': {
+    field: 'backlogMaxRecords',
+    type: { kind: 'integer', min: 1, max: INT_MAX, unlimited: true },
+    defaultText: 'unlimited',
+    text: 'A partition refuses writes with BACKLOG_FULL while its slowest queue, or the slowest of backlog.groups, has this many unfinished records. Without either, all records count. Has no cluster-wide default.',
+  },
+  'backlog.groups': {
+    field: 'backlogGroups',
+    type: { kind: 'group ids' },
+    defaultText: '',
+    list: true,
+    text: 'The queues and consumer groups that count toward backlog.max.records, separated by commas. If empty, all queues count and consumer groups do not. Has no cluster-wide default.',
+  },
   'remote.storage.enable': {
     field: 'isArchived',
     type: { kind: 'boolean' },
@@ -325,6 +341,8 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
     case 'choice':
       if (list) return text === '' ? '' : parseSetting(key, rules, [...new Set(splitList(text))].join(','))
       return type.values.find((value) => kafkaValues[value] === text) ?? parseSetting(key, rules, text)
+    case 'group ids':
+      return parseSetting(key, rules, text)
     case 'ratio':
       return inRange(key, parseJavaDouble(text) ?? Number(parseSetting(key, rules, text)), type, String)
     case 'integer':

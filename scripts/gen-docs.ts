@@ -109,7 +109,7 @@ function configurationPage(): string {
   )
   const topicRows = Object.entries(TOPIC_SETTINGS).map(
     ([key, { type, defaultText, text, fixed }]) =>
-      `| \`${key}\` | ${range(type)} | \`${defaultText}\` | ${text}${fixed ? ' Cannot be changed after the topic is created.' : ''} |`,
+      `| \`${key}\` | ${range(type)} | ${defaultText === '' ? '–' : `\`${defaultText}\``} | ${text}${fixed ? ' Cannot be changed after the topic is created.' : ''} |`,
   )
   return [
     '# Configuration',

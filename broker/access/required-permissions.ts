@@ -54,6 +54,7 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Log/ProduceStream': [topic('write')],
   'Log/Fetch': [topic('read')],
   'Log/FetchStream': [topic('read')],
+  'Backlogs/DescribeBacklog': [topic('describe')],
   'Log/ListOffsets': [topic('describe')],
   'Log/DeleteRecords': [topic('delete')],
   'Log/DescribeLogs': [topic('describe')],

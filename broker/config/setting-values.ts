@@ -55,6 +55,7 @@ export function parseValue(key: string, type: NodeSettingType, text: string): un
       return listOf(text).map((part) => parseNetwork(key, part))
     case 'boolean':
     case 'choice':
+    case 'group ids':
     case 'integer':
     case 'ratio':
     case 'duration':

@@ -42,6 +42,7 @@ export class Counters {
   producedBatchCount = 0
   producedRecordCount = 0
   produceFailedCount = 0
+  backlogRefusedCount = 0
   fetchedBytes = 0
   coldReadCount = 0
   retentionDeletedSegmentCount = 0

@@ -1,6 +1,7 @@
 /** Collects the health warnings of the features that this node has loaded. */
 import type { Access } from '../access/access.ts'
 import type { Archive } from '../archive/archive.ts'
+import type { Backlogs } from '../backlogs/backlogs.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { Routes } from '../routes/routes.ts'
 import type { Webhooks } from '../webhooks/webhooks.ts'
@@ -11,6 +12,7 @@ import { settingWarnings } from './setting-warnings.ts'
 
 type FeatureWarningsDeps = CountLimitsDeps &
   Pick<PartitionServices, 'counters' | 'failingTasks' | 'runtime'> & {
+    readonly lazyBacklogs: { readonly present: Backlogs | undefined }
     readonly lazyRoutes: { readonly present: Routes | undefined }
     readonly lazyWebhooks: { readonly present: Webhooks | undefined }
     readonly lazyArchive: { readonly present: Archive | undefined }
@@ -27,6 +29,8 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
     const { transactionWarnings } = await import('./transaction-warnings.ts')
     warnings.push(...transactionWarnings(access, broker))
   }
+  const backlogs = broker.lazyBacklogs.present
+  if (backlogs !== undefined) warnings.push(...(await import('./backlog-warnings.ts')).backlogWarnings(access, backlogs))
   if (lazyRoutes.present !== undefined) {
     const { routeWarnings } = await import('./route-warnings.ts')
     warnings.push(...routeWarnings(access, lazyRoutes.present.statuses, runtime.clock))

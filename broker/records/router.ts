@@ -6,7 +6,7 @@
  *   again when a parked call wakes up.
  * - This node authorizes every attempt too, and a read once more before it returns data. Whichever node learns of a revocation first
  *   enforces it.
- * - Retriable errors are retried with backoff, at whichever node leads by then.
+ * - Retriable errors are retried with backoff, at whichever node leads by then. `BACKLOG_FULL` is not, because the caller must slow down.
  * - The error of a call that changes something always has an `outcome`. It is `failed` only if no attempt can have taken effect.
  * - A call is forwarded at most once.
  */
@@ -165,7 +165,9 @@ export class Router<Remote = unknown> {
     const { runtime } = this.#parts
     if (retryMs <= 0 || caller.isForwarded === true) return attempt()
     const deadlineMs = runtime.clock.monotonic() + retryMs
-    return withRetries(runtime, deadlineMs, caller.signal, attempt, { shouldRetry: () => !this.#isStopping && mayRepeat() })
+    return withRetries(runtime, deadlineMs, caller.signal, attempt, {
+      shouldRetry: ({ code }) => code !== 'BACKLOG_FULL' && !this.#isStopping && mayRepeat(),
+    })
   }
 
   /**

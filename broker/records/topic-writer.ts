@@ -7,10 +7,12 @@
 
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { checkTimestamp } from '../../log/append-checks.ts'
+import { batchRecordsMax } from '../../protocol/backlog.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import type { DueTime } from '../../protocol/delays.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { backoffMs, sleep } from '../../protocol/retry.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { TopicsDeps } from '../topics/operations/topics.ts'
@@ -50,6 +52,8 @@ export interface WriteOptions {
    * For a conditional write, the required log end offset. The write is atomic, so the records must fit into one batch for one partition.
    */
   readonly expectedOffset?: number | undefined
+  /** If true, each batch waits up to `retryMs` for room in a full partition. By default it fails with `BACKLOG_FULL` at once. */
+  readonly waitsForBacklog?: boolean
   /** Replaces the default way to append a batch, for example to write it in a transaction. */
   readonly append?: typeof append
 }
@@ -132,9 +136,12 @@ export class TopicWriter {
   async #writeNow(records: readonly NewRecord[], options: WriteOptions): Promise<WrittenRecord[]> {
     const results = new Array<WrittenRecord>(records.length)
     const { clock, random } = this.#broker.runtime
-    const { expectedOffset, append: appendBatch = append } = options
+    const { expectedOffset } = options
     const untilMs = clock.monotonic() + options.retryMs
     const topic = currentTopic(this.#broker.view.image, this.#topic)
+    const isPaced = options.waitsForBacklog === true && Number.isFinite(topic.config.backlogMaxRecords)
+    const appendBatch = options.append ?? (isPaced ? appendWhenRoom(options.retryMs) : append)
+    const recordsMax = isPaced ? batchRecordsMax(topic.config.backlogMaxRecords) : undefined
     const keyless = pickAvailablePartition(topic, Math.floor(random.float() * Number.MAX_SAFE_INTEGER))
     const byPartition = Map.groupBy(records.keys(), (index) => partitionOf(topic, records[index] as NewRecord, () => keyless))
     if (expectedOffset !== undefined && byPartition.size > 1)
@@ -144,7 +151,7 @@ export class TopicWriter {
         const own = indexes.map((index) => records[index] as NewRecord)
         let failed: TidemarkError | undefined
         let at = 0
-        for (const builder of expectedOffset === undefined ? batchesOf(own, this.#batchBytesMax) : [this.#oneBatchOf(own)]) {
+        for (const builder of expectedOffset === undefined ? batchesOf(own, this.#batchBytesMax, recordsMax) : [this.#oneBatchOf(own)]) {
           const count = builder.recordCount
           const entry = { topic: topic.name, topicId: topic.topicId, partition, expectedOffset }
           const written =
@@ -184,11 +191,31 @@ export class TopicWriter {
   }
 }
 
-/** Splits records into batches of at most `bytesMax`. A larger record gets a batch of its own. */
-function* batchesOf(records: readonly NewRecord[], bytesMax: number): Generator<BatchBuilder, void, undefined> {
+/** Returns an `append` that also retries `BACKLOG_FULL`, for up to `waitMs` per batch. */
+function appendWhenRoom(waitMs: number): typeof append {
+  return async (context, broker, target, builder) => {
+    const { clock, random, timers } = broker.runtime
+    const untilMs = clock.monotonic() + waitMs
+    for (let attempt = 1; ; attempt++) {
+      const result = await append(context, broker, target, builder, untilMs - clock.monotonic()).catch(TidemarkError.from)
+      if (!TidemarkError.is(result)) return result
+      if (result.code !== 'BACKLOG_FULL' || result.outcome !== 'failed' || clock.monotonic() >= untilMs) throw result
+      // If the signal aborts, the next attempt fails with a definite outcome.
+      await sleep(backoffMs(attempt, random), timers, context.signal).catch(() => {})
+    }
+  }
+}
+
+/** Splits records into batches of at most `bytesMax` and `recordsMax`. A larger record gets a batch of its own. */
+function* batchesOf(
+  records: readonly NewRecord[],
+  bytesMax: number,
+  recordsMax = Number.POSITIVE_INFINITY,
+): Generator<BatchBuilder, void, undefined> {
   let builder = new BatchBuilder()
   for (const { key, value, headers, timestampMs } of records) {
-    if (builder.recordCount > 0 && builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) {
+    const isFull = builder.recordCount >= recordsMax || builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax
+    if (builder.recordCount > 0 && isFull) {
       yield builder
       builder = new BatchBuilder()
     }

@@ -29,6 +29,7 @@ import { encodePosition, type RouteCounts } from './position.ts'
 import { commitPositions, PURPOSE } from './position-store.ts'
 import type { RouteServices } from './services.ts'
 import { deletesUnmatchedKeys } from './table-rules.ts'
+import { targetRoom } from './target-room.ts'
 
 /** A round shrinks to this size after failures, so that it eventually fits the owner's quota and the target's memory budgets. */
 const ROUND_BYTES_MIN = 16 * 1024
@@ -182,6 +183,7 @@ export class Copier {
       copiedKeys,
       mayStoreSettled: allNodesSupport(broker.view.image, 'table-routes'),
       writer,
+      reserveRoom: await targetRoom(broker, broker.view.image.topics.get(route.target)),
       targetPartitionCount: broker.view.image.topics.get(route.target)?.partitions.length ?? 1,
       nowMs: broker.runtime.clock.now(),
       lease: new ReadLease(broker.readMemory),
@@ -213,8 +215,11 @@ export class Copier {
       try {
         if (!(await cursor.read(round))) return
         if (cursor.hasUnread) queue.push(cursor)
-      } catch (error) {
-        this.errors.add(partition, TidemarkError.from(error))
+      } catch (caught) {
+        const error = TidemarkError.from(caught)
+        // A cursor that has used up the target's room is not failing. Those that got none go first in the next round.
+        if (error.code === 'BACKLOG_FULL' && cursor.position.copied > cursor.committed.copied) return
+        this.errors.add(partition, error)
       }
       await new Promise<void>((resolve) => timers.nextTurn(resolve))
     }

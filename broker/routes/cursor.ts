@@ -17,6 +17,7 @@ import type { CopiedKeys } from './copied-keys.ts'
 import { refusalIfPacked } from './copy-batches.ts'
 import { withOrigin } from './origin.ts'
 import type { Position } from './position.ts'
+import type { ReserveRoom } from './target-room.ts'
 
 /** The copies for one transaction, and the means to collect them. */
 export interface Round {
@@ -27,6 +28,8 @@ export interface Round {
   /** Whether every node can parse a position that has `settledBelow`. */
   readonly mayStoreSettled: boolean
   readonly writer: TopicWriter
+  /** Set if the target has a backlog limit. */
+  readonly reserveRoom: ReserveRoom | undefined
   readonly targetPartitionCount: number
   readonly nowMs: number
   /** The read memory that `copies` is charged to. */
@@ -108,7 +111,7 @@ export class Cursor {
         // A tombstone for a record that does not match must not reveal its headers.
         const copy = this.#copyOf(round, isMatch ? record : { ...record, value: null, headers: [] })
         const unpacked = writer.refusalOf(copy)
-        const error = unpacked && (await refusalIfPacked(writer, copy, unpacked))
+        const error = (unpacked && (await refusalIfPacked(writer, copy, unpacked))) ?? round.reserveRoom?.(copy)
         if (error !== undefined) return { accepted, copied, filtered, refused: { offset, error } }
         if (key !== null && copy.value !== null) copiedKeys?.add(key)
         accepted.push(copy)

@@ -1,4 +1,5 @@
 /** The services of a node that routes use, and the calls between nodes. `route_coordinator.proto` documents their fields. */
+import type { DescribeBacklogDeps } from '../backlogs/operations/describe-backlog.ts'
 import type { RemoteGroups } from '../groups/operations/groups.ts'
 import type { StageOffsetsDeps } from '../groups/operations/stage-offsets.ts'
 import type { PartitionServices } from '../partitions/services.ts'
@@ -58,4 +59,5 @@ export interface RemoteRoutes {
 export type RouteServices = { readonly router: Router<RemoteRoutes & RemoteGroups> } & Pick<PartitionServices, 'readMemory'> &
   StageOffsetsDeps &
   TopicWriterDeps &
-  LibraryTransactionsDeps
+  LibraryTransactionsDeps &
+  DescribeBacklogDeps

@@ -12,6 +12,7 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { isRestorable } from '../../controller/metadata/removed-topics.ts'
+import { batchRecordsMax } from '../../protocol/backlog.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
@@ -172,7 +173,8 @@ export class PartitionMover {
   async #moveNext(): Promise<void> {
     const topic = await this.#topic()
     const producer = (this.#producer ??= { id: await this.#broker.producerIds.take(), sequence: 0 })
-    const first = await this.#host.readFirst(this.#offsets.slice(0, this.#recordsMax))
+    const recordsMax = Math.min(this.#recordsMax, batchRecordsMax(topic?.config.backlogMaxRecords ?? Number.POSITIVE_INFINITY))
+    const first = await this.#host.readFirst(this.#offsets.slice(0, recordsMax))
     const candidates = this.#offsets.slice(0, first.count)
     // There must be no `await` between this check and `begin`: a record could be cancelled in between.
     const pending = first.records.filter((record) => this.#host.isPending(record))

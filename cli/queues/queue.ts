@@ -1,6 +1,6 @@
 /** `tidemark queue …`: inspects and manages queues, runs workers, and handles dead letters. */
 import type { Command } from 'commander'
-import type { QueueDescription } from '../../client/index.ts'
+import type { Admin, PartitionBacklog, QueueDescription } from '../../client/index.ts'
 import { plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseConsumeFormat } from '../records/consume-format.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -27,7 +27,7 @@ export function addQueue(program: Command): void {
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
   queue
     .command('stats <topic>')
-    .description('show job counts, totals and warnings for each partition')
+    .description('show job counts, totals, warnings and the expected wait for each partition')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
     .action((topic: string, { group }: { group: string }, command: Command) => stats(topic, group, command.optsWithGlobals()))
   queue
@@ -74,18 +74,34 @@ function stats(topic: string, group: string, options: GlobalOptions): Promise<vo
   return withClient(options, async ({ admin }) => {
     const partitions = await admin.queues.describe({ topic, group })
     if (partitions.length === 0) note(await noQueueMessage(admin, { topic, group }))
+    const failed = partitions.find(({ error }) => error !== undefined)
+    const backlogs = failed === undefined && partitions.length > 0 ? await backlogsOf(admin, topic) : []
     await printRows(
       partitions.map((one) => ({
         partition: one.partition,
         ...countsOf([one], partitions, options),
+        ...backlogOf(backlogs[one.partition], group, options),
         ...(partitions.some(({ error }) => error !== undefined) && { error: one.error?.code }),
       })),
       options.output,
     )
     noteWarnings(partitions, options)
-    const failed = partitions.find(({ error }) => error !== undefined)
     if (failed?.error !== undefined) throw failed.error
   })
+}
+
+/** Checks the topic's settings first, because older clusters do not have the call. */
+async function backlogsOf(admin: Admin, topic: string): Promise<PartitionBacklog[]> {
+  return 'backlog.max.records' in (await admin.describeTopic(topic)).configs ? admin.backlog(topic) : []
+}
+
+/** The columns of a queue that counts toward a backlog limit. */
+function backlogOf(backlog: PartitionBacklog | undefined, group: string, { output }: GlobalOptions): Row {
+  const own = backlog?.groups.find((one) => one.group === group)
+  if (backlog === undefined || own === undefined) return {}
+  const { records, drainRate, expectedWaitMs } = own
+  if (output !== 'table') return { backlog: records, backlogLimit: backlog.limit, drainRate, expectedWaitMs: expectedWaitMs ?? null }
+  return { backlog: `${records}/${backlog.limit}`, 'expected-wait': expectedWaitMs === undefined ? 'unknown' : roughly(expectedWaitMs) }
 }
 
 /** Prints filters and warnings below a table. The other output formats include them in the rows. */

@@ -39,6 +39,23 @@ export type { CreateTopicOptions } from './topic-changes.ts'
 
 export type { TopicName } from '../topic.ts'
 
+/** The backlog of one partition of a topic that has `backlog.max.records`. */
+export interface PartitionBacklog {
+  readonly partition: number
+  readonly limit: number
+  /** The backlog of the slowest group, or the number of all records if there is no group. */
+  readonly records: number
+  /** The queues and consumer groups that count and that the caller may describe, slowest first. */
+  readonly groups: readonly {
+    readonly group: string
+    readonly records: number
+    /** The records per second that the group has recently finished while it had a backlog. 0: none were observed. */
+    readonly drainRate: number
+    /** The time that the group needs for its backlog at that rate. Undefined if the rate is unknown. */
+    readonly expectedWaitMs?: number | undefined
+  }[]
+}
+
 export interface PartitionsCall extends AdminCall {
   /** The partitions to query. Default: all partitions of the topic. */
   readonly partitions?: readonly number[]
@@ -245,6 +262,11 @@ export class Admin {
     throwIf(found?.error)
     if (found === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(nameOf(topic))}`)
     return descriptionOf(found)
+  }
+
+  /** Returns the backlog of each partition, or an empty list if the topic has no `backlog.max.records`. */
+  async backlog(topic: TopicName, options: AdminCall = {}): Promise<PartitionBacklog[]> {
+    return (await this.#client.call('describeBacklog', { topic: nameOf(topic) }, options)).partitions
   }
 
   /** Lists every setting of a topic, defaults included. */

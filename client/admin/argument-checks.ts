@@ -37,6 +37,7 @@ const ADMIN: Table<Admin> = {
   growTopic: ['topic', 'own', VALIDATE],
   listTopics: [CALL],
   describeTopic: ['topic', CALL],
+  backlog: ['topic', CALL],
   describeConfigs: ['topic', CALL],
   describeNodeConfigs: [CALL],
   alterConfigs: ['topic', CHANGE, VALIDATE],

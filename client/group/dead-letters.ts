@@ -84,7 +84,7 @@ export class DeadLetters {
       } catch (caught) {
         const refusal = TidemarkError.from(caught)
         const isDeleted = refusal.code === 'UNKNOWN_TOPIC' || refusal.code === 'UNKNOWN_TOPIC_ID'
-        if (signal === undefined || !(isDeleted || isRecordRefusal(refusal))) throw caught
+        if (signal === undefined || !(isDeleted || refusal.code === 'BACKLOG_FULL' || isRecordRefusal(refusal))) throw caught
         if (isDeleted) this.#destinations.delete(message.topic)
         const problem = `${topic} refuses the dead letter of ${message.topic}-${message.partition} at offset ${message.offset}`
         // The first attempt may have failed because of another letter in its batch.

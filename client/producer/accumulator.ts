@@ -23,6 +23,9 @@ import type { ProducerSettings } from './settings.ts'
 /** Queues of deleted topics are not evicted until the producer has queues for at least this many topics. */
 const EVICTION_TOPICS_MIN = 100
 
+/** The age at which metadata is refreshed while its backlog limit keeps batches small. */
+const BACKLOG_LIMIT_AGE_MS = 30_000
+
 export interface AccumulatorEvents {
   /** A batch was opened, and is about to receive its first record. */
   opened(): void
@@ -55,18 +58,48 @@ export class Accumulator {
   /** The topic count that triggers the next eviction of deleted topics. */
   #evictAtSize = EVICTION_TOPICS_MIN
   readonly #flushes = new Set<Flush>()
+  readonly #isTransactional: boolean
   readonly #delayed: DelayedRecords
 
-  constructor(client: ClusterClient, settings: ProducerSettings, events: AccumulatorEvents) {
+  constructor(client: ClusterClient, settings: ProducerSettings, events: AccumulatorEvents, isTransactional = false) {
+    this.#isTransactional = isTransactional
     this.#client = client
     this.#settings = settings
     this.#events = events
-    this.buffer = new SendBuffer(settings.bufferBytes, settings.maxBlockMs, client.runtime.timers)
+    this.buffer = new SendBuffer(settings.bufferBytes, settings.maxBlockMs, client.runtime.timers, () => this.backlogError)
     this.#choice = new PartitionChoice(client, (topic, partition) => this.#queue(topic, partition))
     this.#delayed = new DelayedRecords(client, settings, {
       settled: (bytes) => this.buffer.release(bytes),
       lost: (error, topic, recordCount) => events.lost(error, { topic, partition: -1 }, recordCount),
     })
+  }
+
+  /** The `BACKLOG_FULL` of a partition that delays records, if there is one. */
+  get backlogError(): TidemarkError | undefined {
+    return this.busy.values().find((queue) => queue.backlogError)?.backlogError
+  }
+
+  /**
+   * Fails the newest sends to full partitions while those partitions use more than half of the buffer, so that they cannot stall the
+   * others. Enqueued records and transactions wait for buffer space instead.
+   */
+  shed(): void {
+    let excessBytes = -this.#settings.bufferBytes / 2
+    if (this.buffer.usedBytes + excessBytes <= 0 || this.#isTransactional) return
+    const full = [...this.busy].filter((queue) => queue.backlogError).sort((a, b) => b.waiting.length - a.waiting.length)
+    for (const { waiting, open } of full) excessBytes += waiting.reduce((sum, batch) => sum + batch.bufferedBytes, open?.bufferedBytes ?? 0)
+    for (const queue of full) {
+      const error = queue.backlogError as TidemarkError
+      while (excessBytes > 0) {
+        const batch = queue.open ?? queue.waiting.at(-1)
+        // The oldest batch stays, because only an attempt shows whether the partition is still full.
+        if (!batch?.isAwaited || batch.attemptCount > 0 || batch === queue.oldest) break
+        queue.closeOpen()
+        queue.waiting.pop()
+        excessBytes -= batch.bufferedBytes
+        this.fail(queue, batch, error)
+      }
+    }
   }
 
   /** Validates a record against the topic metadata and returns the error, if any. */
@@ -117,7 +150,7 @@ export class Accumulator {
   fail(queue: PartitionQueue, batch: ProducerBatch, cause: TidemarkError, isInFlight = false): void {
     if (batch.isSettled) return
     const outcome = batch.mayBeWritten || isInFlight ? 'indeterminate' : 'failed'
-    const error = new TidemarkError(cause.code, cause.message, { cause: cause.cause ?? cause, outcome })
+    const error = new TidemarkError(cause.code, cause.message, { cause: cause.cause ?? cause, retryAfterMs: cause.retryAfterMs, outcome })
     batch.isSettled = true
     const enqueuedCount = batch.fail(error)
     if (enqueuedCount > 0) this.#events.lost(error, batch, enqueuedCount)
@@ -160,6 +193,12 @@ export class Accumulator {
   /** Returns the batch that `record` must be appended to, and opens one if necessary. */
   #batchFor(info: TopicInfo, queue: PartitionQueue, record: EncodedRecord, createdMs?: number): ProducerBatch {
     const batchBytes = Math.min(this.#settings.batchBytes, info.maxMessageBytes)
+    // Only the first batch of a transaction is checked against the backlog limit, so smaller batches would gain nothing.
+    if (info.batchRecordsMax !== undefined && !this.#isTransactional && (queue.open?.recordCount ?? 0) >= info.batchRecordsMax) {
+      queue.closeOpen()
+      // Nothing else would reveal that the limit was raised or removed.
+      if (this.#client.runtime.clock.monotonic() - info.receivedAtMs > BACKLOG_LIMIT_AGE_MS) this.#client.invalidateLeaders(info.name)
+    }
     return queue.openBatchFor(record, batchBytes) ?? this.#openBatch(queue, batchBytes, createdMs)
   }
 

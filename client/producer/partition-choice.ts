@@ -41,7 +41,7 @@ export class PartitionChoice {
 
   /**
    * Returns the queue for a record without a key. Such records go to one partition until its batch is closed, and then to the next
-   * partition that has a leader.
+   * partition that has a leader and is not at its backlog limit.
    */
   #stickyQueue(info: TopicInfo): PartitionQueue {
     const { name, partitions } = info
@@ -51,13 +51,23 @@ export class PartitionChoice {
     else {
       const queue = this.#queueOf(name, sticky.partition)
       const isFilling = queue.open?.order === sticky.order
-      if (isFilling && partitions[sticky.partition]?.address !== undefined) return queue
+      if (isFilling && queue.backlogError === undefined && partitions[sticky.partition]?.address !== undefined) return queue
       from = (isFilling ? sticky.partition : sticky.partition + 1) % partitions.length
     }
-    const partition = this.#nextWithLeader(info, from)
+    const partition = this.#nextWithRoom(info, from) ?? this.#nextWithLeader(info, from)
     const queue = this.#queueOf(name, partition)
     this.#sticky.set(name, { partition, order: queue.open?.order ?? queue.nextOrder })
     return queue
+  }
+
+  /** If the partition `from` is at its backlog limit, the next one that has a leader and is not. */
+  #nextWithRoom({ name, partitions }: TopicInfo, from: number): number | undefined {
+    if (this.#queueOf(name, from).backlogError === undefined) return undefined
+    for (let step = 1; step < partitions.length; step++) {
+      const at = (from + step) % partitions.length
+      if (partitions[at]?.address !== undefined && this.#queueOf(name, at).backlogError === undefined) return at
+    }
+    return undefined
   }
 
   /** The first partition at or after `from` (wrapping around) that has a leader, or `from` if none has. */

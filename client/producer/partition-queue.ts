@@ -66,6 +66,8 @@ export class PartitionQueue {
   readonly gaps: ProducerBatch[] = []
   /** The partition needs a new producer id, because a batch failed with an unknown outcome or the leader's producer state has diverged. */
   needsRenewal = false
+  /** The last `BACKLOG_FULL`, and the `order` of the first batch that was opened after it. */
+  #refusal: { readonly error: TidemarkError; readonly nextOrder: number } | undefined
   readonly #inFlightMax: number
   /**
    * The current maximum number of batches in flight. It halves after a failure and grows slowly with acknowledgements (AIMD), to avoid
@@ -88,6 +90,18 @@ export class PartitionQueue {
   /** The `order` (position in this queue) that the next new batch will get. */
   get nextOrder(): number {
     return this.#nextOrder
+  }
+
+  /** The leader's `BACKLOG_FULL`, for as long as it delays batches of this queue. */
+  get backlogError(): TidemarkError | undefined {
+    return this.#refusal === undefined || this.isIdle ? undefined : this.#refusal.error
+  }
+
+  /** Records the error of a failed attempt. */
+  failed(error: TidemarkError): void {
+    if (error.code === 'BACKLOG_FULL') this.#refusal = { error, nextOrder: this.#nextOrder }
+    // The batches in flight behind a refused one are out of order.
+    else if (error.code !== 'OUT_OF_ORDER_SEQUENCE') this.#refusal = undefined
   }
 
   get isIdle(): boolean {
@@ -161,6 +175,7 @@ export class PartitionQueue {
   acknowledged(batch: ProducerBatch): void {
     this.finish(batch)
     this.failureCount = 0
+    if (this.#refusal !== undefined && batch.order >= this.#refusal.nextOrder) this.#refusal = undefined
     this.#window = Math.min(this.#inFlightMax, this.#window + WINDOW_GROWTH)
     if (batch.attemptCount === 1) this.#buffers.giveBack(batch.builder.buffer)
   }
@@ -207,7 +222,7 @@ export class PartitionQueue {
   get #hasInFlightCapacity(): boolean {
     const { identity, inFlight } = this
     const isUnknown = identity !== undefined && identity.id >= 0 && !identity.isKnown
-    if (inFlight.length >= (isUnknown ? 1 : Math.floor(this.#window))) return false
+    if (inFlight.length >= (isUnknown || this.#refusal !== undefined ? 1 : Math.floor(this.#window))) return false
     return (
       inFlight.length < IN_FLIGHT_UNSIZED_MAX || inFlight.reduce((sum, { bytes }) => sum + (bytes?.length ?? 0), 0) < IN_FLIGHT_BYTES_MAX
     )
@@ -270,6 +285,11 @@ export class ProducerBatch {
 
   get recordCount(): number {
     return this.builder.recordCount
+  }
+
+  /** True if every record has a `send` that awaits it. */
+  get isAwaited(): boolean {
+    return this.#groups.length === this.recordCount
   }
 
   append(record: EncodedRecord, group: SendGroup | undefined, index: number): void {

@@ -20,14 +20,19 @@ export class Pipeline {
 
   constructor(client: ClusterClient, settings: ProducerSettings, lost: AccumulatorEvents['lost'], overrides: SenderOverrides = {}) {
     this.#client = client
-    this.accumulator = new Accumulator(client, settings, {
-      opened: () => this.sender.wake(),
-      lost,
-      dropped: (topics) => {
-        this.recreated.forget(topics)
-        this.sender.renewProducerId()
+    this.accumulator = new Accumulator(
+      client,
+      settings,
+      {
+        opened: () => this.sender.wake(),
+        lost,
+        dropped: (topics) => {
+          this.recreated.forget(topics)
+          this.sender.renewProducerId()
+        },
       },
-    })
+      overrides.identityOf !== undefined,
+    )
     this.recreated = new RecreatedTopics(client, this.accumulator)
     this.blocked = new BlockedSends(client, this.accumulator, this.recreated, settings)
     this.sender = new Sender(client, this.accumulator, this.recreated, settings, overrides)

@@ -7,6 +7,7 @@ import type { ErrorCode } from '../../protocol/errors.ts'
  */
 export const NOTHING_WRITTEN: ReadonlySet<ErrorCode> = new Set([
   'BUSY',
+  'BACKLOG_FULL',
   'NOT_ENOUGH_REPLICAS',
   'FENCED_LEADER_EPOCH',
   'UNKNOWN_LEADER_EPOCH',

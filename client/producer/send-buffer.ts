@@ -17,10 +17,13 @@ export class SendBuffer {
   readonly #limitBytes: number
   readonly #maxBlockMs: number
   readonly #timers: Timers
+  readonly #cause: (() => TidemarkError | undefined) | undefined
   #usedBytes = 0
   readonly #waiters: Waiter[] = []
 
-  constructor(limitBytes: number, maxBlockMs: number, timers: Timers) {
+  /** `cause` may return a more specific error than `BUFFER_FULL`. */
+  constructor(limitBytes: number, maxBlockMs: number, timers: Timers, cause?: () => TidemarkError | undefined) {
+    this.#cause = cause
     this.#limitBytes = limitBytes
     this.#maxBlockMs = maxBlockMs
     this.#timers = timers
@@ -102,6 +105,7 @@ export class SendBuffer {
 
   #full(bytes: number): TidemarkError {
     const detail = `timed out after ${this.#maxBlockMs} ms waiting for ${bytes} bytes in the producer buffer of ${this.#limitBytes} bytes`
-    return new TidemarkError('BUFFER_FULL', detail, { outcome: 'failed' })
+    const cause = this.#cause?.()
+    return new TidemarkError(cause?.code ?? 'BUFFER_FULL', cause ? `${detail}: ${cause.message}` : detail, { outcome: 'failed' })
   }
 }

@@ -26,6 +26,9 @@ import { ProduceStreams } from './produce-streams.ts'
 import type { RecreatedTopics } from './recreated-topics.ts'
 import type { ProducerSettings } from './settings.ts'
 
+/** How long past the delivery timeout a batch for a full partition waits for its response, which makes its outcome definite. */
+const BACKLOG_GRACE_MS = 2000
+
 /** Replaces parts of a sender, for the batches of a transaction. */
 export interface SenderOverrides {
   /** Streams that other senders also use. Their owner closes them. */
@@ -34,6 +37,8 @@ export interface SenderOverrides {
   readonly identityOf?: (queue: PartitionQueue) => SequenceState
   /** Called for each acknowledged batch, before its records succeed. */
   readonly onAcknowledged?: (sent: SentBatch) => void
+  /** Called when a batch is refused with `BACKLOG_FULL`, before it is retried. */
+  readonly onBacklogFull?: (error: TidemarkError) => void
 }
 
 export class Sender {
@@ -123,6 +128,7 @@ export class Sender {
   /** Sends all sendable batches. Each round sends one batch per partition, grouped by node. */
   #drain(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
+    this.#accumulator.shed()
     for (let isMore = true; isMore; ) {
       isMore = false
       const byNode = new Map<string, SentBatch[]>()
@@ -212,6 +218,8 @@ export class Sender {
 
   #failed({ queue, batch, leaderEpoch }: SentBatch, error: TidemarkError, mayBeWritten: boolean): void {
     if (this.#isClosed) return
+    const wasFull = queue.backlogError !== undefined
+    queue.failed(error)
     batch.lastError = error
     if (mayBeWritten) batch.mayBeWritten = true
     queue.isRecovering = true
@@ -220,8 +228,14 @@ export class Sender {
     if (error.code === 'UNKNOWN_TOPIC_ID' && batch.identity !== undefined) batch.identity.isKnown = false
     if (this.#isRetriable(queue, batch, error)) {
       queue.putBack(batch)
-      queue.retryAfterMs = Math.max(queue.retryAfterMs, error.retryAfterMs ?? 0)
-      if (error.code !== 'BUSY' && error.code !== 'DISK_FULL') this.#client.updateLeader(queue.topic, queue.partition, error)
+      if (error.code === 'BACKLOG_FULL') {
+        // The limit may be new, and determines the batch size. Its retry-after time is ignored, because workers can resume at any moment.
+        if (!wasFull) this.#client.invalidateLeaders(queue.topic)
+        this.#overrides.onBacklogFull?.(error)
+      } else {
+        queue.retryAfterMs = Math.max(queue.retryAfterMs, error.retryAfterMs ?? 0)
+        if (error.code !== 'BUSY' && error.code !== 'DISK_FULL') this.#client.updateLeader(queue.topic, queue.partition, error)
+      }
     } else {
       // The topic's size limit was lowered. Refresh the metadata to make later batches smaller.
       if (error.code === 'RECORD_TOO_LARGE') this.#client.invalidateLeaders(queue.topic)
@@ -243,6 +257,7 @@ export class Sender {
 
   #onBatchCompleted(queue: PartitionQueue): void {
     if (queue.isRecovering && queue.inFlight.length === 0) this.#recover(queue)
+    else if (queue.backlogError !== undefined) this.#expire(queue)
     this.#recreated.onBatchCompleted(queue.topic)
     if (queue.isIdle) this.#accumulator.busy.delete(queue)
     this.#scheduleDrain()
@@ -304,7 +319,8 @@ export class Sender {
 
   /** Fails the batches of the queue that have reached their delivery timeout. */
   #expire(queue: PartitionQueue): void {
-    const createdBeforeMs = this.#client.runtime.clock.monotonic() - this.#settings.deliveryTimeoutMs
+    const graceMs = queue.inFlight.length > 0 && queue.backlogError !== undefined ? BACKLOG_GRACE_MS : 0
+    const createdBeforeMs = this.#client.runtime.clock.monotonic() - this.#settings.deliveryTimeoutMs - graceMs
     const isExpired = (batch: ProducerBatch): boolean => batch.createdMs <= createdBeforeMs
     if (queue.open !== undefined && isExpired(queue.open)) queue.closeOpen()
     if (queue.inFlight.length > 0) this.#expireInPlace(queue, isExpired)
@@ -335,9 +351,10 @@ export class Sender {
   /** Removes and fails the waiting batches that match `isFailed`. None of them may be in flight. */
   #failWaiting(queue: PartitionQueue, isFailed: (batch: ProducerBatch) => boolean): ProducerBatch[] {
     const failed = queue.waiting.filter(isFailed)
+    const { backlogError } = queue
     for (const batch of failed) {
       queue.waiting.splice(queue.waiting.indexOf(batch), 1)
-      this.#accumulator.fail(queue, batch, this.#timedOut(batch))
+      this.#accumulator.fail(queue, batch, backlogError === undefined || batch.mayBeWritten ? this.#timedOut(batch) : backlogError)
     }
     return failed
   }

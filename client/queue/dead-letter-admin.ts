@@ -6,7 +6,7 @@ import { SKIP_REASONS, type SkipReason } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
-import { sleep } from '../../protocol/retry.ts'
+import { backoffMs, sleep } from '../../protocol/retry.ts'
 import { Attempts } from '../admin/changes.ts'
 import { showNumber } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -123,6 +123,9 @@ export class DeadLetterAdmin {
   }
 }
 
+/** A redrive that waits for room in its topic warns after this many refusals, which take about ten seconds. */
+const WARNING_ATTEMPT = 30
+
 /** Runs one list, redrive or drop operation, from the first page to the last. */
 class Pager {
   readonly #client: ClusterClient
@@ -214,13 +217,27 @@ class Pager {
     }
     try {
       const control = { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS, ...(!dryRun && { onAttempt: this.#attempts.onAttempt }) }
-      const send = (): Promise<Page> => this.#client.call(this.#rpc, request, control)
+      const shouldRetry = ({ code }: TidemarkError): boolean => code !== 'BACKLOG_FULL'
+      const send = (): Promise<Page> => this.#whenRoom(() => this.#client.call(this.#rpc, request, { ...control, shouldRetry }))
       return await (this.#options.dryRun === true ? send() : this.#attempts.run(send))
     } catch (error) {
       if (!TidemarkError.is(error) || error.code !== 'UNSUPPORTED') throw error
       const message =
         'the cluster is too old to list, redrive or drop dead letters for this client; upgrade every node, or use a client of its version'
       throw new TidemarkError('UPGRADE_REQUIRED', message, { cause: error, outcome: 'failed' })
+    }
+  }
+
+  /** Repeats a request for as long as the topic is at its backlog limit. */
+  async #whenRoom(send: () => Promise<Page>): Promise<Page> {
+    const { runtime, warnings } = this.#client
+    for (let attempt = 1; ; attempt++) {
+      const result = await send().catch(TidemarkError.from)
+      if (!TidemarkError.is(result)) return result
+      if (result.code !== 'BACKLOG_FULL') throw result
+      if (attempt === WARNING_ATTEMPT)
+        warnings.warn('TIDEMARK_RETRYING', `group ${this.#queue.group}`, `the redrive is waiting: ${result.message}`)
+      await sleep(backoffMs(attempt, runtime.random), runtime.timers, this.#options.signal)
     }
   }
 

@@ -16,6 +16,12 @@ import type { Enlistment } from './enlistment.ts'
 import { Participants } from './participants.ts'
 import type { ProducerPool } from './producer-pool.ts'
 
+/**
+ * How long an attempt waits for a full partition before it is aborted, to be sent again later. While it is open, it blocks the consumers
+ * of its other partitions.
+ */
+const BACKLOG_WAIT_MS = 500
+
 /** The resources that all transactions of a client share. */
 export interface AttemptParts {
   readonly client: ClusterClient
@@ -52,6 +58,8 @@ export class Attempt {
   readonly #failed = new AbortController()
   /** The sends and stagings that are in progress. None of them rejects. */
   readonly #pending = new Set<Promise<void>>()
+  /** When (monotonic) to stop waiting for a full partition. */
+  #backlogDeadlineMs: number | undefined
   #opening: Promise<Pipeline> | undefined
   #pipeline: Pipeline | undefined
   #coordinator: CoordinatorCalls | undefined
@@ -66,11 +74,18 @@ export class Attempt {
     return this.#failed.signal
   }
 
+  /** The `BACKLOG_FULL` that delays the attempt, if there is one. */
+  get backlogError(): TidemarkError | undefined {
+    return this.#pipeline?.accumulator.backlogError
+  }
+
   /** Fails the attempt, unless it has failed already. Has no effect on a commit that was already requested. */
   readonly fail = (error: unknown): void => this.#failed.abort(TidemarkError.from(error))
 
   /** Starts to write records. Resolves when all are in batches, which limits the amount of unacknowledged data. */
   async sendAhead(records: TopicRecords): Promise<void> {
+    // These records cannot be sent again.
+    this.#backlogDeadlineMs = Number.POSITIVE_INFINITY
     try {
       const pipeline = await this.#open()
       this.#write(pipeline, records)
@@ -168,6 +183,11 @@ export class Attempt {
       this.#pipeline = new Pipeline(client, this.#settings, this.fail, {
         streams,
         identityOf: ({ topic, partition }) => this.#participants.sequenceOf(topic, partition, producer),
+        onBacklogFull: (error) => {
+          const nowMs = client.runtime.clock.monotonic()
+          this.#backlogDeadlineMs ??= nowMs + BACKLOG_WAIT_MS
+          if (nowMs >= this.#backlogDeadlineMs) this.fail(error)
+        },
         onAcknowledged: ({ queue, topicId }) => {
           const error = this.#participants.acknowledge(queue.topic, queue.partition, topicId)
           if (error !== undefined) this.fail(error)

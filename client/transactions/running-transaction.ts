@@ -1,11 +1,11 @@
 /** One transaction from its start to its result: chooses how to write it, resends it after a transient abort, and handles cancellation. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
-import { cancelled } from '../../protocol/retry.ts'
+import { backoffMs, cancelled, sleep } from '../../protocol/retry.ts'
 import { formatDuration } from '../../protocol/units.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { EncodedRecord } from '../producer/record-encoding.ts'
 import type { ProducerSettings } from '../producer/settings.ts'
-import { Attempt, type AttemptParts } from './attempt.ts'
+import { Attempt, type AttemptFailure, type AttemptParts } from './attempt.ts'
 import { type TopicRecords, TransactionBuffer } from './buffer.ts'
 import { ENLIST, type Enlistment, type Enlistments } from './enlistment.ts'
 import type { SingleBatchWriter } from './single-batch.ts'
@@ -13,6 +13,9 @@ import type { Transaction } from './types.ts'
 
 /** The maximum number of attempts of a transaction that is aborted for transient reasons. */
 const ATTEMPTS_MAX = 4
+
+/** The maximum backoff after `BACKLOG_FULL`. It is long because every attempt leaves aborted records in the other partitions. */
+const BACKLOG_BACKOFF_MAX_MS = 5000
 
 export interface TransactionParts extends AttemptParts {
   readonly singleBatch: SingleBatchWriter
@@ -35,6 +38,8 @@ export class RunningTransaction {
   readonly #onAbort = (): void => this.cancel(cancelled(this.#signal, 'failed'))
   #attempt: Attempt
   #cancellation: TidemarkError | undefined
+  /** The `BACKLOG_FULL` that ended an earlier attempt. */
+  #backlogError: TidemarkError | undefined
   /** True if records were sent ahead. They are no longer in memory, so the transaction cannot be resent. */
   #isSentAhead = false
 
@@ -44,7 +49,10 @@ export class RunningTransaction {
     this.#settings = settings
     this.#signal = signal
     this.#attempt = new Attempt(parts, settings)
-    if (timeoutMs !== undefined) this.#timer = parts.client.runtime.timers.after(timeoutMs, () => this.cancel(timedOut(timeoutMs)))
+    if (timeoutMs !== undefined)
+      this.#timer = parts.client.runtime.timers.after(timeoutMs, () =>
+        this.cancel(this.#attempt.backlogError ?? this.#backlogError ?? timedOut(timeoutMs)),
+      )
     if (signal?.aborted) this.#onAbort()
     else signal?.addEventListener('abort', this.#onAbort, { once: true })
   }
@@ -122,11 +130,28 @@ export class RunningTransaction {
     const isSimple = !this.#isSentAhead && !this.#attempt.failed.aborted && enlistments.length === 0
     if (isSimple && typeof records !== 'function' && records.size <= 1 && (await this.#writeSingleBatch(records))) return
     for (let count = 1; ; count++) {
-      const failure = await this.#attempt.commit(records, enlistments)
+      const failure = await this.#commitWhenRoom(records, enlistments)
       if (failure === undefined) return
       if (!failure.isTransient || this.#isSentAhead || count === ATTEMPTS_MAX) throw failure.error
       if (this.#cancellation !== undefined) throw this.#cancellation
       this.#attempt = new Attempt(this.#parts, this.#settings)
+    }
+  }
+
+  /** Commits the attempt, and repeats it after `BACKLOG_FULL` until the delivery timeout. */
+  async #commitWhenRoom(...contents: Parameters<Attempt['commit']>): Promise<AttemptFailure | undefined> {
+    const { clock, random, timers } = this.#parts.client.runtime
+    const deadlineMs = clock.monotonic() + this.#settings.deliveryTimeoutMs
+    for (let count = 1; ; count++) {
+      const failure = await this.#attempt.commit(...contents)
+      if (failure?.error.code !== 'BACKLOG_FULL' || this.#isSentAhead || this.#cancellation !== undefined) return failure
+      const remainingMs = deadlineMs - clock.monotonic()
+      if (remainingMs <= 0) return failure
+      this.#backlogError = failure.error
+      this.#attempt = new Attempt(this.#parts, this.#settings)
+      // A cancellation ends the backoff, and the new attempt reports it.
+      await sleep(Math.min(remainingMs, backoffMs(count, random, 0, BACKLOG_BACKOFF_MAX_MS)), timers, this.#attempt.failed).catch(() => {})
+      if (clock.monotonic() >= deadlineMs) return failure
     }
   }
 

@@ -29,9 +29,11 @@ export class SingleBatchWriter {
     const pipeline = this.#pipelineFor(settings)
     if (pipeline === undefined) return false
     const group = new SendGroup(records.length, false)
+    const info = this.#client.lastKnownTopic(topic) ?? (await untilAborted(this.#client.refresh(topic, true), signal))
+    // A batch may wait a long time for a full partition, and could not be recalled if the transaction timed out meanwhile.
+    if (info.batchRecordsMax !== undefined) return false
     if (records.length === 1) pipeline.submit(topic, records, group, signal)
     else {
-      const info = this.#client.lastKnownTopic(topic) ?? (await untilAborted(this.#client.refresh(topic, true), signal))
       if (pipeline.blocked.codecLoading !== undefined) await pipeline.blocked.codecLoading
       if (signal.aborted || !appendTogether(pipeline, info, records, group, settings)) return false
     }

@@ -2,6 +2,7 @@
 import type { handleUnaryCall } from '@grpc/grpc-js'
 import type { AccessServer } from '../../protocol/gen/tidemark/v1/access.ts'
 import type { ArchiveServer } from '../../protocol/gen/tidemark/v1/archive.ts'
+import type { BacklogsServer } from '../../protocol/gen/tidemark/v1/backlogs.ts'
 import type { ClusterServer } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { DeadLettersServer } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import type { GroupsServer } from '../../protocol/gen/tidemark/v1/groups.ts'
@@ -17,6 +18,7 @@ import type { TransactionAdminServer } from '../../protocol/gen/tidemark/v1/tran
 interface Services {
   readonly Access: AccessServer
   readonly Archive: ArchiveServer
+  readonly Backlogs: BacklogsServer
   readonly Cluster: ClusterServer
   readonly DeadLetters: DeadLettersServer
   readonly Groups: GroupsServer

@@ -58,6 +58,7 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
         <Figure label="In flight">{count(sum.leased)}</Figure>
         <Figure label="Delayed">{count(sum.delayed)}</Figure>
         <Figure label="Oldest">{span(sum.oldestAgeMs)}</Figure>
+        <BacklogFigures name={name} />
       </dl>
       <QueueTotals queue={sum} />
       <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} pollResult={value} label="Ready" />
@@ -82,6 +83,21 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
           </p>
         </Dialog>
       )}
+    </>
+  )
+}
+
+/** The largest backlog and the longest expected wait among the partitions, if the queue counts toward a backlog limit. */
+function BacklogFigures({ name: { topic, group } }: { readonly name: QueueName }) {
+  const { value } = useLoaded((signal) => call('Backlogs', 'describeBacklog', { topic }, { signal }), [topic], 2000)
+  const own = value?.partitions.flatMap(({ groups }) => groups.filter((one) => one.group === group)) ?? []
+  if (own.length === 0) return null
+  const max = (field: 'records' | 'expectedWaitMs'): number => Math.max(...own.map((one) => numberOf(one[field])))
+  const isKnown = own.every(({ expectedWaitMs }) => expectedWaitMs !== undefined)
+  return (
+    <>
+      <Figure label="Fullest partition">{`${count(max('records'))} of ${count(value?.partitions[0]?.limit)}`}</Figure>
+      <Figure label="Expected wait">{isKnown ? span(max('expectedWaitMs')) : 'unknown'}</Figure>
     </>
   )
 }

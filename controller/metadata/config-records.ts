@@ -4,6 +4,7 @@
  * An older node exits when it reads a setting or value that it does not accept. Such a value is therefore stored twice in one record: as
  * given, in fields that older nodes skip, and as the closest value that they accept.
  */
+import { isBacklogSetting } from '../../protocol/backlog.ts'
 import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { type KeptSetting, keptSetting } from '../../protocol/kept-settings.ts'
 import { storedSpelling } from '../../protocol/setting-spellings.ts'
@@ -72,7 +73,7 @@ const PRODUCE_LIMITS = ['max.decompressed.message.bytes', 'message.timestamp.bef
 export function configRecord(topicId: string, key: string, text: string | undefined): MetadataRecord {
   const value = text === undefined ? undefined : storedSpelling(key, text)
   const exact = { exactKey: key, exactValue: value }
-  if (LEVEL_3_SETTINGS.has(key)) return topicRecord(topicId, { ...NO_CHANGE, ...exact })
+  if (LEVEL_3_SETTINGS.has(key) || isBacklogSetting(key)) return topicRecord(topicId, { ...NO_CHANGE, ...exact })
   const old = value === undefined ? undefined : oldValue(key, value)
   return topicRecord(topicId, { ...oldFields(key, old), ...(old !== value && exact) })
 }
@@ -86,6 +87,7 @@ export function checkSettingsSupported(image: MetadataImage, texts: Readonly<Rec
   for (const [key, text] of Object.entries(texts)) {
     const added = LEVEL_2_SETTINGS.get(key)
     if (added !== undefined) checkAllNodesSupport(image, added)
+    if (isBacklogSetting(key)) checkAllNodesSupport(image, 'backlog-limit')
     if (isEmptyPolicy(key, text)) checkAllNodesSupport(image, 'empty-cleanup-policy')
     if (PRODUCE_LIMITS.includes(key) && !isNoLimit(key, text)) checkAllNodesSupport(image, 'produce-limits')
   }
@@ -103,6 +105,7 @@ export function withRequiredLevel(image: MetadataImage, records: readonly Metada
 function requiredLevel({ record }: MetadataRecord): number {
   if (record?.$case === 'groupConfig' && isConsumerSetting(record.value.key)) return levelOf('consumer-group-settings')
   if (record?.$case === 'nodeConfig') return levelOf('cluster-settings')
+  if (record?.$case === 'topicConfig' && isBacklogSetting(record.value.exactKey ?? '')) return levelOf('backlog-limit')
   return record?.$case === 'topicConfig' && isEmptyPolicy(record.value.exactKey, record.value.exactValue)
     ? levelOf('empty-cleanup-policy')
     : 0

@@ -269,6 +269,24 @@ groups:
           summary: "A job was cancelled in a group that has no workers."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-without-workers"
 
+      - alert: TidemarkBacklogNearLimit
+        expr: max by (cluster, topic) (tidemark_backlog_records / tidemark_backlog_max_records) >= 0.7
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backlog of topic {{ $labels.topic }} has reached 70% of its limit."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#backlog-near-its-limit"
+
+      - alert: TidemarkBacklogStalled
+        expr: max by (cluster) (tidemark_node_warning{code=~"BACKLOG_STALLED|BACKLOG_UNKNOWN"}) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A full partition is not draining, or its backlog cannot be measured."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#stalled-backlog"
+
       - alert: TidemarkWebhookBlocked
         expr: max by (cluster, subscription) (tidemark_push_blocked) == 1
         for: 5m

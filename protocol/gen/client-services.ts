@@ -1,6 +1,7 @@
 /** The services that clients may call. Made by scripts/gen-proto.ts. */
 import type { AccessService } from './tidemark/v1/access.ts'
 import type { ArchiveService } from './tidemark/v1/archive.ts'
+import type { BacklogsService } from './tidemark/v1/backlogs.ts'
 import type { ClusterService } from './tidemark/v1/cluster.ts'
 import type { DeadLettersService } from './tidemark/v1/dead_letters.ts'
 import type { GroupsService } from './tidemark/v1/groups.ts'
@@ -24,6 +25,11 @@ export const CLIENT_SERVICES = {
     calls: ['describeArchive', 'listArchive', 'verifyArchive', 'createRestorePoint', 'restoreTopic', 'restoreCluster'],
     streams: [],
     load: async (): Promise<typeof ArchiveService> => (await import('./tidemark/v1/archive.ts')).ArchiveService,
+  },
+  Backlogs: {
+    calls: ['describeBacklog'],
+    streams: [],
+    load: async (): Promise<typeof BacklogsService> => (await import('./tidemark/v1/backlogs.ts')).BacklogsService,
   },
   Cluster: {
     calls: ['describeCluster', 'describeTopics', 'createTopics', 'deleteTopics', 'growTopics', 'describeConfigs', 'alterConfigs', 'initProducer', 'electLeaders', 'reassign', 'listReassignments', 'alterNodes', 'describeQuorum', 'alterQuorum'],

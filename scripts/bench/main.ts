@@ -20,6 +20,7 @@ import { idleCpu, idleMemory, manyPartitions, parkedConsumers, parkedFetches, st
 import type { Case, Result } from './harness.ts'
 import { resultLookup } from './job-results.ts'
 import { endToEnd, unpipelined } from './latency.ts'
+import { overload } from './overload.ts'
 import { produceCompressed, produceFsync, produceReplicated, produceWithSend } from './produce.ts'
 import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
@@ -49,6 +50,7 @@ const CASES: readonly Case[] = [
   recovery,
   queue,
   resultLookup,
+  overload,
   tableLoad,
   filters,
   routes,

@@ -55,6 +55,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'transactions',
   'groups',
   'queues',
+  'backlogs',
   'schedules',
   'routes',
   'webhooks',

@@ -174,6 +174,8 @@ describe('feature levels', () => {
     [ofCluster({ 'retention.ms': '-1' }), 3],
     [ofCluster({ [RATE]: '5' }, [], '1'), 3],
     [ofOrders({ 'cleanup.policy': '' }), 3],
+    [ofOrders({ 'backlog.max.records': '5' }), 7],
+    [ofOrders({ 'backlog.groups': 'g' }), 7],
     [ofOrders({ 'message.timestamp.before.max.ms': '1d' }), 1],
     [ofOrders({ [MIN_ISR]: '4' }), 1],
   ])('%j waits for the last node, and leaves the cluster at level %d', (resource, level) => {

@@ -19,6 +19,7 @@ const PAGES = [
   'docs/client-reference.md',
   'docs/queues.md',
   'docs/delays.md',
+  'docs/backlog.md',
   'docs/dead-letters.md',
   'docs/webhooks.md',
   'docs/routes.md',

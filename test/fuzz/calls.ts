@@ -3,6 +3,7 @@ import type { MethodDefinition } from '@grpc/grpc-js'
 import { AccessService } from '../../protocol/gen/tidemark/v1/access.ts'
 import { ArchiveService } from '../../protocol/gen/tidemark/v1/archive.ts'
 import { ArchiveReportsService } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
+import { BacklogsService } from '../../protocol/gen/tidemark/v1/backlogs.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { DeadLettersService } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
@@ -60,6 +61,7 @@ const CODECS = new Map(
     RedriveService,
     PushService,
     RoutesService,
+    BacklogsService,
     RouteCoordinatorService,
     SchedulesService,
     ArchiveService,

@@ -71,6 +71,7 @@ const METHODS: Table<Admin> = {
   export: 'reads',
   listTopics: 'reads',
   describeTopic: 'reads',
+  backlog: 'reads',
   describeConfigs: 'reads',
   describeNodeConfigs: 'reads',
   describeClusterConfigs: 'reads',

@@ -7,6 +7,7 @@
  *
  * - `produce TOPIC` sends each input line `key value` as it arrives, partitioned by key, and retries on errors. It exits when all in-sync
  *   replicas have acknowledged all records.
+ * - `offer idempotent|pipelined TOPIC` (only kafkajs) sends the input lines concurrently with short timeouts, and prints the acknowledged ones.
  * - `fetch TOPIC COUNT` reads all partitions from the beginning without a group, and prints `partition offset key value` for COUNT records.
  * - `group TOPIC GROUP COUNT` joins the group, prints COUNT records from its committed offsets, commits exactly those records, and leaves.
  * - `share TOPIC GROUP` joins the share group, prints and accepts each record until its input ends, and leaves.

@@ -1,11 +1,13 @@
 /**
  * Tests unmodified Kafka clients against real nodes.
  *
- *   node scripts/run.mjs test/kafka-clients/main.ts [client…] [--one] [--secure] [--three] [--tools] [--transactions] [--quick]
+ *   node scripts/run.mjs test/kafka-clients/main.ts [client…] [--one] [--secure] [--three] [--tools] [--transactions] [--backlog] [--quick]
  *
  * Installs the clients and tests each against one node (`--one`), one node with TLS and authentication (`--secure`), and three nodes during
  * a failover (`--three`). With the Java client, it also runs Kafka's cluster tools against three nodes (`--tools`). `--transactions` tests
- * transactions on three nodes. By default all parts run; `--quick` is the subset for `.ci/run`. Prints a table, and exits with status 1 on a
+ * transactions on three nodes, and `--backlog` a topic with a backlog limit.
+ *
+ * By default all parts run; `--quick` is the subset for `.ci/run`. Prints a table, and exits with status 1 on a
  * failure. A client whose toolchain is not installed is reported and skipped.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -16,6 +18,7 @@ import { connect, type ConnectOptions } from '../../client/index.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
 import { flagsOf, knownOf } from '../../scripts/flags.ts'
 import { NodeProcess } from '../support/node-process.ts'
+import { backlogCommands, driveBacklog } from './backlog.ts'
 import { driveClusterTools } from './cluster-tools.ts'
 import { CLIENTS } from './clients.ts'
 import { JAVA_3 } from './compiled-clients.ts'
@@ -36,6 +39,7 @@ const { values: flags, positionals } = flagsOf({
     three: { type: 'boolean' },
     tools: { type: 'boolean' },
     transactions: { type: 'boolean' },
+    backlog: { type: 'boolean' },
     quick: { type: 'boolean' },
   },
 })
@@ -44,6 +48,9 @@ const { values: flags, positionals } = flagsOf({
 const QUICK = ['kcat', 'confluent-kafka', 'kafka-python', 'aiokafka']
 const QUICK_SECURE = ['kcat']
 const QUICK_KILLED = ['kcat']
+
+/** The clients that `--backlog` tests unless others are named. */
+const BACKLOG = ['java', 'confluent-kafka', 'kafkajs']
 
 const ONE = 'one node'
 const SECURE = 'one, TLS and SASL'
@@ -71,12 +78,13 @@ process.on('exit', () => {
 const table = new Table({ head: ['client', 'version', 'nodes', ...STAGES], style: { head: [], border: [] } })
 const differences: string[] = []
 const clients = await Promise.all(chosen().map(prepare))
-const isAll = !flags.one && !flags.secure && !flags.three && !flags.tools && !flags.transactions
+const isAll = !flags.one && !flags.secure && !flags.three && !flags.tools && !flags.transactions && !flags.backlog
 if (isAll || flags.one) await driveAll(ONE, [await NodeProcess.start(join(directory, 'one'))], clients)
 if (isAll || flags.secure) await driveSecure(clients.filter(logsIn))
 if (isAll || flags.three) await driveAll(THREE, (await ClusterProcess.start(join(directory, 'three'))).nodes, clients.filter(isKilled))
 if (isAll || flags.tools) await driveTools()
 if ((isAll && !flags.quick) || flags.transactions) await driveTransactions()
+if ((isAll && !flags.quick) || flags.backlog) await driveBacklogs()
 if (table.length > 0) console.log(table.toString())
 for (const difference of differences) console.log(difference)
 if (differences.length > 0) process.exitCode = 1
@@ -143,6 +151,27 @@ async function driveTransactions(): Promise<void> {
     if (setting && client !== JAVA_3) await check('kafka-transactions.sh', () => driveTransactionsTool(setting))
     const words = setting ? [...setting.java, 'Transactions'] : program
     await check('exactly-once copy', () => TransactionDrive.run(tm, cluster.nodes, words, client.name))
+  }
+  await tm.close()
+  await cluster.stop()
+}
+
+async function driveBacklogs(): Promise<void> {
+  const driven = clients.filter(({ client }) => BACKLOG.includes(client.name) || (flags.backlog && names.length > 0))
+  if (driven.length === 0) return
+  const cluster = await ClusterProcess.start(join(directory, 'backlog'))
+  nodes.push(...cluster.nodes)
+  const tm = await connect(cluster.addresses)
+  for (const { client, program } of driven) {
+    if (program instanceof Error) note(client, 'backlog', program)
+    else
+      for (const command of backlogCommands(client.name)) {
+        const title = `${client.name} ${client.version}, backlog, ${command.join(' ')}`
+        await driveBacklog(tm, cluster.nodes, program, command, title.replace(/\W+/g, '-')).then(
+          (summary) => console.log(`${title}: ok, ${summary}`),
+          (error: unknown) => reportDifference(`${title}: ${String(error)}`),
+        )
+      }
   }
   await tm.close()
   await cluster.stop()

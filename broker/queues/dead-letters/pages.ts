@@ -3,6 +3,7 @@
  * same partition run one after the other.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { batchRecordsMax } from '../../../protocol/backlog.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { queueKey } from '../queue-records.ts'
@@ -91,7 +92,9 @@ export class DeadLetterPages {
         outcome: 'failed',
       })
     const earlierCount = isDryRun ? 0 : resolvedBy(queue.journal, requestId)
-    const limit = Math.max(0, Math.min(request.pageSize || PAGE_SIZE_MAX, PAGE_SIZE_MAX) - earlierCount)
+    const backlogMax = action === 'redrive' ? this.broker.view.image.topics.get(name.topic)?.config.backlogMaxRecords : undefined
+    const sizeMax = Math.min(PAGE_SIZE_MAX, batchRecordsMax(backlogMax ?? Number.POSITIVE_INFINITY))
+    const limit = Math.max(0, Math.min(request.pageSize || sizeMax, sizeMax) - earlierCount)
     const scan = await queue.scan({
       from: cursor.offset,
       upTo: Math.min(endOffset, cursor.stopOffset ?? endOffset),
@@ -135,8 +138,11 @@ export class DeadLetterPages {
       if (!hasChanged) throw error
       // Some batches were already written, so report an indeterminate outcome. A forwarding node would take the original error as proof
       // that nothing changed. If the cause persists, the retry reports the original error.
-      const { message, retryAfterMs } = TidemarkError.from(error)
-      throw new TidemarkError('UNAVAILABLE', `the page was redriven only in part: ${message}`, { retryAfterMs, outcome: 'indeterminate' })
+      const { code, message, retryAfterMs } = TidemarkError.from(error)
+      throw new TidemarkError(code === 'BACKLOG_FULL' ? code : 'UNAVAILABLE', `the page was redriven only in part: ${message}`, {
+        retryAfterMs,
+        outcome: 'indeterminate',
+      })
     }
   }
 }

@@ -14,13 +14,12 @@ import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import { type BacklogCheckDeps, backlogRefusal } from '../backlog-check.ts'
 import type { FirstBatches } from '../first-batches.ts'
 import { checkTransactionalBatch } from '../transactional-batches.ts'
 
-export type ProduceDeps = Pick<
-  PartitionServices,
-  'checkServing' | 'counters' | 'partitions' | 'produceBudget' | 'producerIds' | 'quotas' | 'runtime' | 'view'
->
+export type ProduceDeps = BacklogCheckDeps &
+  Pick<PartitionServices, 'checkServing' | 'counters' | 'partitions' | 'produceBudget' | 'producerIds' | 'quotas' | 'runtime' | 'view'>
 
 export type Acks = 'all' | 'leader' | 'none'
 
@@ -155,6 +154,7 @@ function appendOne(
     checkExpectedOffset(partition, entry)
     if (!allowsAnyTimeUnit && partition.config.timestampType === 'create') checkTimestampUnit(entry.batch)
     if (isTransactionalBatch(entry.batch)) checkTransactionalBatch(partition, entry, request, broker.view.image)
+    checkBacklog(broker, partition, entry.batch)
     firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
     const appended = partition.append(entry.batch)
@@ -190,6 +190,13 @@ function appendOne(
     firstBatches?.refused(entry)
     settle(failedResult(entry, TidemarkError.from(error)))
   }
+}
+
+function checkBacklog(broker: ProduceDeps, partition: Partition, batch: Buffer): void {
+  const refusal = backlogRefusal(broker, partition, batch)
+  if (refusal === undefined) return
+  broker.counters.backlogRefusedCount++
+  throw refusal
 }
 
 /**

@@ -10,7 +10,7 @@ import type {
   AlterConfigsResponse,
   ConfigResource,
 } from '../../../controller/requests.ts'
-import { CLUSTER_SETTINGS, clusterKeyOf, clusterNumber } from '../../../protocol/cluster-config.ts'
+import { CLUSTER_SETTINGS, clusterKeyOf, clusterNumber, isTopicDefault } from '../../../protocol/cluster-config.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { GROUP_SETTINGS } from '../../../protocol/group-config.ts'
 import { splitList } from '../../../protocol/java-values.ts'
@@ -270,7 +270,8 @@ function clusterEntries(broker: ConfigsDeps, name: string): ConfigEntry[] {
     'num.partitions': String(broker.config.defaultPartitions),
     'default.replication.factor': String(defaultReplicas(broker)),
   }
-  return entriesFrom({ ...TOPIC_SETTINGS, ...CLUSTER_SETTINGS }, [
+  const topicDefaults = Object.fromEntries(Object.entries(TOPIC_SETTINGS).filter(([key]) => isTopicDefault(key)))
+  return entriesFrom({ ...topicDefaults, ...CLUSTER_SETTINGS }, [
     ['cluster', image.clusterConfigs],
     ['default', configured],
   ])

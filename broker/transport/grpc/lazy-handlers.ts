@@ -20,6 +20,7 @@ const UNARY_HANDLERS: Readonly<Record<LazyServiceName, Loader<LoadedService['imp
   Access: async (broker) => (await import('./access-service.ts')).createAccessService(broker),
   Archive: async (broker) => (await import('./archive-services.ts')).createArchiveService(broker),
   ArchiveReports: async (broker) => (await import('./archive-services.ts')).createArchiveReportsService(broker),
+  Backlogs: async (broker) => (await import('./backlogs-service.ts')).createBacklogsService(broker),
   DeadLetters: async (broker) => (await loadWith(broker.lazyQueues, import('./dead-letters-service.ts'))).createDeadLettersService(broker),
   Groups: async (broker) => (await loadWith(broker.lazyGroups, import('./groups-service.ts'))).createGroupsService(broker),
   Jobs: async (broker) => (await loadWith(broker.lazyQueues, import('./jobs-service.ts'))).createJobsService(broker),

@@ -39,6 +39,7 @@ export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels:
     commitRoutePositions: async (request) => void (await call('RouteCoordinator', 'commitRoutePositions', request)),
     clearRoutePositions: (name) => call('RouteCoordinator', 'clearRoutePositions', { name }),
     reportRoutes: (request) => call('RouteCoordinator', 'reportRoutes', request),
+    describeBacklog: async (topic) => (await call('Backlogs', 'describeBacklog', { topic })).partitions,
     advancePoint: (request) => call('ArchiveReports', 'advancePoint', request),
     sealPartitions: (request) => call('ArchiveReports', 'sealPartitions', request),
     async reportArchive(request) {

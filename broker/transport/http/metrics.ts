@@ -331,6 +331,8 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     scheduler === undefined
       ? ''
       : (await import('./schedule-metrics.ts')).renderScheduleMetrics(scheduler, isShown, broker.config.limits.groupMetricsMax)
+  const limited = broker.lazyBacklogs.present
+  const backlogs = limited === undefined ? '' : (await import('./backlog-metrics.ts')).renderBacklogMetrics(broker, limited, isShown)
   const statuses = broker.lazyRoutes.present?.statuses
   const routes = statuses === undefined ? '' : (await import('./route-metrics.ts')).renderRouteMetrics(statuses, isShown)
   const transactions =
@@ -350,7 +352,7 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     renderDeadLetterMetrics(broker, isShown),
   ])
   const filters = renderFilterMetrics(broker.counters.undecodable.all, isShown)
-  const features = [groups, queues, deadLetters, webhooks, schedules, routes, filters, transactions, archive]
+  const features = [groups, queues, backlogs, deadLetters, webhooks, schedules, routes, filters, transactions, archive]
   return [health, nodeMetrics, disk, latency, renderProtocolMetrics(broker), ...features, await processRegistry.metrics()].join('')
 }
 

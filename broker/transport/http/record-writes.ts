@@ -163,7 +163,7 @@ async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicW
         records.push(record)
         lineNumbers.push(last)
       }
-      const results = await writer.write(records, { retryMs: UPLOAD_RETRY_MS })
+      const results = await writer.write(records, { retryMs: UPLOAD_RETRY_MS, waitsForBacklog: true })
       line = last
       progress.add(results)
       const failure = reportedFailure(results)

@@ -218,11 +218,12 @@ const SOFTWARE_NAME_SINCE = 3
 const SOFTWARE_PATTERN = /^[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?$/
 
 async function handleApiVersions(
-  { broker, version }: KafkaCall,
+  { broker, version, client }: KafkaCall,
   { clientSoftwareName, clientSoftwareVersion }: Message<typeof API_VERSIONS.request>,
 ): Promise<Draft<typeof API_VERSIONS.response>> {
   const isValid = SOFTWARE_PATTERN.test(clientSoftwareName) && SOFTWARE_PATTERN.test(clientSoftwareVersion)
   if (version >= SOFTWARE_NAME_SINCE && !isValid) return { errorCode: KAFKA_CODE.invalidRequest, apiKeys: [] }
+  client.hasSoftwareName = version >= SOFTWARE_NAME_SINCE
   return { errorCode: KAFKA_CODE.none, apiKeys: APIS.map(rangeOf), ...featuresOf(broker.view.image) }
 }
 

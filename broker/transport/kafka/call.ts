@@ -7,11 +7,20 @@ import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { ConnectionLogin } from './connection-login.ts'
 import type { FetchSessions } from './fetch-sessions.ts'
 
+/** What the node knows about the client of a connection. */
+export interface KafkaPeer {
+  /** True once the client has sent its software name in ApiVersions. */
+  hasSoftwareName: boolean
+  /** The API of the request that has been received but cannot start yet, if there is one. */
+  waitingApi(): string | undefined
+}
+
 /** Everything that a handler receives besides the request message. */
 export interface KafkaCall {
   readonly broker: Broker
   readonly context: RequestContext
   readonly version: number
+  readonly client: KafkaPeer
   readonly login: ConnectionLogin
   /** The number of the connection, which is higher for a connection that was accepted later. */
   readonly connection: number

@@ -21,6 +21,7 @@ import { FrameReservations } from '../frame-reservations.ts'
 import type { ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
 import { readReused } from '../reused-reads.ts'
 import type { Api } from './apis.ts'
+import type { KafkaPeer } from './call.ts'
 import { ConnectionLogin } from './connection-login.ts'
 import type { FetchSessions } from './fetch-sessions.ts'
 import { FrameReader, REQUEST_BYTES_MIN, SMALL_FRAME_BYTES } from './frames.ts'
@@ -68,6 +69,7 @@ export class KafkaConnection {
   readonly #sendWatchdog: SendWatchdog
   readonly #context: KafkaContext
   readonly #login: ConnectionLogin
+  readonly #client: KafkaPeer = { hasSoftwareName: false, waitingApi: () => this.#next?.request.api.name }
   readonly #memory: ResponseShare
   readonly #unwatchStop: () => void
   /** A request that has been received but cannot start yet. */
@@ -209,6 +211,7 @@ export class KafkaConnection {
       context: this.#context,
       version: request.header.version,
       login: this.#login,
+      client: this.#client,
       connection: this.#number,
       log: this.#log,
       memory: this.#memory,

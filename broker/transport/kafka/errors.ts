@@ -22,6 +22,7 @@ export const KAFKA_CODE = {
   unsupportedVersion: 35,
   notController: 41,
   invalidRequest: 42,
+  policyViolation: 44,
   transactionalIdAuthorizationFailed: 53,
   operationNotAttempted: 55,
   storageError: 56,
@@ -68,6 +69,8 @@ const MAPPED_CODES: Partial<Readonly<Record<ErrorCode, number>>> = {
   // For requests that identify the topic by name: some clients fail on a topic id error if they never sent an id.
   UNKNOWN_TOPIC_ID: KAFKA_CODE.unknownTopicOrPartition,
   BUSY: KAFKA_CODE.requestTimedOut,
+  // Producers retry this code, and know that nothing was written.
+  BACKLOG_FULL: ERRORS.NOT_ENOUGH_REPLICAS.number,
   DISK_FULL: KAFKA_CODE.storageError,
   CORRUPT_LOG: KAFKA_CODE.storageError,
   ARCHIVE_UNAVAILABLE: KAFKA_CODE.storageError,

@@ -63,6 +63,7 @@ function unlimitedOf(key: string): string {
 export function toKafkaValue(key: string, stored: string): string {
   const text = normalized(key, stored)
   const { type, kafkaValues } = settingOf(key) ?? {}
+  if (type?.kind === 'integer' && type.unlimited && text === UNLIMITED) return '-1'
   if (type?.kind !== 'duration' && type?.kind !== 'size') return kafkaValues?.[text] ?? text
   if (type.unlimited && (text === UNLIMITED || text === '-1')) return unlimitedOf(key)
   return String(parseJavaLong(text) ?? (type.kind === 'duration' ? parseStoredDuration(text, key) : parseSize(text, key)))
@@ -72,6 +73,7 @@ export function toKafkaValue(key: string, stored: string): string {
 export function fromKafkaValue(key: string, value: string): string {
   const text = normalized(key, value)
   const { type, kafkaValues = {} } = settingOf(key) ?? {}
+  if (type?.kind === 'integer' && type.unlimited && text === '-1') return UNLIMITED
   if (type?.kind !== 'duration' && type?.kind !== 'size') return Object.keys(kafkaValues).find((own) => kafkaValues[own] === text) ?? text
   if (type.unlimited && text === unlimitedOf(key)) return UNLIMITED
   if (!/^\d{1,15}$/.test(text)) return text
@@ -109,7 +111,7 @@ interface SettingInfo extends Pick<KafkaConfig, 'configType' | 'documentation'> 
 function infoOf(key: string): SettingInfo {
   const setting = settingOf(key)
   if (setting !== undefined)
-    return { configType: typeOf(setting), documentation: setting.text, defaultText: setting.defaultText || undefined }
+    return { configType: typeOf(setting), documentation: setting.text, defaultText: setting.defaultText || (setting.list ? '' : undefined) }
   const { kind = 'string', note = NO_EFFECT, defaultText } = keptSetting(key) ?? keptClusterSetting(key) ?? {}
   return { configType: CONFIG_TYPE[kind], documentation: note, defaultText }
 }
@@ -125,6 +127,7 @@ function typeOf({ type, list }: Setting): number {
       return CONFIG_TYPE.integer
     case 'ratio':
       return CONFIG_TYPE.double
+    case 'group ids':
     case 'choice':
       return CONFIG_TYPE.string
     case 'boolean':

@@ -22,6 +22,7 @@ const words = (text: string): string[] => text.trim().split(/\s*,\s*/)
 /** Calls that change nothing. */
 const READ_ONLY = words(`
   Cluster/DescribeCluster, Cluster/DescribeConfigs, Cluster/ListReassignments, Cluster/DescribeQuorum, Log/Fetch, Log/FetchStream,
+  Backlogs/DescribeBacklog,
   Log/ListOffsets, Log/DescribeLogs, Groups/FindCoordinators, Groups/FetchOffsets, Groups/ListGroups, Groups/DescribeGroups,
   Quotas/DescribeQuotas, Access/DescribeUsers, Access/ListRules, Access/CheckAccess, Queues/DescribeQueues, Queues/PeekJobs,
   Schedules/CountDelayedRecords, Schedules/ListDelayedRecords, TransactionAdmin/ListTransactions, TransactionAdmin/ListOpenTransactions,

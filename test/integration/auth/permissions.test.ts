@@ -12,6 +12,7 @@ import {
 import { TidemarkError } from '../../../protocol/errors.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as archive from '../../../protocol/gen/tidemark/v1/archive.ts'
+import * as backlogs from '../../../protocol/gen/tidemark/v1/backlogs.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
@@ -53,6 +54,7 @@ it('S06 every gRPC call, Kafka API and HTTP route declares its required permissi
 
 const SERVICES: Readonly<Record<string, object>> = {
   Archive: archive.ArchiveService,
+  Backlogs: backlogs.BacklogsService,
   Cluster: cluster.ClusterService,
   DeadLetters: letters.DeadLettersService,
   Groups: groups.GroupsService,
@@ -107,6 +109,7 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Log/ProduceStream': { request: (topic) => ({ partitions: [partition(topic)] }) },
   'Log/Fetch': { request: (topic) => ({ partitions: [partition(topic)] }) },
   'Log/FetchStream': { request: (topic) => ({ partitions: [partition(topic)] }) },
+  'Backlogs/DescribeBacklog': { request: (topic) => ({ topic }) },
   'Log/ListOffsets': { request: (topic) => ({ partitions: [partition(topic)] }) },
   'Log/DeleteRecords': { request: (topic) => ({ partitions: [partition(topic)] }) },
   'Log/DescribeLogs': {
@@ -328,6 +331,7 @@ function completed(call: string, partial: object): object {
   const modules = [
     access,
     archive,
+    backlogs,
     cluster,
     groups,
     jobs,

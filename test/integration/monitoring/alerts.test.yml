@@ -509,6 +509,38 @@ tests:
               summary: The endpoint of webhook billing keeps failing.
               runbook_url: docs/troubleshooting.md#failing-webhook
 
+  - name: a backlog near its limit
+    interval: 1m
+    input_series:
+      - series: 'tidemark_backlog_records{cluster="a", instance="n1", topic="jobs", partition="0"}'
+        values: 69 69 70 70
+      - series: 'tidemark_backlog_max_records{cluster="a", instance="n1", topic="jobs", partition="0"}'
+        values: 100x3
+    alert_rule_test:
+      - { alertname: TidemarkBacklogNearLimit, eval_time: 2m, exp_alerts: [] }
+      - alertname: TidemarkBacklogNearLimit
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, topic: jobs }
+            exp_annotations:
+              summary: The backlog of topic jobs has reached 70% of its limit.
+              runbook_url: docs/troubleshooting.md#backlog-near-its-limit
+
+  - name: a stalled backlog
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="BACKLOG_STALLED"}'
+        values: _ _ 1 1
+    alert_rule_test:
+      - { alertname: TidemarkBacklogStalled, eval_time: 2m, exp_alerts: [] }
+      - alertname: TidemarkBacklogStalled
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A full partition is not draining, or its backlog cannot be measured.
+              runbook_url: docs/troubleshooting.md#stalled-backlog
+
   - name: a route is blocked on one node
     interval: 1m
     input_series:

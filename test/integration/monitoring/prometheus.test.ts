@@ -22,6 +22,7 @@ type Labels = Readonly<Record<string, string>>
 /** Uses every feature that has metrics, and dead-letters one job. */
 async function useFeatures(tm: Tidemark, receiver: Receiver): Promise<void> {
   for (const topic of ['orders', 'copies']) await tm.admin.createTopic(topic, { partitions: 1 })
+  await tm.admin.alterConfigs('orders', { set: { 'backlog.max.records': '1000' } })
   await tm.admin.push.create('hooks', { topic: 'orders', url: receiver.url })
   await tm.admin.routes.create('mirror', { from: 'orders', to: 'copies' })
   await tm.admin.routes.create('undecodable', { from: 'orders', to: 'copies', filter: 'value.city=Berlin' })

@@ -96,7 +96,13 @@ async function useAdmin({ admin }: Tidemark, collect: Collect): Promise<void> {
   await admin.diff(configuration)
   await admin.apply(configuration)
   await admin.apply({ topics: { declared: { partitions: -1 } } }).catch(collect)
-  await Promise.all([admin.listTopics(), admin.describeTopic('orders'), admin.describeConfigs('orders'), admin.describeNodeConfigs()])
+  await Promise.all([
+    admin.listTopics(),
+    admin.describeTopic('orders'),
+    admin.backlog('orders'),
+    admin.describeConfigs('orders'),
+    admin.describeNodeConfigs(),
+  ])
   await Promise.all([
     admin.describeClusterConfigs(),
     admin.describeCluster(),

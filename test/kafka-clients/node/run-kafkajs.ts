@@ -1,9 +1,11 @@
 /** Test program for kafkajs. It can consume only in a group, so `fetch` uses a unique group id. */
 import { randomUUID } from 'node:crypto'
 import kafkajs from 'kafkajs'
-import { obey, portions, SETTINGS, show } from './orders.ts'
+import { type Line, obey, portions, SETTINGS, show } from './orders.ts'
 
 const { Kafka, logLevel, Partitioners } = kafkajs
+
+const OFFER_TIMEOUT_MS = 6000
 
 await obey((brokers) => {
   const kafka = new Kafka({ ...SETTINGS, brokers, logLevel: logLevel.ERROR, retry: { retries: 50, maxRetryTime: 1000 } })
@@ -73,6 +75,23 @@ await obey((brokers) => {
       // Send to one partition per call, to avoid a kafkajs bug. When it retries after a failover, it skips nodes that already responded to
       // the same call, even for partitions that they now lead, and still reports success.
       for await (const lines of portions()) for (const line of lines) await producer.send({ topic, messages: [line] })
+      await producer.disconnect()
+    },
+    async offer(mode, topic) {
+      const impatient = new Kafka({ ...SETTINGS, brokers, logLevel: logLevel.NOTHING, requestTimeout: OFFER_TIMEOUT_MS })
+      const producer = impatient.producer({ idempotent: mode === 'idempotent', createPartitioner: Partitioners.DefaultPartitioner })
+      await producer.connect()
+      const send = async (messages: Line[]): Promise<void> => {
+        try {
+          await producer.send({ topic, messages, timeout: OFFER_TIMEOUT_MS })
+          for (const { key, value } of messages) show(key, value)
+        } catch (error) {
+          if ((error as kafkajs.KafkaJSProtocolError).type !== 'POLICY_VIOLATION') throw error
+        }
+      }
+      const sends: Promise<void>[] = []
+      for await (const lines of portions()) sends.push(send(lines))
+      await Promise.all(sends)
       await producer.disconnect()
     },
     fetch: (topic, count) => read(topic, randomUUID(), Number(count)),

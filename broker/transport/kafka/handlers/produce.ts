@@ -19,6 +19,7 @@ import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
 import { type RecordSelector, scanBatch } from '../../../../protocol/record-scanner.ts'
 import { isCompacted } from '../../../../protocol/topic-config.ts'
 import { createDeferred, type Deferred } from '../../../../runtime/deferred.ts'
+import type { Timer } from '../../../../runtime/runtime.ts'
 import type { RequestContext } from '../../../access/request-context.ts'
 import type { ByteBudget } from '../../../limits/backpressure.ts'
 import { FirstBatches } from '../../../records/first-batches.ts'
@@ -33,6 +34,7 @@ import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { PRODUCE } from '../schemas/data.ts'
+import { BacklogHold, HOLD_POLL_MS } from './backlog-hold.ts'
 import { loadTransactionHandlers } from './lazy-transactions.ts'
 import { endpointsOf, leaderOf } from './nodes.ts'
 
@@ -103,8 +105,7 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
     }
     started.resolve()
   }
-  const admit = (entries: readonly ProducePartition[]): (() => void) =>
-    whenMemoryAvailable(call, entries, timeoutOf(request), () => start(entries), reject)
+  const admit = (entries: readonly ProducePartition[]): (() => void) => whenAdmitted(call, request, entries, () => start(entries), reject)
   const cancel = partitions.some(isInTransaction) ? whenRegistered(call, request, partitions, admit, reject) : admit(partitions)
   return { response: response.promise, started: started.promise, cancel }
 }
@@ -167,6 +168,35 @@ function completeWithoutResponse(response: Deferred<Response | undefined>, resul
   const failed = results.find(({ error }) => error !== undefined)?.error
   if (failed === undefined) response.resolve(undefined)
   else response.reject(failed)
+}
+
+/** Like `whenMemoryAvailable`, but also waits for room in the partitions if the request must be held: see `backlog-hold.ts`. */
+function whenAdmitted(
+  call: KafkaCall,
+  request: Request,
+  entries: readonly ProducePartition[],
+  start: () => void,
+  reject: (error: unknown, errorCode?: number) => void,
+): () => void {
+  const timeoutMs = timeoutOf(request)
+  const hold = BacklogHold.of(call, entries, request.acks, timeoutMs)
+  if (hold === undefined) return whenMemoryAvailable(call, entries, timeoutMs, start, reject)
+  let timer: Timer | undefined
+  const decide = (): void => {
+    const decision = hold.check(entries)
+    if (decision === 'append') start()
+    else if (decision === 'hold') timer = call.broker.runtime.timers.after(HOLD_POLL_MS, () => (stopWaiting = attempt()))
+    else {
+      call.broker.counters.backlogRefusedCount += entries.length
+      reject(decision, KAFKA_CODE.policyViolation)
+    }
+  }
+  const attempt = (): (() => void) => whenMemoryAvailable(call, entries, timeoutMs, decide, reject)
+  let stopWaiting = attempt()
+  return () => {
+    timer?.cancel()
+    stopWaiting()
+  }
 }
 
 /**
@@ -309,6 +339,8 @@ function codeFor(error: TidemarkError, topic: string, batch: Buffer): number {
   if (error.code === 'INVALID_REQUEST' && isInternalTopic(topic)) return KAFKA_CODE.invalidTopic
   // Producers that use the classic transaction protocol do not retry CONCURRENT_TRANSACTIONS here.
   if (error.code === 'CONCURRENT_TRANSACTIONS') return ERRORS.NOT_ENOUGH_REPLICAS.number
+  // A new leader has not measured its backlog yet. librdkafka does not retry the coordinator's code here.
+  if (error.code === 'COORDINATOR_LOAD_IN_PROGRESS') return ERRORS.NOT_ENOUGH_REPLICAS.number
   return error.code === 'CORRUPT_BATCH' && !isDamaged(batch) ? ERRORS.INVALID_RECORD.number : kafkaCodeOf(error)
 }
 

@@ -1,0 +1,59 @@
+/** Tracks the backlog of every topic that has `backlog.max.records`. The state is in memory: a new leader measures it again. */
+import type { TidemarkError } from '../../protocol/errors.ts'
+import type { Partition } from '../partitions/partition.ts'
+import { type BacklogGate, backlogUnknown } from '../records/backlog-check.ts'
+import type { PartitionBacklog } from './partition-backlog.ts'
+import type { ProgressDeps } from './progress.ts'
+import { TopicBacklog } from './topic-backlog.ts'
+
+export class Backlogs implements BacklogGate {
+  readonly #broker: ProgressDeps
+  readonly #topics = new Map<string, TopicBacklog>()
+  readonly #unsubscribe: () => void
+
+  constructor(broker: ProgressDeps) {
+    this.#broker = broker
+    this.#unsubscribe = broker.view.subscribe(() => this.#review())
+    this.#review()
+  }
+
+  /** The measured partitions that this node leads. */
+  get partitions(): PartitionBacklog[] {
+    return [...this.#topics.values()].flatMap(({ partitions }) => partitions)
+  }
+
+  /** The topics whose measurements have been failing for longer than a failover. */
+  get failures(): { readonly topic: string; readonly error: string }[] {
+    return [...this.#topics].flatMap(([topicId, { error }]) => {
+      const topic = this.#broker.view.image.topicNamesById.get(topicId)
+      return topic === undefined || error.blocking === undefined ? [] : [{ topic, error: error.blocking.message }]
+    })
+  }
+
+  of(topicId: string): TopicBacklog | undefined {
+    return this.#topics.get(topicId)
+  }
+
+  refusal(partition: Partition, isTransactional: boolean): TidemarkError | undefined {
+    const topic = this.of(partition.topicId)
+    return topic === undefined ? backlogUnknown(partition.name) : topic.refusal(partition, isTransactional)
+  }
+
+  close(): void {
+    this.#unsubscribe()
+    for (const topic of this.#topics.values()) topic.close()
+  }
+
+  #review(): void {
+    const obsolete = new Map(this.#topics)
+    for (const { topicId, config } of this.#broker.view.image.topics.values()) {
+      if (!Number.isFinite(config.backlogMaxRecords)) continue
+      if (!obsolete.delete(topicId)) this.#topics.set(topicId, new TopicBacklog(this.#broker, topicId))
+      this.of(topicId)?.measureSoon()
+    }
+    for (const [topicId, topic] of obsolete) {
+      topic.close()
+      this.#topics.delete(topicId)
+    }
+  }
+}

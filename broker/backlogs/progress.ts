@@ -1,0 +1,65 @@
+/** Requests the progress of the queues and consumer groups that count toward a topic's backlog from their coordinators. */
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
+import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { fetchOffsets, type GroupsDeps, type RemoteGroups } from '../groups/operations/groups.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import { type ListQueuesDeps, listQueues } from '../queues/list-queues.ts'
+import { nodeContext } from '../records/node-context.ts'
+import { type Router, THIS_NODE } from '../records/router.ts'
+
+export type ProgressDeps = { readonly router: Router<RemoteGroups> } & Pick<PartitionServices, 'connectionBudget'> &
+  Readonly<Record<'lazyGroups' | 'lazyQueues', { load(): Promise<unknown> }>> &
+  GroupsDeps &
+  ListQueuesDeps
+
+const TIMEOUT_MS = 5000
+
+/** The progress of a group in one partition. */
+export interface Progress {
+  /** Every record from this offset on is unfinished. */
+  readonly nextOffset: number
+  /** The number of unfinished jobs below `nextOffset`. */
+  readonly unfinished: number
+  /** The total of jobs that a queue has processed. Undefined for a consumer group. */
+  readonly finished?: number
+}
+
+/** By group and partition. A partition is missing if the group has not started to read it. */
+export type TopicProgress = ReadonlyMap<string, ReadonlyMap<number, Progress>>
+
+/** Rejects if a coordinator is unavailable, because a partial result could omit the slowest group. */
+export async function fetchProgress(broker: ProgressDeps, { topicId, config }: TopicMetadata): Promise<TopicProgress> {
+  const queues = await queueProgress(broker, topicId)
+  if (config.backlogGroups === '') return queues
+  const named = config.backlogGroups
+    .split(',')
+    .map(async (group) => [group, queues.get(group) ?? (await committedProgress(broker, group, topicId))] as const)
+  return new Map(await Promise.all(named))
+}
+
+async function queueProgress(broker: ProgressDeps, topicId: string): Promise<TopicProgress> {
+  const groups = new Map<string, Map<number, Progress>>()
+  if (!broker.view.image.topics.has(QUEUE_STATE_TOPIC)) return groups
+  await broker.lazyQueues.load()
+  for (const { group, partition, nextOffset, ready, delayed, leased, dead, totals } of await listQueues(broker, { topicId }, 0)) {
+    const finished = totals.completed + totals.deadLettered + totals.filtered + totals.superseded + totals.duplicates + totals.overdue
+    const partitions = groups.get(group) ?? new Map<number, Progress>()
+    groups.set(group, partitions.set(partition, { nextOffset, unfinished: ready + delayed + leased + dead, finished }))
+  }
+  return groups
+}
+
+async function committedProgress(broker: ProgressDeps, group: string, topicId: string): Promise<Map<number, Progress>> {
+  if (!broker.view.image.topics.has(CONSUMER_OFFSETS_TOPIC)) return new Map()
+  await broker.lazyGroups.load()
+  const coordinator = { topic: CONSUMER_OFFSETS_TOPIC, partition: broker.groups.topic.partitionOf(group)?.number ?? 0 }
+  const request = { group, memberId: undefined, partitions: [] }
+  const { partitions } = await broker.router.toLeader(THIS_NODE, coordinator, {
+    kind: 'read',
+    timeoutMs: TIMEOUT_MS,
+    local: () => fetchOffsets(nodeContext(broker, 'backlogs'), broker, request),
+    remote: (node) => node.fetchOffsets(request),
+  })
+  const own = partitions.filter((one) => one.topicId === topicId)
+  return new Map(own.map(({ partition, committed }) => [partition, { nextOffset: committed?.offset ?? 0, unfinished: 0 }]))
+}

@@ -1,0 +1,37 @@
+/** Applies `backlog.max.records` to a produced batch. `../backlogs/` measures the backlogs, and is loaded only if a topic has a limit. */
+import { producerOf } from '../../log/append-checks.ts'
+import { BATCH_HEADER_BYTES, isTransactionalBatch } from '../../protocol/batch-header.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Partition } from '../partitions/partition.ts'
+
+export interface BacklogGate {
+  /** Returns the error for new records, or undefined if the partition has room. */
+  refusal(partition: Partition, isTransactional: boolean): TidemarkError | undefined
+}
+
+export interface BacklogCheckDeps {
+  readonly lazyBacklogs: { readonly present: BacklogGate | undefined }
+}
+
+/** Returns the error with which the leader must refuse the batch, if any. The append must follow synchronously. */
+export function backlogRefusal({ lazyBacklogs }: BacklogCheckDeps, partition: Partition, batch: Buffer): TidemarkError | undefined {
+  const limit = partition.config.backlogMaxRecords
+  if (limit === Number.POSITIVE_INFINITY) return undefined
+  if (partition.log.logEndOffset - partition.records.logStartOffset < limit || isExempt(partition, batch)) return undefined
+  const gate = lazyBacklogs.present
+  return gate === undefined ? backlogUnknown(partition.name) : gate.refusal(partition, isTransactionalBatch(batch))
+}
+
+export function backlogUnknown(name: string): TidemarkError {
+  const message = `the leader of ${name} has not yet received the progress of its groups, which backlog.max.records requires`
+  return new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', message, { retryAfterMs: 20, outcome: 'failed' })
+}
+
+function isExempt({ log }: Partition, batch: Buffer): boolean {
+  // The log rejects such a batch as corrupt.
+  if (batch.length < BATCH_HEADER_BYTES) return true
+  const producer = producerOf(batch)
+  if (producer === undefined) return false
+  // The records of an open transaction cannot be consumed until it ends, so it would be waiting for itself.
+  return log.transactions?.open.get(producer.producerId)?.epoch === producer.epoch || log.isDuplicate(producer)
+}

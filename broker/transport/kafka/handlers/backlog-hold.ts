@@ -1,0 +1,86 @@
+/**
+ * Holds a produce request while one of its partitions is at `backlog.max.records`, for clients that cannot safely retry a refusal.
+ *
+ * kafkajs repeats a whole `send` after a retriable error. It partitions the records again, skips the nodes that have responded, and reuses
+ * the sequence numbers even of partitions that succeeded, so it loses or repeats records. Its requests are therefore held, and finally
+ * refused as a whole with an error that it does not retry. Requests with acks=0 are held too, because they have no response.
+ */
+import { hasClientProducerId } from '../../../../protocol/batch-header.ts'
+import { TidemarkError } from '../../../../protocol/errors.ts'
+import type { RequestContext } from '../../../access/request-context.ts'
+import { backlogRefusal } from '../../../records/backlog-check.ts'
+import type { ProducePartition } from '../../../records/operations/produce.ts'
+import type { KafkaCall } from '../call.ts'
+
+/** kafkajs is recognized by what it lacks: this Produce version, and a software name in ApiVersions. */
+const RETRIES_SAFELY_SINCE = 8
+
+/** The hold must end before the client times out and retries. kafkajs does so after 30 s, even if the request has a longer timeout. */
+const HOLD_SHARE = 0.75
+const HOLD_MAX_MS = 20_000
+
+/** How often the caller must repeat `check` while the request is held. */
+export const HOLD_POLL_MS = 20
+
+/** A request that starts this soon after a hold may have been queued behind it. */
+const QUEUED_MS = 1000
+
+/** The last hold of each connection, if requests were queued behind it. Their timeouts were running, so they inherit its start. */
+const blockingHolds = new WeakMap<RequestContext, { readonly sinceMs: number; readonly checkedMs: number }>()
+
+export class BacklogHold {
+  readonly #call: KafkaCall
+  readonly #holdMs: number
+  #sinceMs: number | undefined
+
+  private constructor(call: KafkaCall, timeoutMs: number) {
+    this.#call = call
+    this.#holdMs = Math.min(HOLD_MAX_MS, HOLD_SHARE * timeoutMs)
+  }
+
+  /** Returns undefined if the request never needs to be held. */
+  static of(call: KafkaCall, entries: readonly ProducePartition[], acks: number, timeoutMs: number): BacklogHold | undefined {
+    if (acks !== 0 && (call.version >= RETRIES_SAFELY_SINCE || call.client.hasSoftwareName)) return undefined
+    const { topics } = call.broker.view.image
+    return entries.some(({ topic }) => Number.isFinite(topics.get(topic)?.config.backlogMaxRecords))
+      ? new BacklogHold(call, timeoutMs)
+      : undefined
+  }
+
+  /** Decides whether to append the batches now, to keep holding them, or to refuse them all. */
+  check(entries: readonly ProducePartition[]): 'append' | 'hold' | TidemarkError {
+    const { broker, context, client } = this.#call
+    const waitingApi = client.waitingApi()
+    // An idempotent kafkajs producer sends another request only if it has abandoned this one, and is reusing its sequence numbers.
+    if (this.#sinceMs !== undefined && waitingApi === 'Produce' && entries.some(({ batch }) => hasClientProducerId(batch)))
+      return new TidemarkError('BACKLOG_FULL')
+    let refusal: TidemarkError | undefined
+    try {
+      refusal = this.#refusalOf(entries)
+    } catch (error) {
+      // A new request gets the usual error from `produce`. A hold must not turn a leader change into a partial write.
+      return this.#sinceMs === undefined ? 'append' : TidemarkError.from(error)
+    }
+    if (refusal === undefined && this.#sinceMs === undefined) return 'append'
+    const nowMs = broker.runtime.clock.monotonic()
+    const earlier = blockingHolds.get(context)
+    this.#sinceMs ??= earlier !== undefined && nowMs - earlier.checkedMs < QUEUED_MS ? earlier.sinceMs : nowMs
+    const isExpired = nowMs - this.#sinceMs >= this.#holdMs
+    if (waitingApi !== undefined) blockingHolds.set(context, { sinceMs: this.#sinceMs, checkedMs: nowMs })
+    if (refusal === undefined) return 'append'
+    return isExpired ? refusal : 'hold'
+  }
+
+  #refusalOf(entries: readonly ProducePartition[]): TidemarkError | undefined {
+    const { broker, context } = this.#call
+    broker.checkServing()
+    let refusal: TidemarkError | undefined
+    for (const entry of entries) {
+      context.access.check('write', 'topic', entry.topic)
+      const partition = broker.partitions.find(entry.topic, entry.partition, undefined)
+      partition.checkLeadership(undefined)
+      refusal ??= backlogRefusal(broker, partition, entry.batch)
+    }
+    return refusal
+  }
+}
