@@ -29,7 +29,7 @@ export const SLOW_UNIT = [
   'test/controller/{raft-stores,raft/kraft}.test.ts',
   'test/log/{compaction-crash,compaction-model,flipped-bits,time-lookup-race}.test.ts',
   'test/protocol/scatter-message.test.ts',
-  'test/sim/pipelines/pipelines.test.ts',
+  'test/sim/pipelines/**/*.test.ts',
   'test/sim/scenarios/!(healthy|leaders).test.ts',
   // These use real delays or force a garbage collection.
   'test/broker/{partitions/waiting,transport/kafka/connection}.test.ts',

@@ -106,7 +106,7 @@ export class Queues {
     this.deduplicator = new Deduplicator(broker)
     this.holds = new ResultHolds(broker)
     this.#dependencyWaits = new DependencyWaits(runtime, this.jobs, broker.router.failoverMs)
-    const dependents = new Dependents(broker, { waits: this.#dependencyWaits, holds: this.holds, wakeLeader })
+    const dependents = new Dependents(broker, { waits: this.#dependencyWaits, holds: this.holds, resolver: this.jobs, wakeLeader })
     const sweeper = new CancellationSweeper(broker, search)
     this.retentionGuard = new RetentionGuard(broker, this.holds)
     this.#unsubscribe = view.subscribe((image, { changedGroups }) => {

@@ -40,6 +40,8 @@ const FAULTS: readonly Fault[] = [
   { name: 'clock', weight: 0.7, begin: (faults, node) => faults.moveClock(node) },
 ]
 
+export const FAULT_NAMES: readonly string[] = FAULTS.map(({ name }) => name)
+
 /** Events that a node logs when its disk fails. */
 const DISK_EVENTS: ReadonlySet<string> = new Set([
   'storage.failed',

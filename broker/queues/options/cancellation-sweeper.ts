@@ -1,7 +1,7 @@
 /** Removes the stored cancellations of delayed jobs that will never reach their queue, for example because they were purged or filtered. */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { timeOfToken } from '../../../protocol/job-ids.ts'
+import { isTimedToken, timeOfToken } from '../../../protocol/job-ids.ts'
 import type { QueueRecord, QueueState } from '../queue-state.ts'
 import type { OptionDeps } from './option-services.ts'
 import { unreadOffset } from './token-decisions.ts'
@@ -40,7 +40,7 @@ export class CancellationSweeper {
     const source = topicById(view.image, queueId.topicId)
     if (source === undefined) return
     const dueMs = (time.atLeast() ?? 0) - SWEEP_MS
-    const due = [...options.cancelled.keys().filter((token) => timeOfToken(token) < dueMs)].sort()
+    const due = [...options.cancelled.keys().filter((token) => isTimedToken(token) && timeOfToken(token) < dueMs)].sort()
     for (let at = 0; at < due.length; at += STEP_TOKENS) {
       const [tokens, from] = [due.slice(at, at + STEP_TOKENS), unreadOffset(state)]
       const found = await this.#search.find({ source, queueId }, tokens, from, true)

@@ -45,6 +45,8 @@ export interface ClaimRules {
   readonly isLost: (position: JobPosition) => boolean
 }
 
+type MatchRules = Omit<ClaimRules, 'hasRoom'>
+
 export function claimOf(id: Buffer, offset: number, timestampMs: number): Buffer {
   const claim = Buffer.from(hash('sha256', id, 'hex'), 'hex')
   claim.writeDoubleLE(offset, DIGEST_BYTES)
@@ -113,6 +115,18 @@ export class ClaimTable {
     return { count: index, duplicates, records: added.length === 0 ? [] : this.#append(request, added) }
   }
 
+  /** The stored claims that `claims` match, each with the epoch of the leader that made it. */
+  matches(claims: Buffer, rules: MatchRules): (JobPosition & { readonly leaderEpoch: number })[] {
+    const found = []
+    for (let at = 0; at < claims.length; at += CLAIM_BYTES)
+      for (const slot of this.#index.slotsOf(claims.readUInt32LE(at))) {
+        const page = this.#pages.get(slot) as ClaimPage
+        for (const match of matchesIn(page, claims.subarray(at, at + CLAIM_BYTES), rules))
+          found.push({ ...match, leaderEpoch: page.leaderEpoch })
+      }
+    return found
+  }
+
   /** The records that remove a partition's claims from `offset` on, if they were made before `leaderEpoch`. */
   forget(partition: number, leaderEpoch: number, offset: number): ClaimRecord[] {
     return [...(this.#partitions.get(partition)?.slots ?? [])].flatMap((slot): ClaimRecord[] => {
@@ -158,7 +172,7 @@ function offsetBefore(claims: Buffer, end: number): number {
   return claims.readDoubleLE(end - CLAIM_BYTES + DIGEST_BYTES)
 }
 
-function matchesIn({ partition, claims }: Pick<ClaimPage, 'partition' | 'claims'>, claim: Buffer, rules: ClaimRules): JobPosition[] {
+function matchesIn({ partition, claims }: Pick<ClaimPage, 'partition' | 'claims'>, claim: Buffer, rules: MatchRules): JobPosition[] {
   const matches: JobPosition[] = []
   for (let at = 0; at < claims.length; at += CLAIM_BYTES) {
     if (claims[at] !== claim[0] || claim.compare(claims, at, at + DIGEST_BYTES, 0, DIGEST_BYTES) !== 0) continue

@@ -11,6 +11,7 @@ import { gapAt } from '../../../protocol/offset-gaps.ts'
 import { listQueues } from '../list-queues.ts'
 import type { QueueId, QueueState } from '../queue-state.ts'
 import type { ClaimRecord, ClaimResult, ClaimRules, ClaimTable } from './claim-table.ts'
+import { isRecordLost } from './lost-records.ts'
 import { atOptionsCoordinator, type ClaimRequest, type OptionDeps, oldestTimestamp, optionsQueueOf } from './option-services.ts'
 
 /** How far a record's timestamp may be behind those of earlier records. A producer retries for two minutes by default. */
@@ -48,6 +49,7 @@ export class Deduplicator {
     const queueId = optionsQueueOf(request)
     if (forgetFrom !== undefined) await this.#remove(topic, queueId, (table) => table.forget(partition, leaderEpoch, forgetFrom))
     await catchUp.ensurePartitions(topic, [{ partition }])
+    await this.#forgetLost(request)
     return queues.coordinator.change(topic, queueId, (state, claimedMs) => {
       const source = topicById(view.image, topicId)
       // The records of a deposed leader may be lost, and its successor may have removed their claims already.
@@ -78,6 +80,28 @@ export class Deduplicator {
     void this.#evict(state, eviction, isCrowded)
       .catch((error: unknown) => runtime.log.debug('queue.unwritten', { ...state.queueId, error: TidemarkError.from(error).message }))
       .finally(() => (eviction.endedMs = runtime.clock.monotonic()))
+  }
+
+  /** Removes the matching claims whose records other partitions have lost. Their new leaders do that only once they serve a worker. */
+  async #forgetLost(request: ClaimRequest): Promise<void> {
+    const source = topicById(this.#broker.view.image, request.topicId)
+    if (!source?.partitions.some(({ leaderEpoch }, partition) => partition !== request.partition && leaderEpoch > 0)) return
+    const queueId = optionsQueueOf(request)
+    const rules = { windowMs: source.config.dedupeWindowMs, isLost: () => false }
+    const matches = await this.#broker.queues.coordinator.inspect(queueId, ({ state }) =>
+      state.options.claims.matches(request.claims, rules),
+    )
+    const doubtful = matches
+      .filter(
+        ({ partition, leaderEpoch }) => partition !== request.partition && leaderEpoch < (source.partitions[partition]?.leaderEpoch ?? 0),
+      )
+      .sort((a, b) => b.offset - a.offset)
+    for (const ofEpoch of Map.groupBy(doubtful, ({ partition, leaderEpoch }) => `${partition} ${leaderEpoch}`).values())
+      for (const { leaderEpoch, ...position } of ofEpoch) {
+        // A log loses only its end.
+        if (!(await isRecordLost(this.#broker, source, position, leaderEpoch))) break
+        await this.#remove(source.name, queueId, (table) => table.forget(position.partition, leaderEpoch + 1, position.offset))
+      }
   }
 
   async #evict({ queueId, options }: QueueState, eviction: Eviction, isCrowded: boolean): Promise<void> {

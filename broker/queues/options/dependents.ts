@@ -4,24 +4,38 @@
  */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { type JobHeaders, parseJobHeaders, tokenOf } from '../../../protocol/job-headers.ts'
-import { parseJobId } from '../../../protocol/job-ids.ts'
+import type { JobHeaders } from '../../../protocol/job-headers.ts'
 import type { LiveQueue } from '../live-queue.ts'
 import type { QueueId } from '../queue-state.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
-import { hasEnded, type JobStatus } from '../results/job-status.ts'
+import { hasEnded } from '../results/job-status.ts'
+import { leadsTo } from './dependency-cycles.ts'
 import type { DependencyListener, DependencyWaits } from './dependency-waits.ts'
+import type { JobResolver } from './job-resolver.ts'
 import { DECIDED_JOBS_MAX, unblock, type Verdict } from './option-decisions.ts'
 import type { OptionDeps } from './option-services.ts'
 import { isBlocked, type StoredOptions } from './option-state.ts'
-import { queuesOf } from './record-options.ts'
+import { queuesOf, validHeadersOf } from './record-options.ts'
 import type { ResultHolds } from './result-holds.ts'
 import { recordsAt } from './token-search.ts'
 
 const RETRY_MS = 500
 
-/** A queue watches this many dependencies for each job that it may track. The checks of newer jobs wait. */
+/**
+ * A queue watches this many dependencies for each job that it may track, oldest jobs first. The other jobs take turns with one more, because
+ * an older job can depend on a newer one that was delayed or in a concurrent transaction.
+ */
 const WAITS_PER_JOB = 2
+
+/** A turn includes a whole long poll. */
+const TURN_MS = 12_000
+
+/** A duplicate that keeps a job waiting for this long is checked for a cycle, and again whenever the wait has doubled. */
+const SLOW_MS = 5000
+
+const OWN_QUEUE = ''
+
+type WaitKind = 'lasting' | 'turn'
 
 interface Watch {
   readonly queue: LiveQueue
@@ -29,13 +43,18 @@ interface Watch {
   isRunning: boolean
   /** Monotonic. */
   retryAtMs: number
-  waitCount: number
-  /** The highest offset that has been watched. An older job is watched even at the limit, because the others may depend on it. */
-  highestOffset: number
+  readonly waitCounts: Record<WaitKind, number>
+  /** The job that had the last turn. */
+  turnOffset: number
+  /** The dependencies whose last lookup has failed, and `OWN_QUEUE` if the last run has. */
+  readonly failing: Set<string>
+  /** The searches for cycles run one at a time. */
+  lastSearch: Promise<void>
 }
 
 export interface DependentsParts {
   readonly waits: DependencyWaits
+  readonly resolver: JobResolver
   readonly holds: ResultHolds
   readonly wakeLeader: (queueId: QueueId) => void
 }
@@ -52,7 +71,16 @@ export class Dependents {
 
   /** Starts to watch the queue's new blocked jobs, and stores the verdicts. */
   tick(queue: LiveQueue): void {
-    const watch = this.#watches.get(queue) ?? { queue, verdicts: [], isRunning: false, retryAtMs: 0, waitCount: 0, highestOffset: 0 }
+    const watch: Watch = this.#watches.get(queue) ?? {
+      queue,
+      verdicts: [],
+      isRunning: false,
+      retryAtMs: 0,
+      waitCounts: { lasting: 0, turn: 0 },
+      turnOffset: -1,
+      failing: new Set(),
+      lastSearch: Promise.resolve(),
+    }
     this.#watches.set(queue, watch)
     const hasWork = watch.verdicts.length + queue.state.options.unwatched.size > 0
     if (hasWork && !watch.isRunning && this.#broker.runtime.clock.monotonic() >= watch.retryAtMs) void this.#run(watch)
@@ -78,9 +106,9 @@ export class Dependents {
         }
         hasMore = await this.#watchMore(watch, { source, queueId })
       }
-      queue.dependencyFailures.succeeded()
+      this.#report(watch, OWN_QUEUE, undefined)
     } catch (error) {
-      queue.dependencyFailures.failed(TidemarkError.from(error), runtime.clock.monotonic())
+      this.#report(watch, OWN_QUEUE, TidemarkError.from(error))
       watch.retryAtMs = runtime.clock.monotonic() + RETRY_MS
     } finally {
       watch.isRunning = false
@@ -91,26 +119,28 @@ export class Dependents {
   async #watchMore(watch: Watch, place: QueuePlace): Promise<boolean> {
     const { state } = watch.queue
     const { unwatched } = state.options
-    const waitsMax = WAITS_PER_JOB * this.#broker.config.queues.unfinished
-    const hasRoom = (offset: number): boolean => watch.waitCount < waitsMax || offset < watch.highestOffset
+    const { unfinished } = this.#broker.config.queues
+    const isTurn = watch.waitCounts.lasting >= WAITS_PER_JOB * unfinished
+    const hasRoom = (): boolean => (isTurn ? watch.waitCounts.turn < unfinished : watch.waitCounts.lasting < WAITS_PER_JOB * unfinished)
+    watch.queue.hasTooManyDependencies = isTurn
+    if (unwatched.size === 0 || !hasRoom()) return false
+    const later = isTurn ? [...unwatched].filter((offset) => offset > watch.turnOffset) : []
     const jobs = new Map(
-      unwatched
-        .values()
-        .filter(hasRoom)
-        .map((offset) => [offset, state.job(offset)?.options as StoredOptions]),
+      Array.from(later.length > 0 ? later : unwatched, (offset) => [offset, state.job(offset)?.options as StoredOptions]),
     )
-    watch.queue.hasTooManyDependencies = jobs.size < unwatched.size
-    if (jobs.size === 0) return false
     const take = (offset: number, options: StoredOptions): boolean => state.job(offset)?.options === options && unwatched.delete(offset)
     for await (const records of recordsAt(this.#broker, place, [...jobs.keys()]))
-      for (const { offset, headers } of records) {
+      for (const record of records) {
+        const { offset } = record
         const options = jobs.get(offset) as StoredOptions
-        if (!hasRoom(offset)) return true
+        if (!hasRoom()) return true
+        const parsed = validHeadersOf(record, place.source.name)
         // The offset has another record if the partition has lost the job's.
-        const parsed = (tokenOf(headers, place.source.name) ?? '') === options.token && parseJobHeaders(headers, place.source.name)
-        if (!parsed || parsed.after.length === 0) continue
+        if (!parsed?.after.length || (parsed.token ?? '') !== options.token) continue
         for (const dependency of queuesOf(parsed.after)) await this.#parts.holds.place(dependency, place.queueId, 0)
-        if (take(offset, options)) this.#watchJob(watch, place, { offset, options }, parsed)
+        if (isTurn) watch.turnOffset = offset
+        jobs.delete(offset)
+        if (take(offset, options)) this.#watchJob(watch, { ...place, offset, options }, parsed, isTurn ? 'turn' : 'lasting')
       }
     for (const [offset, options] of jobs)
       if (take(offset, options))
@@ -118,43 +148,65 @@ export class Dependents {
     return true
   }
 
-  #watchJob(watch: Watch, place: QueuePlace, job: Omit<Verdict, 'reason'>, { after, runsAfterFailure }: JobHeaders): void {
+  #watchJob(watch: Watch, job: QueuePlace & Omit<Verdict, 'reason'>, { after, runsAfterFailure }: JobHeaders, kind: WaitKind): void {
     const { queue } = watch
-    const { waits } = this.#parts
-    const open = new Set(after)
+    const { offset, options } = job
+    const { waits, resolver } = this.#parts
+    const { clock } = this.#broker.runtime
+    const startedMs = clock.monotonic()
+    /** The unfinished dependencies, each with the earliest time (monotonic) of its next search for a cycle. */
+    const open = new Map(after.map((id) => [id, startedMs + SLOW_MS]))
     const close = (id: string): void => {
       open.delete(id)
-      watch.waitCount--
+      watch.waitCounts[kind]--
+      this.#report(watch, id, undefined)
       waits.remove(id, listener)
+    }
+    const isCurrent = (): boolean =>
+      !queue.watch.isClosed && queue.state.job(offset)?.options === options && isBlocked(queue.state.job(offset))
+    const decide = (reason: string | undefined): void => {
+      open.keys().forEach(close)
+      watch.verdicts.push({ offset, options, reason })
+      this.tick(queue)
+    }
+    const searchCycle = async (id: string): Promise<void> => {
+      // A search that fails is repeated like one that finds nothing.
+      if (isCurrent() && (await leadsTo(this.#broker, resolver, id, job).catch(() => false)))
+        decide(`its dependency ${id} is a duplicate of this job or of one that waits for it, which forms a cycle`)
+      else if (open.has(id)) open.set(id, 2 * clock.monotonic() - startedMs)
     }
     const listener: DependencyListener = {
       polled: (id, result) => {
-        const current = queue.state.job(job.offset)
-        if (queue.watch.isClosed || current?.options !== job.options || !isBlocked(current)) return open.forEach(close)
-        if (TidemarkError.is(result)) {
-          // The cause is not reported, because it describes another queue.
-          const error = new TidemarkError('UNAVAILABLE', `cannot look up a dependency of the job at offset ${job.offset}`)
-          return queue.dependencyFailures.failed(error, this.#broker.runtime.clock.monotonic())
+        if (!isCurrent()) return open.keys().forEach(close)
+        const status = TidemarkError.is(result) ? undefined : result
+        // The cause is not reported, because it describes another queue.
+        const error =
+          status === result ? undefined : new TidemarkError('UNAVAILABLE', `cannot look up a dependency of the job at offset ${offset}`)
+        this.#report(watch, id, error)
+        if (hasEnded(status)) {
+          close(id)
+          if (status?.state !== 'completed' && !runsAfterFailure) decide(`its dependency ${id} did not complete`)
+          else if (open.size === 0) decide(undefined)
+          return
         }
-        queue.dependencyFailures.succeeded()
-        if (result === undefined || !(hasEnded(result) || isSameJob(id, result, place, job.offset))) return
-        const reason = result.state === 'completed' || runsAfterFailure ? undefined : `its dependency ${id} did not complete`
-        if (reason === undefined) close(id)
-        else open.forEach(close)
-        if (open.size > 0) return
-        watch.verdicts.push({ ...job, reason })
-        this.tick(queue)
+        if (status?.duplicateOf !== undefined && status.state === 'waiting' && clock.monotonic() >= (open.get(id) as number)) {
+          open.set(id, Number.POSITIVE_INFINITY)
+          watch.lastSearch = watch.lastSearch.then(() => searchCycle(id))
+        }
+        if (kind === 'lasting' || clock.monotonic() < startedMs + TURN_MS) return
+        open.keys().forEach(close)
+        queue.state.options.unwatched.add(offset)
       },
     }
-    watch.waitCount += open.size
-    watch.highestOffset = Math.max(watch.highestOffset, job.offset)
-    for (const id of open) waits.add(id, listener)
+    watch.waitCounts[kind] += open.size
+    for (const id of open.keys()) waits.add(id, listener)
   }
-}
 
-/** Whether the dependency has turned out to be a duplicate of the job that waits for it. */
-function isSameJob(id: string, { duplicateOf }: JobStatus, { source, queueId }: QueuePlace, offset: number): boolean {
-  if (duplicateOf?.offset !== offset || duplicateOf.partition !== queueId.partition) return false
-  const { topic, group } = parseJobId(id)
-  return topic === source.name && group === queueId.group
+  /** Records the result of a lookup. The success of one must not hide that another keeps failing. */
+  #report({ queue, failing }: Watch, subject: string, error: TidemarkError | undefined): void {
+    if (error !== undefined) {
+      failing.add(subject)
+      queue.dependencyFailures.failed(error, this.#broker.runtime.clock.monotonic())
+    } else if (failing.delete(subject) && failing.size === 0) queue.dependencyFailures.succeeded()
+  }
 }

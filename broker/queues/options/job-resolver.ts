@@ -19,6 +19,7 @@ import {
 import { type JobRequests, RESPONSE_BYTES, type WaitOptions } from '../results/job-requests.ts'
 import { hasEnded, type JobStatus, plainStatus, sizeOfStatus } from '../results/job-status.ts'
 import type { JobPosition } from './claim-table.ts'
+import { hasDiverged, orphanedDuplicates } from './lost-records.ts'
 import type { OptionDeps } from './option-services.ts'
 import { cancelToken, offsetFinder, unreadOffset } from './token-decisions.ts'
 import type { TokenSearch } from './token-search.ts'
@@ -32,6 +33,7 @@ const POLL_MAX_MS = 1000
 const NEVER_ABORTED = new AbortController().signal
 
 const NOT_FOUND = 'it was not added, its transaction has not committed, or it and its outcome have been removed'
+const FIRST_LOST = 'it is a duplicate of a job that was lost in an unclean election'
 
 type Selection = Pick<DescribeJobsRequest, 'offsets' | 'byId' | 'omitsResults'>
 
@@ -43,6 +45,7 @@ interface Target {
   /** The offsets at which other jobs were found. */
   readonly rejected: number[]
   duplicateOf?: JobPosition
+  isFirstChecked?: boolean
   status?: JobStatus | undefined
 }
 
@@ -120,7 +123,15 @@ export class JobResolver {
     }
   }
 
-  async #resolve(place: QueuePlace, { offsets, byId, omitsResults }: Selection, wait: WaitOptions): Promise<Target[]> {
+  async #resolve(place: QueuePlace, selection: Selection, wait: WaitOptions): Promise<Target[]> {
+    const targets = await this.#lookUp(place, selection, wait)
+    if (targets.every(({ status }) => status?.state !== 'unknown')) return targets
+    // A deposed leader or coordinator does not have the newest jobs.
+    await this.#broker.catchUp.requireSync()
+    return this.#lookUp(place, selection, wait)
+  }
+
+  async #lookUp(place: QueuePlace, { offsets, byId, omitsResults }: Selection, wait: WaitOptions): Promise<Target[]> {
     const { clock } = this.#broker.runtime
     const startedMs = clock.monotonic()
     const isExact = wait.untilMs <= startedMs
@@ -151,14 +162,14 @@ export class JobResolver {
   /** Sets the offset of each target, or else its status. */
   async #locate(place: QueuePlace, targets: readonly Target[], isExact: boolean): Promise<void> {
     const tokensOf = (some: readonly Target[]): string[] => some.map(({ token }) => token).filter(isTimedToken)
-    const from = await this.#broker.queues.coordinator.inspect(place.queueId, ({ state }) => {
+    const { from, progress } = await this.#broker.queues.coordinator.inspect(place.queueId, ({ state }) => {
       const find = offsetFinder(state, tokensOf(targets))
       for (const target of targets) {
         const finishedMs = state.options.cancelled.get(target.token as string)
         target.offset = find(target.token as string, target.rejected)
         target.status = finishedMs === undefined ? undefined : { ...plainStatus(0, 'cancelled'), finishedMs }
       }
-      return unreadOffset(state)
+      return { from: unreadOffset(state), progress: state.progress }
     })
     const missing = targets.filter(({ offset, status }) => offset === undefined && status === undefined)
     const found = await this.#search.find(place, tokensOf(missing), from, isExact)
@@ -167,6 +178,15 @@ export class JobResolver {
       if (typeof where === 'number' && !target.rejected.includes(where)) target.offset = where
       else target.status = typeof where === 'string' ? plainStatus(0, where) : { ...plainStatus(0, 'unknown'), reason: NOT_FOUND }
     }
+    const unknown = missing.filter(({ status }) => status?.state === 'unknown')
+    if (unknown.length === 0 || !(await hasDiverged(this.#broker, place, progress))) return
+    // The queue still has lost jobs at the offsets of the newest records.
+    const expected = unknown.flatMap(({ token = '', rejected }) => rejected.map((offset) => ({ offset, token })))
+    const inLog = new Set([
+      ...(await this.#search.find(place, tokensOf(unknown), 0, isExact)).keys(),
+      ...(await this.#search.tokensAt(place, expected)).values(),
+    ])
+    for (const target of unknown) if (inLog.has(target.token as string)) target.status = plainStatus(0, 'waiting')
   }
 
   /** Compares the tokens, and notes the duplicates. Returns false if a target has to be looked up again. */
@@ -200,7 +220,16 @@ export class JobResolver {
       const request = { topic: source.name, group: queueId.group, partition, offsets: some.map(offsetOf), omitsResults }
       const statuses = await this.#route({ ...request, maxWaitMs: 0, finishedOnly: false }, signal)
       const byOffset = new Map(statuses.map((status) => [status.offset, status]))
-      for (const target of some) target.status = byOffset.get(offsetOf(target))
+      // A waiting request checks each duplicate at the start, and again before it reports the outcome.
+      const checked = some.filter((target) => !target.isFirstChecked || hasEnded(byOffset.get(offsetOf(target))))
+      const firsts = new Map(checked.map((target) => [target.offset as number, offsetOf(target)]))
+      const orphaned = await orphanedDuplicates(this.#broker, { source, queueId }, partition, firsts)
+      for (const target of some) {
+        target.isFirstChecked = true
+        target.status = orphaned.has(target.offset as number)
+          ? { ...plainStatus(0, 'unknown'), reason: FIRST_LOST }
+          : byOffset.get(offsetOf(target))
+      }
     }
   }
 

@@ -8,7 +8,8 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { tokenOf } from '../../../protocol/job-headers.ts'
 import { isDelayedToken, isTimedToken, timeOfToken } from '../../../protocol/job-ids.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
-import { decodablePortions, logRangeOf, readBatches } from '../../records/read-batches.ts'
+import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../../records/read-batches.ts'
+import type { Target } from '../../records/router.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
 import type { JobRequestsDeps } from '../results/job-requests.ts'
 
@@ -160,14 +161,23 @@ export async function* recordsAt(
   if (offsets.length === 0) return
   const sorted = offsets.toSorted((a, b) => a - b)
   const selection = { offsets: new Set(offsets), upTo: (sorted.at(-1) as number) + 1 }
-  let { logStartOffset: readUpTo } = await logRangeOf(broker, targetOf(place))
+  const { logStartOffset, highWatermark } = await rangeReaching(broker, targetOf(place), selection.upTo - 1)
+  let readUpTo = logStartOffset
   for (const from of sorted) {
-    if (from < readUpTo) continue
+    if (from < readUpTo || from >= highWatermark) continue
     for (const batch of await readBatches(broker, targetOf(place), from, 'uncommitted')) {
       if (readUpTo < selection.upTo) yield* decodablePortions(broker.readMemory, batch, { ...selection, from })
       readUpTo = readLastOffset(batch) + 1
     }
   }
+}
+
+/** The range of a log that once had `offset`. If the range ends before it, the record is lost: a deposed leader is ruled out. */
+export async function rangeReaching(broker: JobRequestsDeps, target: Target, offset: number): Promise<LogRange> {
+  const range = await logRangeOf(broker, target)
+  if (offset < range.highWatermark) return range
+  await broker.catchUp.requireSync()
+  return logRangeOf(broker, target)
 }
 
 function targetOf({ source, queueId }: QueuePlace) {

@@ -74,17 +74,20 @@ export class JobRequests {
 
   async describe(query: JobQuery, wait: WaitOptions): Promise<JobStatus[]> {
     const keys = new Map<number, number>()
+    const leaderEpoch = query.source.partitions[query.queueId.partition]?.leaderEpoch ?? 0
     let [startOffset, endOffset] = [0, 0]
     for (;;) {
       wait.check()
       const snapshot = await this.#lookUp(query, keys)
       const { queue, jobs } = snapshot
-      endOffset = Math.max(endOffset, queue.watch.knownEndOffset, queue.state.progress?.nextOffset ?? 0)
+      const { knownEnd } = queue.watch
+      endOffset = Math.max(endOffset, knownEnd.leaderEpoch === leaderEpoch ? knownEnd.offset : 0, queue.state.progress?.nextOffset ?? 0)
       if (jobs.some(({ offset, state }) => state === 'waiting' && offset >= endOffset)) {
         const range = await this.#rangeOf(query)
         // A queue that exists finishes the jobs of deleted records itself.
         if (queue.isGone) startOffset = range.logStartOffset
-        queue.watch.knownEndOffset = endOffset = range.highWatermark
+        endOffset = range.highWatermark
+        queue.watch.knownEnd = { leaderEpoch, offset: endOffset }
       }
       const known = jobs.map((job) => {
         if (job.state !== 'waiting' || (job.offset >= startOffset && job.offset < endOffset)) return job

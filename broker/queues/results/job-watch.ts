@@ -26,8 +26,8 @@ export class JobWatch {
   readonly waiters = new Set<JobWaiter>()
   /** The waiters whose jobs the current change may have finished. */
   readonly #affected = new Set<JobWaiter>()
-  /** The highest end offset of the partition that is known. */
-  knownEndOffset = 0
+  /** The highest end offset of the partition that is known. Another leader can have a shorter log. */
+  knownEnd = { leaderEpoch: 0, offset: 0 }
   /** True once the queue's shard has closed, so that no change will follow. */
   isClosed = false
 

@@ -1,11 +1,14 @@
 /** Runs the pipeline test. `npm run sim:pipelines -- --seeds 1000 --jobs 2` runs many seeds, and `--seed 7 --trace` prints one in full. */
-import { countOf, flagsOf } from '../../../scripts/flags.ts'
+import { countOf, flagsOf, knownOf } from '../../../scripts/flags.ts'
 import { runInParallel, watchLateLoads } from '../seed-runner.ts'
+import { runJobs } from './jobs/run.ts'
 import { runPipeline } from './run.ts'
 import { addCounts, type Counts } from './verdict.ts'
 
 const { values } = flagsOf({
   options: {
+    /** `routes` or `jobs`. */
+    workload: { type: 'string', default: 'routes' },
     /** Runs only this seed. */
     seed: { type: 'string' },
     /** Number of seeds, starting at `from`. */
@@ -20,6 +23,8 @@ const { values } = flagsOf({
   },
 })
 
+knownOf('workload', [values.workload], ['routes', 'jobs'])
+const run = values.workload === 'jobs' ? runJobs : runPipeline
 const first = countOf('seed', values.seed ?? values.from)
 const count = values.seed === undefined ? countOf('seeds', values.seeds, 1) : 1
 const jobCount = Math.min(count, countOf('jobs', values.jobs, 1))
@@ -28,7 +33,10 @@ const jobCount = Math.min(count, countOf('jobs', values.jobs, 1))
 if (!values.trace) Error.stackTraceLimit = 0
 
 const startedMs = performance.now()
-const parts = jobCount > 1 ? await runInParallel<Counts>(import.meta.filename, { first, count, jobCount }, []) : [await runAll()]
+const parts =
+  jobCount > 1
+    ? await runInParallel<Counts>(import.meta.filename, { first, count, jobCount }, ['--workload', values.workload])
+    : [await runAll()]
 const totals = parts.reduce(addCounts)
 console.log(values.json ? JSON.stringify(totals) : summary(totals))
 process.exitCode = totals['failed'] === 0 ? 0 : 1
@@ -37,7 +45,7 @@ async function runAll(): Promise<Counts> {
   const missingPreloads = watchLateLoads('test/sim/pipelines/run.ts')
   const sum = { failed: 0 }
   for (let seed = first; seed < first + count; seed++) {
-    const { counts, failure } = await runPipeline(seed, values.trace ? console.log : undefined)
+    const { counts, failure } = await run(seed, values.trace ? console.log : undefined)
     addCounts(sum, counts)
     const problem = missingPreloads()?.message ?? failure
     if (problem === undefined) continue

@@ -21,10 +21,8 @@ import { type Counts, Verdict } from './verdict.ts'
 const MONITORING = new URL('../../../broker/monitoring/', import.meta.url)
 for (const file of readdirSync(MONITORING)) if (file.endsWith('-warnings.ts')) await import(new URL(file, MONITORING).href)
 
-/** Compaction is frequent. Heartbeats are rare and the internal topics small, because idle virtual time costs CPU time too. */
-const CONFIG = {
-  retentionCheckMs: 300,
-  compactionCheckMs: 300,
+/** Heartbeats are rare and the internal topics small, because idle virtual time costs CPU time too. */
+export const CALM_CONFIG = {
   scrubPeriodMs: 0,
   heartbeatIntervalMs: 400,
   electionTimeoutMs: 800,
@@ -33,6 +31,8 @@ const CONFIG = {
   queues: { ...SIM_CONFIG.queues, statePartitions: 1 },
   transactions: { ...SIM_CONFIG.transactions, statePartitions: 1 },
 }
+
+const CONFIG = { ...CALM_CONFIG, retentionCheckMs: 300, compactionCheckMs: 300 }
 
 /** After the routes have caught up, tables, queues and health warnings get these waits to follow. */
 const FOLLOW_UP_WAITS_MS = [500, 1000, 2000, 4000, 8000, 20_000]
@@ -70,14 +70,19 @@ async function runOnce(seed: number, print?: (line: string) => void): Promise<Pi
     verdict.fail('run-failed', reasonOf(error))
   }
   for (const { name, history } of driver.outcome.topics.values()) for (const entry of history) print?.(`${name} ${JSON.stringify(entry)}`)
+  return resultOf(cluster, verdict, describePlan(plan), 'routes')
+}
+
+export function resultOf(cluster: SimCluster, verdict: Verdict, planLines: readonly string[], workload: string): PipelineResult {
+  const { seed } = cluster
   verdict.count('virtual seconds', Math.round(cluster.time.elapsedMs / 1000))
   verdict.count('events', cluster.time.eventCount)
   const byKind = Map.groupBy(verdict.violations, ({ kind }) => kind)
   for (const kind of byKind.keys()) verdict.count(`failed with ${kind}`)
   const lines = [
-    ...describePlan(plan),
+    ...planLines,
     ...[...byKind].map(([kind, all]) => `VIOLATION ${kind}: ${all[0]?.message}${all.length > 1 ? ` (and ${all.length - 1} more)` : ''}`),
-    `again, with the full trace: npm run sim:pipelines -- --seed ${seed} --trace`,
+    `again, with the full trace: npm run sim:pipelines -- --workload ${workload} --seed ${seed} --trace`,
   ]
   const failure = byKind.size === 0 ? undefined : [`seed ${seed} failed:`, ...lines].join('\n  ')
   return { counts: verdict.counts, failure, traceHash: cluster.trace.hash }

@@ -1,0 +1,152 @@
+/** Applies a plan of jobs and the simulation's faults to a cluster, waits for the queues to drain, and collects the outcome. */
+import { FULL_ACCESS } from '../../../../broker/access/access.ts'
+import { featureWarnings } from '../../../../broker/monitoring/feature-warnings.ts'
+import type { QueueSummary } from '../../../../broker/queues/coordinator.ts'
+import type { Tidemark } from '../../../../client/index.ts'
+import { between, streamOf } from '../../../support/random.ts'
+import type { SimCluster } from '../../cluster.ts'
+import { FAULT_NAMES, Faults } from '../../faults.ts'
+import { reasonOf } from '../../trace.ts'
+import type { Verdict } from '../verdict.ts'
+import { type JobsOutcome, openQueue, type Submission, textTopic } from './outcome.ts'
+import type { JobStep, JobsPlan, QueuePlan } from './plan.ts'
+import { Submitter } from './submitter.ts'
+import { finalCodeOf, Workers } from './workers.ts'
+
+/** The queues are stalled if no job has finished for this long, which exceeds the timeouts of requests and long polls. */
+const STALLED_MS = 45_000
+const POLL_MS = 500
+
+/** A clock that jumps by an hour would postpone delayed jobs beyond the end of the run. */
+const FAULTS = FAULT_NAMES.filter((name) => name !== 'clock')
+
+export class JobsDriver {
+  readonly outcome: JobsOutcome = { submissions: new Map(), summaries: new Map(), healthWarnings: [] }
+  readonly #cluster: SimCluster
+  readonly #plan: JobsPlan
+  readonly #verdict: Verdict
+  readonly #tm: Tidemark
+  readonly #submitter: Submitter
+  readonly #faults: Faults
+  #pendingCount = 0
+
+  constructor(cluster: SimCluster, plan: JobsPlan, verdict: Verdict) {
+    this.#cluster = cluster
+    this.#plan = plan
+    this.#verdict = verdict
+    this.#tm = cluster.openClient('admin').tm
+    this.#submitter = new Submitter(cluster, this.outcome, verdict)
+    this.#faults = new Faults(cluster, streamOf(cluster.seed, 'faults'), FAULTS)
+  }
+
+  /** Applies every step, and then repairs all faults. */
+  async run(): Promise<void> {
+    const cluster = this.#cluster
+    const chance = streamOf(cluster.seed, 'pauses')
+    await cluster.begin()
+    await cluster.run(Promise.all(this.#plan.queues.map((queue) => this.#createTopic(queue))))
+    const workers = new Workers(cluster, this.#plan, this.outcome)
+    for (const step of this.#plan.steps) {
+      this.#apply(step, workers)
+      await cluster.advance(chance() < 0.15 ? between(chance, 400, 1500) : between(chance, 1, 100))
+    }
+    this.#faults.heal()
+    this.#verdict.count('faults', this.#faults.count)
+  }
+
+  /** Waits until all jobs have finished, or returns false if the queues stall. Then collects the outcome. */
+  async drain(): Promise<boolean> {
+    const cluster = this.#cluster
+    let [progress, progressMs, isDrained] = ['', cluster.time.nowMs, false]
+    while (!isDrained && cluster.time.nowMs - progressMs < STALLED_MS) {
+      await cluster.advance(POLL_MS)
+      const offsets = this.#plan.queues.flatMap(({ topic }) => this.#summariesOf(topic).map((one) => `${one.nextOffset}/${one.ready}`))
+      if (progress !== offsets.sort().join()) [progress, progressMs] = [offsets.join(), cluster.time.nowMs]
+      isDrained = this.#pendingCount === 0 && cluster.isWhole && (await cluster.run(this.#isEmpty().catch(() => false)))
+    }
+    for (const { topic } of this.#plan.queues) await cluster.run(this.#collect(topic))
+    this.outcome.healthWarnings.length = 0
+    for (const broker of isDrained ? [] : cluster.nodes.flatMap(({ life }) => life?.inside?.broker() ?? []))
+      this.outcome.healthWarnings.push(...(await cluster.run(featureWarnings(FULL_ACCESS, broker))))
+    return isDrained
+  }
+
+  async removeBacklogLimits(): Promise<void> {
+    for (const { topic } of this.#plan.queues)
+      await this.#cluster.run(this.#tm.admin.alterConfigs(topic, { set: { 'backlog.max.records': 'unlimited' } }))
+  }
+
+  #apply(step: JobStep, workers: Workers): void {
+    const { image, nodes } = this.#cluster
+    switch (step.kind) {
+      case 'add':
+        return this.#inBackground(step.jobs.map((job) => this.#submitter.add(job)))
+      case 'transactions':
+        return this.#inBackground(step.transactions.map((transaction) => this.#submitter.transact(transaction)))
+      case 'add partition': {
+        const count = (image.topics.get(step.topic)?.partitions.length ?? 0) + 1
+        return this.#inBackground([this.#tm.admin.growTopic(step.topic, count).catch(() => {})])
+      }
+      case 'kill worker':
+        return workers.replaceOne()
+      case 'fault':
+        return this.#faults.step()
+      case 'repair':
+        for (const node of nodes) this.#faults.relieve(node)
+    }
+  }
+
+  #createTopic({ topic, partitions, windowMs, dropsOverdue }: QueuePlan): Promise<unknown> {
+    const { backlogMax } = this.#plan
+    const configs = {
+      ...(backlogMax !== undefined && { 'backlog.max.records': String(backlogMax) }),
+      'jobs.dedupe.window.ms': String(windowMs),
+      ...(dropsOverdue && { 'jobs.overdue': 'drop' }),
+    }
+    return this.#tm.admin.createTopic(topic, { partitions, replicas: 3, configs })
+  }
+
+  async #isEmpty(): Promise<boolean> {
+    const { admin } = this.#tm
+    for (const { topic } of this.#plan.queues) {
+      if ((await admin.delayed.count(topic)).waiting > 0) return false
+      for (const { partition, highWatermark } of await admin.offsets(topic))
+        if ((this.#summariesOf(topic).find((one) => one.partition === partition)?.startOffset ?? 0) < highWatermark) return false
+    }
+    return true
+  }
+
+  #summariesOf(topic: string): QueueSummary[] {
+    const { image, nodes } = this.#cluster
+    const coordinators = nodes.map(({ life, isUp }) => (isUp ? life?.inside?.broker()?.lazyQueues.present?.coordinator : undefined))
+    return coordinators.flatMap((coordinator) => coordinator?.list(undefined, image.topics.get(topic)?.topicId).queues ?? [])
+  }
+
+  async #collect(topic: string): Promise<void> {
+    const { submissions, summaries } = this.outcome
+    summaries.set(topic, this.#summariesOf(topic))
+    await using consumer = this.#tm.consumer(textTopic(topic), { start: 'earliest', end: 'now' })
+    const seen = new Set<Submission>()
+    for await (const { value, partition, offset, timestamp } of consumer) {
+      const job = submissions.get(String(value)) as Submission
+      if (seen.has(job)) this.#verdict.fail('written-twice', job.name)
+      seen.add(job)
+      job.record = { partition, offset: Number(offset), timestamp }
+    }
+    const queue = openQueue(this.#tm, topic)
+    const describe = async (job: Submission): Promise<void> => {
+      const named = job.id ?? job.record
+      const status = named && (await queue.status(named).catch(finalCodeOf))
+      if (typeof status === 'object') job.status = status
+    }
+    await Promise.all([...submissions.values()].filter(({ plan }) => plan.topic === topic).map(describe))
+  }
+
+  #inBackground(work: readonly Promise<unknown>[]): void {
+    this.#pendingCount++
+    Promise.all(work).then(
+      () => this.#pendingCount--,
+      (error: unknown) => this.#cluster.oracles.broke(`a step failed: ${reasonOf(error)}`),
+    )
+  }
+}

@@ -1,0 +1,181 @@
+/** Compares the outcome of the jobs workload with the promises of `docs/jobs.md`. */
+import type { Verdict } from '../verdict.ts'
+import { type JobsOutcome, LEASE_MS, type Submission } from './outcome.ts'
+import type { JobsPlan, QueuePlan } from './plan.ts'
+
+/** How far the cluster time may differ from the true time while the network is slow. */
+const CLOCK_ERROR_MS = 100
+
+const ERROR_CODES: Readonly<Record<string, string>> = { failed: 'JOB_FAILED', cancelled: 'JOB_CANCELLED' }
+
+export class JobsModel {
+  readonly #plan: JobsPlan
+  readonly #outcome: JobsOutcome
+  readonly #verdict: Verdict
+  readonly #jobs: readonly Submission[]
+
+  constructor(plan: JobsPlan, outcome: JobsOutcome, verdict: Verdict) {
+    this.#plan = plan
+    this.#outcome = outcome
+    this.#verdict = verdict
+    this.#jobs = [...outcome.submissions.values()]
+  }
+
+  judge(): void {
+    for (const job of this.#jobs) {
+      const { record, status, runs, write, awaited } = job
+      this.#check(write !== (record ? 'failed' : 'acknowledged'), record ? 'failed-but-written' : 'job-lost', job)
+      if (record === undefined) {
+        this.#check(status === undefined && runs.length === 0, 'unwritten-job-exists', job)
+        this.#verdict.count('jobs not written')
+      } else if (textOf(job) === undefined) this.#check(false, 'job-unfinished', job)
+      else
+        this.#verdict.compare('jobs', () => {
+          this.#check(write !== 'acknowledged' || awaited?.text === textOf(job), 'result-changed', job)
+          this.#check(typeof job.cancellation !== 'boolean' || job.cancellation === (status?.state === 'cancelled'), 'cancel-wrong', job)
+          const cause = this.#causeOf(job)
+          this.#check(cause !== undefined, `${status?.duplicateOf ? 'duplicate' : status?.state}-without-cause`, job)
+          this.#verdict.count(`jobs ${cause}`)
+          this.#checkRuns(job)
+          return 'exact'
+        })
+    }
+    for (const queue of this.#plan.queues) {
+      const jobs = this.#jobs.filter(({ plan, record }) => plan.topic === queue.topic && record !== undefined)
+      for (const a of jobs) for (const b of jobs) this.#checkPair(queue, a, b)
+      this.#checkTotals(queue, jobs)
+    }
+  }
+
+  /**
+   * Whether a reported limit explains a stall: each partition that has unread jobs is full of blocked jobs and has a warning, and each
+   * blocked job has an unfinished dependency.
+   */
+  isStalledAtLimit(): boolean {
+    const unfinished = this.#jobs.filter((job) => job.status !== undefined && textOf(job) === undefined && !job.status?.duplicateOf)
+    const isFull = ({ plan, record }: Submission): boolean => {
+      // A delayed job is still waiting for room in its topic.
+      if (record === undefined)
+        return this.#outcome.healthWarnings.some(({ code, message }) => code.includes('BACKLOG') && message.includes(plan.topic))
+      const summary = this.#outcome.summaries.get(plan.topic)?.find(({ partition }) => partition === record?.partition)
+      return summary?.blocked === this.#plan.unfinished && summary.warnings.some(({ code }) => code === 'QUEUE_LIMIT_REACHED')
+    }
+    const runnable = unfinished.filter(({ after }) => after.every((dependency) => textOf(dependency) !== undefined))
+    return runnable.length > 0 && runnable.every(isFull)
+  }
+
+  /** Why the job has its final state. Undefined if nothing justifies it. */
+  #causeOf(job: Submission): string | undefined {
+    const { plan, status, runs, after } = job
+    const { state, reason = '', result, attempts, finishedAt = 0 } = status ?? {}
+    const given = (isJustified: boolean, cause: string): string | undefined => (isJustified ? cause : undefined)
+    if (status?.duplicateOf !== undefined) {
+      const first = this.#firstOf(job)
+      const isSame = first !== job && plan.dedupe === first.plan.dedupe && textOf(job) === textOf(first)
+      const cause = first.record?.partition === job.record?.partition ? 'deduplicated' : 'deduplicated across partitions'
+      return given(isSame && runs.length === 0 && this.#jobs.some((other) => this.#areDuplicates(job, other)), cause)
+    }
+    if (state === 'completed')
+      return given(
+        runs.some((run) => run.result === result && run.attempt === attempts),
+        'completed',
+      )
+    if (state === 'cancelled')
+      return given(
+        this.#jobs.some((one) => one.cancellation && this.#firstOf(one) === job),
+        'cancelled',
+      )
+    if (reason.includes('rejected as planned')) return given(plan.handler === 'rejects' && runs.length > 0, 'rejected')
+    if (runs.length > 0) return undefined
+    if (reason.startsWith('overdue'))
+      return given(Math.min(finishedAt, job.awaited?.atMs ?? finishedAt) >= job.expiresAtMs - CLOCK_ERROR_MS, 'overdue')
+    const named = after.find(({ id }) => reason.includes(`${id} `))
+    if (named === undefined) return undefined
+    if (reason.includes('cycle')) return given(this.#leadsTo(named, job), 'failed in a cycle')
+    return given(plan.ifDependencyFails === 'fail' && named.status?.state !== 'completed', 'failed by a dependency')
+  }
+
+  #checkRuns(job: Submission): void {
+    for (const { id, attempt, startMs, inputs } of job.runs) {
+      this.#check(id === (job.id ?? id), 'id-differs', job)
+      this.#check(startMs >= job.dueMs - CLOCK_ERROR_MS, 'started-before-due', job)
+      // A worker cannot distinguish a slow response from clock skew, so only the lease limits the time in transit.
+      this.#check(attempt > 1 || startMs <= job.expiresAtMs + LEASE_MS, 'started-after-expiry', job)
+      for (const dependency of job.after) {
+        const { status, runs } = this.#firstOf(dependency)
+        const isCompleted = status?.state === 'completed'
+        const endMs = isCompleted
+          ? runs.find(({ result }) => result === status.result)?.endMs
+          : (status?.finishedAt ?? startMs) - CLOCK_ERROR_MS
+        const isOver = endMs !== undefined && endMs <= startMs && (isCompleted || job.plan.ifDependencyFails === 'run')
+        this.#check(isOver, 'started-before-dependency', job, dependency)
+        this.#verdict.count('dependencies of started jobs')
+      }
+      for (const [topic, input] of inputs) {
+        const texts = job.after.filter(({ plan }) => plan.topic === topic).map(textOf)
+        const codes = texts.filter((text) => text?.startsWith('JOB_'))
+        this.#check(codes.length > 0 ? codes.includes(input) : input === texts.join(), 'results-of-wrong', job)
+      }
+    }
+  }
+
+  #checkPair({ ordering }: QueuePlan, a: Submission, b: Submission): void {
+    // A job that was cancelled before the queue read it does not become a duplicate.
+    const isJob = ({ status, runs }: Submission): boolean => runs.length > 0 || (status?.state === 'failed' && !status.duplicateOf)
+    this.#check(!(this.#areDuplicates(a, b) && isJob(a) && isJob(b)), 'duplicate-ran', a, b)
+    if (ordering === 'none' || a.plan.key === undefined || a.plan.key !== b.plan.key || a.record?.partition !== b.record?.partition) return
+    const mustPrecede = a.after.length === 0 && Number(a.record?.offset) < Number(b.record?.offset)
+    for (const one of a.runs)
+      for (const other of b.runs) {
+        this.#check(one === other || one.endMs <= other.startMs || other.endMs <= one.startMs, 'key-overlap', a, b)
+        this.#check(!mustPrecede || one.startMs <= other.startMs, 'key-order', a, b)
+      }
+  }
+
+  #checkTotals({ topic, dropsOverdue }: QueuePlan, jobs: readonly Submission[]): void {
+    const byTotal = Object.groupBy(jobs, ({ status }): string => {
+      if (status?.duplicateOf !== undefined) return 'duplicates'
+      if (status?.state !== 'failed') return String(status?.state)
+      return dropsOverdue && status.reason.startsWith('overdue') ? 'overdue' : 'deadLettered'
+    })
+    for (const name of ['completed', 'cancelled', 'duplicates', 'overdue', 'deadLettered', 'expired', 'compacted', 'purged'] as const) {
+      const total = this.#outcome.summaries.get(topic)?.reduce((sum, { totals }) => sum + totals[name], 0)
+      const expected = byTotal[name]?.length ?? 0
+      if (total !== expected) this.#verdict.fail('totals-wrong', `${topic} counts ${total} as ${name}, expected ${expected}`)
+    }
+  }
+
+  #areDuplicates(a: Submission, b: Submission): boolean {
+    if (a === b || a.plan.topic !== b.plan.topic || a.plan.dedupe === undefined || a.plan.dedupe !== b.plan.dedupe) return false
+    const { windowMs } = this.#plan.queues.find(({ topic }) => topic === a.plan.topic) as QueuePlan
+    return Math.abs(Number(a.record?.timestamp) - Number(b.record?.timestamp)) < windowMs
+  }
+
+  /** The job for which this one's id stands. */
+  #firstOf(job: Submission): Submission {
+    const first = job.status?.duplicateOf
+    const isFirst = ({ plan, record }: Submission): boolean =>
+      plan.topic === job.plan.topic && record?.partition === first?.partition && record?.offset === Number(first?.offset)
+    return (first && this.#jobs.find(isFirst)) ?? job
+  }
+
+  #leadsTo(from: Submission, to: Submission): boolean {
+    const reached = new Set([this.#firstOf(from)])
+    for (const { after } of reached) for (const dependency of after) reached.add(dependency).add(this.#firstOf(dependency))
+    return reached.has(to)
+  }
+
+  #check(isTrue: boolean, kind: string, ...jobs: Submission[]): void {
+    if (!isTrue) this.#verdict.fail(kind, jobs.map(describeJob).join(' and '))
+  }
+}
+
+/** The result or the error code that `result` must give. Undefined if the job has no outcome. */
+function textOf({ status }: Submission): string | undefined {
+  return status?.state === 'completed' ? status.result : ERROR_CODES[status?.state ?? '']
+}
+
+export function describeJob({ name, plan: { key, dedupe }, after, runs, ...observed }: Submission): string {
+  const described = runs.map(({ attempt, startMs, endMs, inputs }) => [attempt, Math.floor(startMs), Math.floor(endMs), ...inputs.values()])
+  return `${name} ${JSON.stringify({ key, dedupe, after: after.map((one) => one.name), runs: described, ...observed })}`
+}

@@ -1,0 +1,53 @@
+/** The observations of a run of the jobs workload. The times are virtual. */
+import type { QueueSummary } from '../../../../broker/queues/coordinator.ts'
+import { type JobStatus, type Tidemark, topic } from '../../../../client/index.ts'
+import type { JobPlan } from './plan.ts'
+
+/** One call of `add`. */
+export interface Submission {
+  /** Also the value of its record. */
+  readonly name: string
+  readonly plan: JobPlan
+  readonly after: readonly Submission[]
+  readonly expiresAtMs: number
+  readonly dueMs: number
+  readonly runs: Run[]
+  write: 'unknown' | 'acknowledged' | 'failed'
+  id?: string
+  /** The response to `cancel`. */
+  cancellation?: boolean | 'unknown'
+  /** The result or the error code from a call of `result` that began right after `add`. */
+  awaited?: { readonly text: string; readonly atMs: number }
+  record?: { readonly partition: number; readonly offset: number; readonly timestamp: number }
+  /** The status at the end of the run. */
+  status?: JobStatus<string>
+}
+
+export interface Run {
+  readonly attempt: number
+  readonly id: string | undefined
+  readonly startMs: number
+  /** When the handler returned, its signal aborted, or its process was killed. */
+  endMs: number
+  /** The results or the error code from `resultsOf`, by topic. */
+  readonly inputs: Map<string, string>
+  result?: string
+}
+
+export interface JobsOutcome {
+  readonly submissions: Map<string, Submission>
+  /** The partitions of each queue at the end of the run, by topic. */
+  readonly summaries: Map<string, readonly QueueSummary[]>
+  /** Collected only if the queues have stalled. */
+  readonly healthWarnings: { readonly code: string; readonly message: string }[]
+}
+
+export const LEASE_MS = 2000
+
+export function textTopic(name: string) {
+  return topic(name, { key: 'string', value: 'string' })
+}
+
+export function openQueue(tm: Tidemark, name: string) {
+  return tm.queue(textTopic(name), { group: 'g', results: 'string' })
+}

@@ -1,0 +1,109 @@
+/** Generates the queues and the graph of jobs for a seed. */
+import { between, type Chance, pick, streamOf } from '../../../support/random.ts'
+
+export interface QueuePlan {
+  readonly topic: string
+  readonly partitions: number
+  readonly ordering: 'none' | 'key'
+  readonly windowMs: number
+  readonly dropsOverdue: boolean
+  /** When its workers start. */
+  readonly startMs: number
+}
+
+export interface JobPlan {
+  readonly name: string
+  readonly topic: string
+  readonly key: string | undefined
+  readonly dedupe: string | undefined
+  readonly delayMs: number | undefined
+  readonly expiresMs: number | undefined
+  /** Selects each dependency by its age among the jobs that have an id by then: 0 is the newest. */
+  readonly after: readonly number[]
+  readonly ifDependencyFails: 'fail' | 'run'
+  readonly handler: 'completes' | 'retries once' | 'rejects'
+  readonly runMs: number
+  readonly cancelAfterMs: number | undefined
+}
+
+export interface TransactionPlan {
+  readonly jobs: readonly JobPlan[]
+  readonly openMs: number
+  readonly isBuffered: boolean
+  readonly end: 'commit' | 'abort' | 'crash'
+}
+
+export type JobStep =
+  | { readonly kind: 'add'; readonly jobs: readonly JobPlan[] }
+  | { readonly kind: 'transactions'; readonly transactions: readonly TransactionPlan[] }
+  | { readonly kind: 'add partition'; readonly topic: string }
+  | { readonly kind: 'kill worker' | 'fault' | 'repair' }
+
+export interface JobsPlan {
+  /** The node setting `queues.unfinished`. */
+  readonly unfinished: number
+  /** The topic setting `backlog.max.records`. */
+  readonly backlogMax: number | undefined
+  readonly queues: readonly QueuePlan[]
+  readonly steps: readonly JobStep[]
+}
+
+const STEP_COUNT = 70
+
+export function jobsPlanOf(seed: number): JobsPlan {
+  const chance = streamOf(seed, 'jobs')
+  const some = <Item>(max: number, itemAt: (at: number) => Item): Item[] =>
+    Array.from({ length: 1 + Math.floor(chance() * max) }, (_, at) => itemAt(at))
+  const queues = Array.from({ length: pick(chance, [1, 2, 2, 3]) }, (_, at) => queueOf(chance, `jobs${at}`))
+  let jobCount = 0
+  const job = (mayDelay: boolean): JobPlan => jobOf(chance, jobCount++, pick(chance, queues).topic, mayDelay)
+  const transaction = (): TransactionPlan => ({
+    jobs: some(6, () => job(false)),
+    openMs: pick(chance, [0, 0, 100, 1000]),
+    isBuffered: chance() < 0.5,
+    end: pick(chance, ['commit', 'commit', 'commit', 'commit', 'abort', 'crash'] as const),
+  })
+  const steps = Array.from({ length: STEP_COUNT }, (): JobStep => {
+    const at = chance()
+    if (at < 0.5) return { kind: 'add', jobs: some(4, () => job(true)) }
+    if (at < 0.63) return { kind: 'transactions', transactions: some(3, transaction) }
+    if (at < 0.65) return { kind: 'add partition', topic: pick(chance, queues).topic }
+    return { kind: at < 0.7 ? 'kill worker' : at < 0.87 ? 'fault' : 'repair' }
+  })
+  return {
+    unfinished: pick(chance, [3, 6, 12, 1000]),
+    queues,
+    steps,
+    backlogMax: pick(streamOf(seed, 'backlog'), [undefined, undefined, 5, 20]),
+  }
+}
+
+function queueOf(chance: Chance, topic: string): QueuePlan {
+  return {
+    topic,
+    partitions: pick(chance, [1, 2]),
+    ordering: pick(chance, ['none', 'key', 'key'] as const),
+    windowMs: pick(chance, [2000, 300_000]),
+    dropsOverdue: chance() < 0.5,
+    startMs: pick(chance, [0, 0, 5000]),
+  }
+}
+
+function jobOf(chance: Chance, number: number, topic: string, mayDelay: boolean): JobPlan {
+  const maybe = <Value>(share: number, value: Value): Value | undefined => (chance() < share ? value : undefined)
+  const upTo = (max: number): number => Math.floor(between(chance, 0, max))
+  const delayMs = maybe(mayDelay ? 0.25 : 0, 1 + upTo(3000))
+  return {
+    name: `job${number}`,
+    topic,
+    key: maybe(0.8, `k${upTo(4)}`),
+    dedupe: maybe(0.35, `d${Math.floor(number / 15) + upTo(4)}`),
+    delayMs,
+    expiresMs: maybe(0.12, (delayMs ?? 0) + 20 + upTo(pick(chance, [500, 10_000]))),
+    after: Array.from({ length: pick(chance, [0, 0, 0, 1, 1, 2, 5]) }, () => upTo(pick(chance, [2, 8, 40]))),
+    ifDependencyFails: chance() < 0.4 ? 'run' : 'fail',
+    handler: maybe(0.12, pick(chance, ['retries once', 'retries once', 'rejects'] as const)) ?? 'completes',
+    runMs: upTo(pick(chance, [10, 100, 600])),
+    cancelAfterMs: maybe(0.08, upTo(pick(chance, [10, 2000]))),
+  }
+}

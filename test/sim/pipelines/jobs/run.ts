@@ -1,0 +1,48 @@
+/** Runs one seed of the jobs workload on three simulated nodes. */
+import { SIM_CONFIG, SimCluster } from '../../cluster.ts'
+import { DAMAGE_CONFIG, dataFaultOf } from '../../faults.ts'
+import '../../job-modules.ts'
+import { reasonOf } from '../../trace.ts'
+import { CALM_CONFIG, type PipelineResult, resultOf } from '../run.ts'
+import { Verdict } from '../verdict.ts'
+import { JobsDriver } from './driver.ts'
+import { describeJob, JobsModel } from './model.ts'
+import { jobsPlanOf } from './plan.ts'
+
+let warmedUp: Promise<unknown> | undefined
+
+export async function runJobs(seed: number, print?: (line: string) => void): Promise<PipelineResult> {
+  // Some lazy imports are cached per process, so the first run would otherwise differ from its repetition.
+  await (warmedUp ??= runOnce(0))
+  return runOnce(seed, print)
+}
+
+async function runOnce(seed: number, print?: (line: string) => void): Promise<PipelineResult> {
+  const plan = jobsPlanOf(seed)
+  const queues = { ...SIM_CONFIG.queues, unfinished: plan.unfinished }
+  const config = { ...CALM_CONFIG, queues, ...(dataFaultOf(seed) === 'damage' && DAMAGE_CONFIG) }
+  const cluster = new SimCluster({ seed, config, ...(print !== undefined && { print }) })
+  const verdict = new Verdict()
+  const driver = new JobsDriver(cluster, plan, verdict)
+  const model = (): JobsModel => new JobsModel(plan, driver.outcome, verdict)
+  try {
+    await driver.run()
+    let isDrained = await driver.drain()
+    if (!isDrained && model().isStalledAtLimit()) {
+      // Follow the advice of the warning, after which every job must finish.
+      verdict.count('stalls excused')
+      await driver.removeBacklogLimits()
+      for (const node of cluster.nodes) node.kill()
+      queues.unfinished = SIM_CONFIG.queues.unfinished
+      for (const node of cluster.nodes) node.start()
+      isDrained = await driver.drain()
+    }
+    if (!isDrained) verdict.fail('stalled', 'the queues do not drain')
+    model().judge()
+  } catch (error) {
+    verdict.fail('run-failed', reasonOf(error))
+  }
+  for (const job of driver.outcome.submissions.values()) print?.(describeJob(job))
+  for (const [topic, summaries] of driver.outcome.summaries) for (const one of summaries) print?.(`${topic} ${JSON.stringify(one)}`)
+  return resultOf(cluster, verdict, [JSON.stringify({ ...plan, steps: undefined })], 'jobs')
+}

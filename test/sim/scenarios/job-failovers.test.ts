@@ -1,0 +1,137 @@
+/** Job ids, deduplication and dependencies across failovers and unclean elections. */
+import { describe, expect, it } from 'vitest'
+import { SIM_CONFIG } from '../cluster.ts'
+import { openQueue } from '../pipelines/jobs/outcome.ts'
+import { type Jobs, PARTS, STATE, withJobs } from './job-fixture.ts'
+import { type Scenario, TOPIC } from './scenario.ts'
+
+describe('an unclean election that loses a job', () => {
+  const [P0, FIRST] = [{ partition: 0 }, { partition: 0, dedupe: 'd' }]
+
+  /** `lose` kills the worker, and removes the records that the script has added to partition 0. */
+  const withLoss = (script: (s: Scenario, jobs: Jobs, lose: () => Promise<void>) => Promise<void>) =>
+    withJobs(
+      { nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' }, queues: { unfinished: 1 } },
+      async (s, jobs) => {
+        await s.place(4, 5)
+        const kill = jobs.work()
+        await jobs.result(await jobs.add('kept', P0))
+        await s.until('the results topic exists', () => [...s.cluster.image.topics.keys()].some((name) => name.endsWith('.results')))
+        for (const { name, partitions } of s.cluster.image.topics.values())
+          for (const partition of partitions.keys()) if (name !== TOPIC || partition > 0) await jobs.place(name, partition, [1, 2, 3])
+        s.node(5).kill()
+        await s.untilInSync(4)
+        await script(s, jobs, async () => {
+          kill()
+          s.node(4).kill()
+          await s.until('there is no leader', () => s.state.leader === -1)
+          s.node(5).start()
+          await s.until('node 5 is up', () => s.node(5).isUp)
+          s.acceptLoss()
+          // The old producer would report the gap in its sequence numbers.
+          jobs.app = s.cluster.openClient()
+          await s.cluster.run(s.admin.cluster.electLeaders([{ topic: TOPIC }], { unclean: true }))
+          await s.until('node 5 leads', () => s.cluster.partitionOf(s.node(5), TOPIC)?.isLeader === true)
+        })
+      },
+    )
+
+  it.for([true, false].flatMap((isAdmitted) => [0, 1].map((partition) => ({ isAdmitted, partition }))))(
+    'lets the job run when it is resubmitted (admitted: $isAdmitted, to partition $partition)',
+    ({ isAdmitted, partition }) =>
+      withLoss(async (s, jobs, lose) => {
+        const after = [await jobs.add('never runs', {}, PARTS)]
+        if (!isAdmitted) await jobs.add('fills the queue', { ...P0, after })
+        const lost = await jobs.add('lost', { ...FIRST, after })
+        await s.until('the id is claimed', () => jobs.options(-2)?.claimCount === 1)
+        await jobs.untilBlocked(1)
+        await lose()
+        for (const value of ['other 1', 'other 2']) await jobs.add(value, P0)
+        const again = await jobs.add('again', { ...FIRST, partition })
+        // The other partition must not rely on the new leader having served a worker.
+        if (partition === 1) s.cluster.network.hold(({ to, path }) => to === 'n5' && path.endsWith('/WorkStream'))
+        jobs.work()
+        expect(await jobs.result(again)).toBe('again')
+        s.cluster.network.releaseAll()
+        expect(await jobs.result(lost)).toMatch(/^UNKNOWN_JOB/)
+      }),
+  )
+
+  it('does not give its duplicate the result of the job that reuses its offset', () =>
+    withLoss(async (_, jobs, lose) => {
+      await jobs.result(await jobs.add('lost', FIRST))
+      const duplicate = await jobs.add('duplicate', { ...FIRST, partition: 1 })
+      expect(await jobs.result(duplicate)).toBe('lost')
+      await lose()
+      jobs.work()
+      await jobs.result(await jobs.add('other', P0))
+      expect(await jobs.result(duplicate)).toMatch(/^UNKNOWN_JOB: .* lost/)
+    }))
+
+  it('does not hide the job that reuses its offset while the queue has no workers', () =>
+    withLoss(async (s, jobs, lose) => {
+      for (const value of ['lost 1', 'lost 2']) await jobs.result(await jobs.add(value, P0))
+      await lose()
+      const after = [await jobs.add('immediate', P0), await jobs.add('delayed', { ...P0, delay: 1 })]
+      await s.advance(2000)
+      const dependent = await jobs.add('dependent', { after }, PARTS)
+      for (const topic of [PARTS, TOPIC]) jobs.work(topic)
+      expect(await jobs.result(dependent, PARTS)).toBe('dependent')
+    }))
+
+  it('fails its dependents, although the partition stays shorter than it was', () =>
+    withLoss(async (_, jobs, lose) => {
+      await jobs.add('fills the queue', { ...P0, after: [await jobs.add('never runs', {}, PARTS)] })
+      const lost = await jobs.add('lost', P0)
+      const dependent = await jobs.add('dependent', { partition: 1, after: [lost] })
+      await lose()
+      jobs.work()
+      expect(await jobs.result(lost)).toMatch(/^UNKNOWN_JOB/)
+      expect(await jobs.result(dependent)).toContain(`its dependency ${lost} did not complete`)
+    }))
+})
+
+describe('a failover', () => {
+  it.for(['before', 'after'])('keeps a job behind the younger job of its key that has overtaken it (unblocked %s)', (when) =>
+    withJobs({}, async (s, jobs) => {
+      const gate = Promise.withResolvers<void>()
+      const older = await jobs.add('older', { key: 'k', partition: 0, after: [await jobs.add('part', {}, PARTS)] })
+      await jobs.add('younger', { key: 'k', partition: 0 })
+      jobs.work(TOPIC, () => gate.promise)
+      await s.until('the younger job runs', () => jobs.started.length > 0)
+      if (when === 'after') s.cluster.leaderOf(STATE)?.kill()
+      jobs.work(PARTS)
+      await jobs.untilBlocked(0)
+      if (when === 'before') s.cluster.leaderOf(STATE)?.kill()
+      await s.advance(6000)
+      expect(jobs.started).toEqual(['younger', 'part'])
+      gate.resolve()
+      expect(await jobs.result(older)).toBe('older')
+    }),
+  )
+
+  it('does not let a deposed leader report a new job as unknown', () =>
+    withJobs({}, async (s, jobs) => {
+      await jobs.cancel(await jobs.add('first', { partition: 0 }))
+      const [deposed, ...others] = s.nodesByController as [number, number, number]
+      for (const topic of [TOPIC, STATE]) await jobs.place(topic, 0, [deposed, ...others])
+      await s.advance(500)
+      const reader = openQueue(s.cluster.openClient('reader', deposed).tm, TOPIC)
+      await s.cluster.run(reader.status({ partition: 0, offset: 0 }))
+      s.holdMetadata(deposed)
+      const { admin } = s.cluster.openClient('operator', others[1]).tm
+      await s.cluster.run(admin.cluster.reassign(TOPIC, 0, [...others, deposed]))
+      await s.cluster.run(admin.cluster.electLeaders([{ topic: TOPIC }]))
+      const writer = openQueue(s.cluster.openClient('writer', others[0]).tm, TOPIC)
+      const id = await s.cluster.run(writer.add('new', { partition: 0 }))
+      s.cluster.split(
+        ['reader'],
+        others.map((nodeId) => `n${nodeId}`),
+      )
+      const status = reader.status(id).catch(String)
+      await s.advance(SIM_CONFIG.sessionTimeoutMs)
+      s.cluster.network.heal()
+      s.cluster.network.releaseAll()
+      expect(await s.cluster.run(status)).toMatchObject({ state: 'waiting' })
+    }))
+})
