@@ -1,0 +1,135 @@
+/** Graphs of jobs on three secured node processes, while nodes and workers are killed, and across a restore from the archive. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { expect, it, onTestFinished } from 'vitest'
+import type { Tidemark } from '../../../client/index.ts'
+import { usePlace } from '../../faults/support.ts'
+import { outOfSync } from '../../promises/stored-nodes.ts'
+import { type SecuredProcesses, startSecuredProcesses } from '../secured-processes.ts'
+import { authority } from '../tls-support.ts'
+import { eventually } from '../topologies.ts'
+import { failureOf, textQueue, times } from './job-support.ts'
+
+const GRAPHS_PER_ROUND = 9
+const place = usePlace()
+
+/** Three parts, and a job that joins them. Each submission of a graph has the same `dedupe` values, but other keys. */
+interface Graph {
+  readonly number: number
+  readonly parts: readonly string[]
+  readonly joined: string
+}
+
+/** Graphs are immediate, delayed and transactional in turn. */
+function submit(tm: Tidemark, number: number, copy: number, after: readonly string[] = []): Promise<Graph> {
+  const build = async (add: (topic: string, value: string, options: object) => Promise<string>): Promise<Graph> => {
+    const one = (topic: string, name: string, options: object) => add(topic, name, { key: `${name} ${copy}`, dedupe: name, ...options })
+    const parts = await Promise.all(times(3, (at) => one('parts', `${number}.${at}`, { after, ...(kind === 1 && { delay: 200 }) })))
+    return { number, parts, joined: await one('joins', `${number}`, { after: parts }) }
+  }
+  const kind = (number + copy) % 3
+  if (kind === 2) return tm.transaction((tx) => build((topic, value, options) => tx.add(textQueue(tm, topic), value, options)))
+  return build((topic, value, options) => textQueue(tm, topic).add(value, options))
+}
+
+/** Returns the function that kills the worker. */
+function spawnWorker({ nodes }: SecuredProcesses, token: string, log: string): () => Promise<unknown> {
+  const settings = JSON.stringify({ addresses: nodes.map(({ address }) => address), token, ca: authority.cert, log })
+  const child = spawn(process.execPath, [join(import.meta.dirname, 'graph-worker.ts'), settings], { stdio: 'inherit' })
+  const exited = once(child, 'exit')
+  const kill = async (): Promise<void> => {
+    child.kill('SIGKILL')
+    await exited
+  }
+  onTestFinished(kill)
+  return kill
+}
+
+function runsIn(log: string): { readonly name: string; readonly id: string; readonly states: readonly string[] }[] {
+  return readFileSync(log, 'utf8')
+    .split('\n')
+    .slice(0, -1)
+    .map((line) => JSON.parse(line))
+}
+
+/** Every id must give the result of the one job that has run for its `dedupe` value. */
+async function check(tm: Tidemark, graphs: readonly Graph[], log: string): Promise<void> {
+  const resultsOf = ({ parts, joined }: Graph) =>
+    Promise.all([textQueue(tm, 'joins').result(joined), ...parts.map((id) => textQueue(tm, 'parts').result(id))])
+  const results = await Promise.all(graphs.map(resultsOf))
+  const runs = runsIn(log)
+  const ids = new Map(runs.map(({ name, id }) => [name, id]))
+  expect(
+    runs.filter(({ name, id }) => ids.get(name) !== id),
+    'duplicates that ran',
+  ).toEqual([])
+  expect(
+    runs.filter(({ states }) => states.some((state) => state !== 'completed')),
+    'early starts',
+  ).toEqual([])
+  for (const [at, { number }] of graphs.entries()) {
+    const parts = times(3, (part) => ids.get(`${number}.${part}`))
+    expect(results[at]).toEqual([[ids.get(`${number}`), ...parts].join(), ...parts])
+  }
+}
+
+it('no duplicate runs, no job starts before its dependencies, and none stays blocked', { timeout: 300_000 }, async () => {
+  const directory = await place.directory()
+  const log = join(directory, 'runs')
+  writeFileSync(log, '')
+  const settings = {
+    TIDEMARK_ARCHIVE_URL: pathToFileURL(join(directory, 'store')).href,
+    TIDEMARK_ARCHIVE_EVERY: '1h',
+    TIDEMARK_QUEUES_STATE_PARTITIONS: '3',
+    TIDEMARK_TRANSACTIONS_STATE_PARTITIONS: '1',
+  }
+  const original = await startSecuredProcesses(settings)
+  const { admin } = original.tm
+  await admin.rules.add([
+    { user: 'app', operation: 'all', topic: '*' },
+    { user: 'app', operation: 'all', group: '*' },
+  ])
+  const token = await admin.users.createToken('app', 'test')
+  for (const name of ['gates', 'parts', 'joins']) await admin.createTopic(name, { partitions: 2 })
+  await using tm = await original.connect({ token })
+  // These graphs stay blocked until after the restore.
+  const gate = await textQueue(tm, 'gates').add('gate')
+  const gated = await Promise.all(times(3, (at) => submit(tm, 100 + at, 0, [gate])))
+  const graphs: Graph[] = []
+  let killWorker = spawnWorker(original, token, log)
+  for (const [round, node] of original.nodes.entries()) {
+    const submitAll = (copy: number) => Promise.all(times(GRAPHS_PER_ROUND, (at) => submit(tm, round * GRAPHS_PER_ROUND + at, copy)))
+    const runCount = runsIn(log).length
+    graphs.push(...(await submitAll(0)))
+    await eventually(async () => expect(runsIn(log).length).toBeGreaterThan(runCount))
+    const [duplicates] = await Promise.all([submitAll(1), node.stop('SIGKILL'), killWorker()])
+    graphs.push(...duplicates)
+    killWorker = spawnWorker(original, token, log)
+    node.launch()
+    await node.untilReady()
+    await eventually(async () => expect(await outOfSync(original.tm)).toEqual([]))
+  }
+  await check(tm, graphs, log)
+  await admin.archive.createPoint()
+  const lost = await Promise.all(times(3, (at) => submit(tm, 200 + at, 0, [gate])))
+  await Promise.all([tm.close(), killWorker()])
+  await Promise.all(original.nodes.map((node) => node.stop('SIGKILL')))
+
+  const restored = await startSecuredProcesses(settings)
+  await restored.tm.admin.archive.restoreCluster()
+  await using next = await restored.connect({ token })
+  spawnWorker(restored, token, log)
+  const again = await Promise.all([0, 1, 2, 100, 101, 102, 200, 201, 202].map((number) => submit(next, number, 2, [gate])))
+  for await (const job of textQueue(next, 'gates').receive()) {
+    await job.ack('open')
+    break
+  }
+  await check(next, [...graphs, ...gated, ...again], log)
+  const parts = textQueue(next, 'parts')
+  for (const id of lost.flatMap((graph) => graph.parts))
+    for (const failure of [parts.status(id), parts.result(id), parts.cancel(id), parts.add('x', { after: [id] })].map(failureOf))
+      expect(await failure).toMatch(/^UNKNOWN_JOB/)
+})
