@@ -82,6 +82,14 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     max: ({ config }) => config.queues.unfinished,
   },
   {
+    name: 'queues.dedupe_ids',
+    entries: 'deduplication values of the fullest queue on this node',
+    remedy: 'shorten jobs.dedupe.window.ms of its topic, or raise the limit',
+    used: ({ lazyQueues }) =>
+      maxOf(lazyQueues.present?.coordinator.shards(), ({ entities }) => maxOf(entities.values(), ({ state }) => state.options.claimCount)),
+    max: ({ config }) => config.queues.dedupeIds,
+  },
+  {
     name: 'limits.connections',
     entries: 'connections to this node',
     remedy: 'close unused clients, or raise the limit',

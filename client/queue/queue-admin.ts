@@ -23,8 +23,10 @@ export interface QueueDescription {
   readonly group: string
   readonly topic: string
   readonly partition: number
-  /** The number of jobs that can be delivered now, or that are only blocked by an earlier job with the same key. */
+  /** The number of jobs that can be delivered now, or that are only waiting for dependencies or an earlier job with the same key. */
   readonly ready: number
+  /** The part of `ready` that the queue has read, and that is waiting for dependencies. */
+  readonly blocked: number
   /** The conditions of the queue's filter. Empty if it has none. */
   readonly filter: readonly string[]
   /** The part of `ready` that has not been tested against the filter yet, and may not become jobs. 0 without a filter. */
@@ -42,7 +44,7 @@ export interface QueueDescription {
   /** True if an operator has paused the group, so that its workers get no jobs. */
   readonly paused: boolean
   /**
-   * The number of jobs that were acknowledged. This and the other totals (`failed` to `superseded`) count from the creation or the last reset
+   * The number of jobs that were acknowledged. This and the other totals (`failed` to `overdue`) count from the creation or the last reset
    * of the queue.
    */
   readonly completed: number
@@ -62,6 +64,10 @@ export interface QueueDescription {
   readonly superseded: number
   /** The total number of jobs that were cancelled. */
   readonly cancelled: number
+  /** The total number of jobs that did not run because an earlier job had the same `dedupe` value. */
+  readonly duplicates: number
+  /** The total number of overdue jobs that were dropped, with `jobs.overdue=drop`. Otherwise they count as `deadLettered`. */
+  readonly overdue: number
   /** When a job was last acknowledged, in milliseconds since 1970. 0: never. */
   readonly lastCompletedMs: number
   /** When a job was last dead-lettered, in milliseconds since 1970. 0: never. */

@@ -224,6 +224,17 @@ groups:
           summary: "Jobs of {{ $labels.group }} in {{ $labels.topic }} are waiting because of a queue limit."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-limit-reached"
 
+      - alert: TidemarkQueueJobsBlocked
+        expr: |
+          max by (cluster, group, topic) (tidemark_queue_dependencies_stalled) == 1
+          unless on (cluster, group) tidemark_queue_paused == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Jobs of {{ $labels.group }} in {{ $labels.topic }} are blocked by their dependencies."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#jobs-blocked-by-dependencies"
+
       # This alert and the next include paused queues, because retention does not pause.
       - alert: TidemarkQueueRetentionRisk
         expr: max by (cluster, group, topic) (tidemark_queue_retention_risk) == 1

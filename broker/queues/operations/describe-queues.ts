@@ -45,6 +45,8 @@ export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warning
   readonly filter: readonly string[]
   /** The part of `ready` that has not been tested against the filter yet. 0 without a filter. */
   readonly unchecked: number
+  /** The part of `ready` that is waiting for dependencies. */
+  readonly blocked: number
   readonly delayed: number
   readonly leased: number
   readonly dead: number
@@ -98,13 +100,14 @@ export async function describe(broker: DescribeQueuesDeps, queues: readonly Part
   )
   const nowMs = broker.time.atMost()
   return named.map(
-    ({ group, topic, partition, ready, delayed, leased, dead, startOffset, totals, warnings, unstarted, filter = [] }, at) => {
+    ({ group, topic, partition, ready, blocked = 0, delayed, leased, dead, startOffset, totals, warnings, unstarted, filter = [] }, at) => {
       const position = positions[at]
       const { paused: isPaused } = groupConfigOf(broker.view.image, group)
       const known = {
         group,
         topic,
         partition,
+        blocked,
         delayed,
         leased,
         dead,

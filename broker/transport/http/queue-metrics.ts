@@ -16,6 +16,11 @@ const LIST_MS = 1000
 
 const FAMILIES: readonly Family<QueueDescription>[] = [
   { name: 'tidemark_queue_ready', help: 'Jobs of a group in a partition that are ready to be leased', read: ({ ready }) => ready },
+  {
+    name: 'tidemark_queue_blocked',
+    help: 'The part of tidemark_queue_ready that is waiting for dependencies',
+    read: ({ blocked }) => blocked,
+  },
   { name: 'tidemark_queue_delayed', help: 'Jobs that are waiting for a retry', read: ({ delayed }) => delayed },
   { name: 'tidemark_queue_leased', help: 'Jobs that are leased to workers', read: ({ leased }) => leased },
   { name: 'tidemark_queue_dead', help: 'Failed jobs that have not been copied to the dead-letter topic yet', read: ({ dead }) => dead },
@@ -39,9 +44,26 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
   total('purged', 'purged', 'Jobs that a purge discarded'),
   total('filtered', 'filtered', 'Records that did not match the filter of the queue'),
   total('superseded', 'superseded', 'Jobs that a newer job with the same key replaced'),
+  total('duplicates', 'duplicates', 'Jobs that did not run because an earlier job had the same dedupe value'),
+  total('overdue', 'overdue', 'Jobs that had not started by their expiry time, and were dropped without a dead letter'),
+  condition(
+    'dependencies_stalled',
+    'QUEUE_JOBS_BLOCKED',
+    'Whether a job has been blocked for an hour, or dependencies cannot be checked: 1 or 0',
+  ),
   condition('retention_risk', 'QUEUE_RETENTION_RISK', 'Whether retention will soon delete unfinished jobs: 1 or 0'),
-  condition('limit_reached', 'QUEUE_LIMIT_REACHED', 'Whether jobs wait because of queues.unfinished or queues.leases: 1 or 0'),
+  condition(
+    'limit_reached',
+    'QUEUE_LIMIT_REACHED',
+    'Whether jobs wait because of queues.unfinished, queues.leases or queues.dedupe_ids: 1 or 0',
+  ),
 ]
+
+const DEDUPE_IDS: Family<{ readonly group: string; readonly topic: string; readonly count: number }> = {
+  name: 'tidemark_queue_dedupe_ids',
+  help: 'Deduplication values that a queue remembers, for all its partitions',
+  read: ({ count }) => count,
+}
 
 function total(name: string, field: keyof QueueTotals, help: string): Family<QueueDescription> {
   return { name: `tidemark_queue_${name}_total`, help, type: 'counter', read: ({ totals }) => totals[field] }
@@ -70,8 +92,20 @@ export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): 
       Math.max(0, queues.length - max),
     ),
     ...familyLines(FAMILIES, described, groupLabels),
+    ...dedupeLines(broker, isShown, max),
   ]
   return `${lines.join('\n')}\n`
+}
+
+/** One series for each of the `max` queues that remember the most values. */
+function dedupeLines({ queues, view }: Broker, isShown: TopicFilter, max: number): string[] {
+  const tables = queues.coordinator.states().flatMap(({ state: { queueId, options } }) => {
+    const topic = view.image.topicNamesById.get(queueId.topicId)
+    return options.claimCount > 0 && topic !== undefined && isShown(topic)
+      ? [{ group: queueId.group, topic, count: options.claimCount }]
+      : []
+  })
+  return familyLines([DEDUPE_IDS], tables.sort((a, b) => b.count - a.count).slice(0, max), ({ group, topic }) => ({ group, topic }))
 }
 
 /** Selects at most `max` queues. Prefers those that an alert could fire for. */
@@ -85,6 +119,7 @@ function selectQueues(broker: Broker, queues: readonly PartitionSummary[], max: 
     (queue) => Number(hasWarning(queue, 'QUEUE_RETENTION_RISK')),
     (queue) => (hasWarning(queue, 'QUEUE_JOBS_EXPIRED') ? queue.totals.lastExpiredMs : 0),
     (queue) => Number(hasWarning(queue, 'QUEUE_LIMIT_REACHED')),
+    (queue) => Number(hasWarning(queue, 'QUEUE_JOBS_BLOCKED')),
     ({ group }, backlog) => (groupConfigOf(image, group).paused ? 0 : backlog),
   ])
 }

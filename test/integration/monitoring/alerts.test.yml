@@ -432,6 +432,29 @@ tests:
               summary: Jobs of billing in orders are waiting because of a queue limit.
               runbook_url: docs/troubleshooting.md#queue-limit-reached
 
+  - name: a running and a paused queue have stalled dependencies
+    interval: 1m
+    input_series:
+      - series: 'tidemark_queue_dependencies_stalled{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_queue_paused{cluster="a", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 0x20
+      - series: 'tidemark_queue_dependencies_stalled{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_queue_paused{cluster="b", instance="n1", group="billing", topic="orders", partition="0"}'
+        values: 1x20
+      - series: 'tidemark_queue_dependencies_stalled{cluster="a", instance="n1", group="idle", topic="orders", partition="0"}'
+        values: 0x20
+    alert_rule_test:
+      - { alertname: TidemarkQueueJobsBlocked, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkQueueJobsBlocked
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, group: billing, topic: orders }
+            exp_annotations:
+              summary: Jobs of billing in orders are blocked by their dependencies.
+              runbook_url: docs/troubleshooting.md#jobs-blocked-by-dependencies
+
   - name: retention threatens a paused queue
     interval: 1m
     input_series:

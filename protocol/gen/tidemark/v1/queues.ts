@@ -258,7 +258,7 @@ export interface QueueDescription {
   error:
     | ErrorDetail
     | undefined;
-  /** Jobs that can be delivered, or are blocked by an earlier job with the same key. */
+  /** Jobs that can be delivered, or are waiting for dependencies or an earlier job with the same key. */
   ready: number;
   /** Jobs that are waiting for a retry. */
   delayed: number;
@@ -300,13 +300,19 @@ export interface QueueDescription {
   unchecked: number;
   /** Jobs that were cancelled. */
   cancelled: number;
+  /** The part of `ready` that the queue has read, and that is waiting for dependencies. */
+  blocked: number;
+  /** The total of jobs that did not run because an earlier job had the same dedupe value. */
+  duplicates: number;
+  /** The total of overdue jobs that were dropped without a dead letter. */
+  overdue: number;
 }
 
 /** A condition of a queue that needs an operator's attention. */
 export interface QueueWarning {
   /**
    * QUEUE_RETENTION_RISK, QUEUE_JOBS_EXPIRED, QUEUE_LIMIT_REACHED, QUEUE_ORDERING_MISMATCH, QUEUE_DEAD_LETTERS_BLOCKED,
-   * QUEUE_RESULTS_BLOCKED, QUEUE_RATE_LIMITED or QUEUE_WITHOUT_WORKERS.
+   * QUEUE_RESULTS_BLOCKED, QUEUE_JOBS_BLOCKED, QUEUE_RATE_LIMITED or QUEUE_WITHOUT_WORKERS.
    */
   code: string;
   /** A human-readable message that names the group and the partition, and describes the remedy. */
@@ -1793,6 +1799,9 @@ function createBaseQueueDescription(): QueueDescription {
     filter: [],
     unchecked: 0,
     cancelled: 0,
+    blocked: 0,
+    duplicates: 0,
+    overdue: 0,
   };
 }
 
@@ -1872,6 +1881,15 @@ export const QueueDescription: MessageFns<QueueDescription> = {
     }
     if (message.cancelled !== 0) {
       writer.uint32(200).uint64(message.cancelled);
+    }
+    if (message.blocked !== 0) {
+      writer.uint32(320).uint64(message.blocked);
+    }
+    if (message.duplicates !== 0) {
+      writer.uint32(328).uint64(message.duplicates);
+    }
+    if (message.overdue !== 0) {
+      writer.uint32(336).uint64(message.overdue);
     }
     return writer;
   },
@@ -2089,6 +2107,30 @@ export const QueueDescription: MessageFns<QueueDescription> = {
             message.cancelled = longToNumber(reader.uint64());
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.blocked = longToNumber(reader.uint64());
+            continue;
+          }
+          case 41: {
+            if (tag !== 328) {
+              break;
+            }
+
+            message.duplicates = longToNumber(reader.uint64());
+            continue;
+          }
+          case 42: {
+            if (tag !== 336) {
+              break;
+            }
+
+            message.overdue = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2133,6 +2175,9 @@ export const QueueDescription: MessageFns<QueueDescription> = {
     message.filter = object.filter?.map((e) => e) || [];
     message.unchecked = object.unchecked ?? 0;
     message.cancelled = object.cancelled ?? 0;
+    message.blocked = object.blocked ?? 0;
+    message.duplicates = object.duplicates ?? 0;
+    message.overdue = object.overdue ?? 0;
     return message;
   },
 };
