@@ -163,6 +163,8 @@ export function backlogFinding(queue: Queue, nowMs: number): Finding | undefined
   if (ready + delayed === 0 || isDeadLetterTopic(topic)) return undefined
   const backlog = `${count(ready)} ready, ${count(delayed)} delayed, ${count(leased)} in flight`
   if (isPaused) return { tone: 'idle', state: 'paused', text: backlog }
+  // Jobs that wait for dependencies have their own warning.
+  if (ready + delayed === queue.blocked) return undefined
   const idleMs = Math.min(oldestAgeMs, nowMs - Math.max(lastCompletedMs, lastDeadLetterMs))
   return idleMs < STALLED_MS ? undefined : { tone: 'warn', state: 'stalled', text: `no job has finished for ${span(idleMs)}; ${backlog}` }
 }

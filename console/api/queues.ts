@@ -27,6 +27,10 @@ export interface Queue {
   /** The part of `ready` that has not been tested against the queue's filter yet. */
   readonly unchecked: number
   readonly cancelled: number
+  /** The part of `ready` that is waiting for dependencies. */
+  readonly blocked: number
+  readonly duplicates: number
+  readonly overdue: number
   readonly oldestAgeMs: number
   /** When a job was last completed, in milliseconds since 1970. 0 if none has been. */
   readonly lastCompletedMs: number
@@ -80,6 +84,9 @@ export function sumOf(partitions: readonly QueuePartition[]): Queue {
     superseded: sum('superseded'),
     unchecked: sum('unchecked'),
     cancelled: sum('cancelled'),
+    blocked: sum('blocked'),
+    duplicates: sum('duplicates'),
+    overdue: sum('overdue'),
     oldestAgeMs: max('oldestAgeMs'),
     lastCompletedMs: max('lastCompletedMs'),
     lastDeadLetterMs: max('lastDeadLetterMs'),

@@ -1,23 +1,21 @@
-/** One job of a queue: its state, its progress or result, and a button that cancels it. */
-import { useState } from 'preact/hooks'
+/** One job of a queue: its state, its dependencies, its progress or result, and a button that cancels it. */
+import { useLayoutEffect, useState } from 'preact/hooks'
 import type { JobStatus } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import { bytesFrom } from '../api/base64.ts'
 import { call, type Json } from '../api/call.ts'
+import { type JobPlace, placeOfJob } from '../api/job-ids.ts'
 import type { Content } from '../api/records.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { SHOWN_MAX, textOf } from '../parts/content.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { TextField } from '../parts/field.tsx'
-import { numberOf, timeInSeconds } from '../parts/format.ts'
+import { count, numberOf, timeInSeconds } from '../parts/format.ts'
 import { Loading, Problem, State, type Tone } from '../parts/notices.tsx'
-import { type Route, setQuery } from '../parts/route.ts'
+import { go, hrefOf, type Route, setQuery } from '../parts/route.ts'
 
-interface JobName {
-  readonly topic: string
-  readonly group: string
-  readonly partition: string
-  readonly offset: string
-}
+type JobName = JobPlace & ({ readonly id: string } | { readonly offset: string })
+
+const DEPENDENCIES_SHOWN_MAX = 100
 
 interface JobLookupProps {
   readonly name: Pick<JobName, 'topic' | 'group'>
@@ -37,33 +35,49 @@ const STATES: Readonly<Record<string, readonly [tone: Tone, label: string, isFin
   JOB_STATE_FINISHED: ['idle', 'finished', true],
 }
 
-export function JobLookup({ name, route, canCancel }: JobLookupProps) {
-  const shown = { partition: route.query.get('partition') ?? '0', offset: route.query.get('offset') ?? '' }
-  const [typed, setTyped] = useState(shown)
+export function JobLookup({ name, route: { query }, canCancel }: JobLookupProps) {
+  const id = query.get('id') ?? ''
+  const place = placeOfJob(id)
+  const [partition, offset] = [place?.partition ?? query.get('partition') ?? '0', query.get('offset') ?? '']
+  const [typed, setTyped] = useState({ id, partition, offset })
+  useLayoutEffect(() => setTyped({ id, partition, offset }), [id, partition, offset])
   const submit = (event: Event): void => {
     event.preventDefault()
-    setQuery({ partition: typed.partition.trim(), offset: typed.offset.trim() })
+    if (typed.id.trim() !== '') go(hrefOfJob(typed.id.trim(), name))
+    else setQuery({ id: undefined, partition: typed.partition.trim(), offset: typed.offset.trim() })
   }
-  const isValid = /^\d{1,9}$/.test(shown.partition) && /^\d{1,15}$/.test(shown.offset)
+  const isPosition = id === '' && /^\d{1,9}$/.test(partition) && /^\d{1,15}$/.test(offset)
+  const job = isPosition ? { ...name, partition, offset } : place && { ...name, partition, id }
   return (
     <>
       <form class="bar lookup" onSubmit={submit}>
-        <TextField label="Partition" value={typed.partition} onValue={(partition) => setTyped({ ...typed, partition })} />
-        <TextField label="Offset" value={typed.offset} onValue={(offset) => setTyped({ ...typed, offset })} />
+        <TextField label="Job id" value={typed.id} onValue={(text) => setTyped({ ...typed, id: text, offset: '' })} />
+        <TextField label="Partition" value={typed.partition} onValue={(text) => setTyped({ ...typed, id: '', partition: text })} />
+        <TextField label="Offset" value={typed.offset} onValue={(text) => setTyped({ ...typed, id: '', offset: text })} />
         <button type="submit">Show</button>
       </form>
-      {isValid ? (
-        <Job job={{ ...name, ...shown }} canCancel={canCancel} />
+      {job === undefined ? (
+        <p class="hint">
+          {id !== '' && 'This is not a job id. '}Enter the id of the job, or the partition and the offset of its record as whole numbers.
+        </p>
       ) : (
-        <p class="hint">Enter the partition and the offset of the job's record, as whole numbers.</p>
+        <Job job={job} canCancel={canCancel} />
       )}
     </>
   )
 }
 
+/** The page of a job, in the queue that its id names. */
+function hrefOfJob(id: string, current: JobLookupProps['name']): string {
+  const { topic, group } = placeOfJob(id) ?? current
+  return hrefOf(['queues', topic, group], { tab: 'job', id })
+}
+
 function Job({ job, canCancel }: { readonly job: JobName; readonly canCancel: boolean }) {
-  const { offset, ...queue } = job
-  const load = async (signal: AbortSignal) => (await call('Jobs', 'describeJobs', { ...queue, offsets: [offset] }, { signal })).jobs[0]
+  const { topic, group, partition } = job
+  const selection = 'id' in job ? { byId: { ids: [job.id] } } : { offsets: [job.offset] }
+  const request = { topic, group, partition, ...selection, listsDependencies: true }
+  const load = async (signal: AbortSignal) => (await call('Jobs', 'describeJobs', request, { signal })).jobs[0]
   const { value, error, reload } = useLoaded(load, [job], 1000)
   const [isCancelling, setCancelling] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
@@ -88,10 +102,16 @@ function Job({ job, canCancel }: { readonly job: JobName; readonly canCancel: bo
           </button>
         )}
       </div>
-      <JobFacts status={value} />
+      <JobFacts job={job} status={value} />
       {value.result !== undefined && <Result base64={value.result} />}
       {isCancelling && (
-        <Dialog title={`Cancel job ${offset}`} action="Cancel job" onAction={cancel} onClose={() => setCancelling(false)} isDangerous>
+        <Dialog
+          title={'id' in job ? 'Cancel this job' : `Cancel job ${job.offset}`}
+          action="Cancel job"
+          onAction={cancel}
+          onClose={() => setCancelling(false)}
+          isDangerous
+        >
           <p>The job will not be delivered again. If it is running, its worker is told to stop. This cannot be undone.</p>
         </Dialog>
       )}
@@ -99,25 +119,49 @@ function Job({ job, canCancel }: { readonly job: JobName; readonly canCancel: bo
   )
 }
 
-function JobFacts({ status: { attempts, progress, finishedMs, reason } }: { readonly status: Json<JobStatus> }) {
+function JobFacts({ job, status }: { readonly job: JobName; readonly status: Json<JobStatus> }) {
+  const { attempts, progress, finishedMs, reason, duplicateOf, waitingFor } = status
   const facts = {
     Attempts: String(attempts),
     Progress: progress,
     Finished: numberOf(finishedMs) > 0 ? timeInSeconds(finishedMs) : '',
     Reason: reason,
+    'Duplicate of': duplicateOf && (
+      <a href={hrefOf(['queues', job.topic, job.group], { tab: 'job', ...duplicateOf })}>
+        partition {duplicateOf.partition}, offset {duplicateOf.offset}
+      </a>
+    ),
+    'Waiting for': waitingFor && <Dependencies job={job} ids={waitingFor.ids} />,
   }
   return (
     <dl class="facts">
       {Object.entries(facts).map(
-        ([name, text]) =>
-          text !== '' && (
+        ([name, fact]) =>
+          fact && (
             <>
               <dt key={name}>{name}</dt>
-              <dd>{text}</dd>
+              <dd>{fact}</dd>
             </>
           ),
       )}
     </dl>
+  )
+}
+
+function Dependencies({ job, ids }: { readonly job: JobName; readonly ids: readonly string[] }) {
+  return (
+    <>
+      {ids.slice(0, DEPENDENCIES_SHOWN_MAX).map((id) => (
+        <div key={id}>
+          <a href={hrefOfJob(id, job)}>{id}</a>
+        </div>
+      ))}
+      {ids.length > DEPENDENCIES_SHOWN_MAX && (
+        <p class="hint">
+          And {count(ids.length - DEPENDENCIES_SHOWN_MAX)} more. <code>tidemark queue status</code> lists all of them.
+        </p>
+      )}
+    </>
   )
 }
 

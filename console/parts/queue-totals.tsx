@@ -20,6 +20,9 @@ export function QueueTotals({ queue }: { readonly queue: Queue }) {
         {unchecked > 0 && <Figure label="Ready, not yet filtered">{count(unchecked)}</Figure>}
         {superseded > 0 && <Figure label="Superseded">{count(superseded)}</Figure>}
         {queue.cancelled > 0 && <Figure label="Cancelled">{count(queue.cancelled)}</Figure>}
+        {queue.blocked > 0 && <Figure label="Waiting for dependencies">{count(queue.blocked)}</Figure>}
+        {queue.duplicates > 0 && <Figure label="Duplicates">{count(queue.duplicates)}</Figure>}
+        {queue.overdue > 0 && <Figure label="Dropped as overdue">{count(queue.overdue)}</Figure>}
         <Figure label="Last completed">{lastCompletedMs === 0 ? 'never' : timeInSeconds(lastCompletedMs)}</Figure>
       </dl>
       {warnings.length > 0 && (

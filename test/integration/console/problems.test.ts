@@ -54,6 +54,7 @@ describe('queues', () => {
       queue({ ready: 3, oldestAgeMs: STALLED_MS - 1 }),
       queue({ leased: 1, oldestAgeMs: 2 * STALLED_MS }),
       queue({ ...OLD_BACKLOG, topic: 'orders.mail.dead' }),
+      queue({ ...OLD_BACKLOG, blocked: 3 }),
       queue({ paused: true }),
     ]
     expect(lines({ queues: healthy })).toEqual([])
