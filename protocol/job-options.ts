@@ -5,7 +5,8 @@ import { utf8Bytes } from './buffers.ts'
 import { DELAY_MAX_MS, type DueTime, dueTimeOf } from './delays.ts'
 import { TidemarkError } from './errors.ts'
 import { DEDUPE_BYTES_MAX, DEPENDENCIES_MAX, type JobHeaders, withJobHeaders } from './job-headers.ts'
-import { newToken, parseJobId, timeOfToken } from './job-ids.ts'
+import { isTimedToken, newToken, parseJobId, timeOfToken } from './job-ids.ts'
+import { partitionForKey } from './partitioner.ts'
 import { isoOf, parseTime, type Time } from './times.ts'
 import { type Duration, parseDuration } from './units.ts'
 
@@ -88,6 +89,27 @@ export function planJob(
   const due = dueMs === undefined ? undefined : { atMs: Math.ceil(dueMs), delayMs: undefined }
   const token = newToken(random, isTransactional ? 'transactional' : due ? 'delayed' : 'immediate', due?.atMs ?? record.timestampMs)
   return { token, due, headers: withJobHeaders(record.headers, topic, token, job) }
+}
+
+interface Partitioning {
+  readonly partitioner: Parameters<typeof partitionForKey>[0]
+  readonly count: number
+  readonly random: Random
+}
+
+/**
+ * The partition of a planned job, or undefined if the writer chooses it as for any record. The id of a delayed or transactional job includes
+ * its partition, so that must be known in advance. Without a key, `dedupe` selects the partition.
+ */
+export function partitionOfJob(
+  { key, partition }: { readonly key: Buffer | null; readonly partition: number | undefined },
+  { dedupe }: CheckedJob,
+  token: string,
+  { partitioner, count, random }: Partitioning,
+): number | undefined {
+  if (partition !== undefined || !(isTimedToken(token) || (key === null && dedupe !== undefined))) return partition
+  const hashed = key ?? dedupe
+  return hashed === undefined ? Math.floor(random.float() * count) : partitionForKey(partitioner, hashed, count)
 }
 
 function expiryOf(expires: Duration | Date, nowMs: number): number {

@@ -203,6 +203,7 @@ export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'GET /topics/{topic}/records': [topic('read')],
   'POST /topics/{topic}/records': [topic('write')],
   'POST /transactions': [topic('write')],
+  'POST /queues/{topic}/add': [topic('write')],
   'POST /queues/{topic}/receive': WORK,
   'POST /queues/{topic}/ack': WORK,
   'POST /queues/{topic}/retry': WORK,

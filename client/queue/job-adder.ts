@@ -4,8 +4,7 @@ import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { DEPENDENCIES_MAX } from '../../protocol/job-headers.ts'
 import { formatJobId, queueOfId } from '../../protocol/job-ids.ts'
-import { type CheckedJob, checkJobOptions, type PreparedJobs, planJob } from '../../protocol/job-options.ts'
-import { partitionForKey } from '../../protocol/partitioner.ts'
+import { type CheckedJob, checkJobOptions, type PreparedJobs, partitionOfJob, planJob } from '../../protocol/job-options.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -187,12 +186,7 @@ export class JobAdder {
     const { key, value } = record
     const isTransactional = unwritten !== undefined
     const { token, headers, due } = planJob(job, record, { topic: info.name, random, prepared, isTransactional })
-    let { partition } = record
-    // The id of a delayed or transactional job includes its partition, so the producer cannot choose that.
-    if (partition === undefined && (isTransactional || due !== undefined || (key === null && job.dedupe !== undefined))) {
-      const [hashed, count] = [key ?? job.dedupe, info.partitions.length]
-      partition = hashed === undefined ? Math.floor(random.float() * count) : partitionForKey(info.partitioner, hashed, count)
-    }
+    const partition = partitionOfJob(record, job, token, { partitioner: info.partitioner, count: info.partitions.length, random })
     return { token, record: { ...record, headers, partition, due, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers) } }
   }
 }

@@ -35,6 +35,7 @@ const TOPIC = '{topic}'
 export const ROUTES: readonly Route[] = [
   { method: 'GET', path: '/topics/{topic}/records', handle: readRecords },
   { method: 'POST', path: '/topics/{topic}/records', handle: writeRecords },
+  { method: 'POST', path: '/queues/{topic}/add', handle: async (...request) => (await import('./job-writes.ts')).addJobs(...request) },
   { method: 'POST', path: '/queues/{topic}/receive', handle: receive },
   { method: 'POST', path: '/queues/{topic}/ack', handle: settle('ack') },
   { method: 'POST', path: '/queues/{topic}/retry', handle: settle('retry') },

@@ -1,5 +1,6 @@
-/** `/queues/TOPIC/status`, `result` and `cancel`: requests about one job, which is identified by its group, partition and offset. */
+/** `/queues/TOPIC/status`, `result` and `cancel`: requests about one job, which is identified by its id, or by its group, partition and offset. */
 import { isUtf8 } from 'node:buffer'
+import { parseJobId } from '../../../protocol/job-ids.ts'
 import { missingResultError } from '../../../protocol/job-states.ts'
 import { isJson } from '../../../protocol/json-check.ts'
 import { compactJson } from '../../../protocol/json-source.ts'
@@ -18,7 +19,7 @@ import { numberOf, queryOf } from './query.ts'
 import { bodyOf } from './queue-jobs.ts'
 import type { BodyExchange } from './request-body.ts'
 
-const JOB_FIELDS = ['group', 'partition', 'offset'] as const
+const JOB_FIELDS = ['id', 'group', 'partition', 'offset'] as const
 
 export function status(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   return withStatus(exchange, broker, context, topic, (job) => replyStatus(exchange, 200, job))
@@ -49,36 +50,44 @@ async function withStatus(
   respond: (job: JobStatus, missingResult: Error | undefined) => void,
 ): Promise<void> {
   const query = queryOf(exchange.request, [...JOB_FIELDS, 'wait'])
-  const { offset, ...queue } = jobOf(topic, query)
+  const { id, offset, ...queue } = jobOf(topic, query)
+  const selection = id === undefined ? { offsets: [offset] } : { offsets: [], byId: { ids: [id] } }
   const maxWaitMs = durationOf(query.wait ?? 0, 'wait')
   await broker.lazyQueues.load()
   await runLongRequest(broker, context, describePermissions(queue), async (caller) => {
-    const [job] = (await describeJobs(caller, broker, { ...queue, offsets: [offset], maxWaitMs, finishedOnly: false })) as [JobStatus]
+    const request = { ...queue, ...selection, maxWaitMs, finishedOnly: false, listsDependencies: true }
+    const [job] = (await describeJobs(caller, broker, request)) as [JobStatus]
     throwIfRevoked(caller.signal)
-    const error = missingResultError({ ...queue, offset }, job)
+    const error = missingResultError(id ?? { ...queue, offset }, job)
     if (error?.code === 'UNKNOWN_JOB') throw error
     respond(job, error)
   })
 }
 
 function jobOf(topic: string, fields: Partial<Record<(typeof JOB_FIELDS)[number], unknown>>): CancelJobRequest {
-  const { group } = fields
+  const { id, group } = fields
+  if (id !== undefined) {
+    const job = parseJobId(id)
+    if ((group ?? fields.partition ?? fields.offset) !== undefined) throw invalidRequest('send either id, or group, partition and offset')
+    if (job.topic !== topic) throw invalidRequest(`the job belongs to topic ${job.topic}, but the path names ${topic}`)
+    return { topic, group: job.group, partition: job.partition, offset: 0, id: id as string }
+  }
   const numberIn = (name: 'partition' | 'offset', max: number): number | undefined => {
     const given = fields[name]
     return numberOf(given === undefined || typeof given === 'string' ? given : JSON.stringify(given), name, 0, max)
   }
   const [partition, offset] = [numberIn('partition', 2 ** 31 - 1), numberIn('offset', Number.MAX_SAFE_INTEGER)]
   if (typeof group !== 'string' || partition === undefined || offset === undefined)
-    throw invalidRequest("group, partition and offset are required: the response to writing the job's record has the last two")
+    throw invalidRequest("id, or else group, partition and offset are required: the response to writing the job's record has the last two")
   return { topic, group, partition, offset }
 }
 
 /** Progress and result are embedded as source text, so that their numbers are not rounded. */
 function replyStatus(exchange: Exchange, httpStatus: number, job: JobStatus): void {
-  const { state, attempts, progress, result, reason, finishedMs, warning } = job
-  const members = [
-    JSON.stringify({ state, attempts, reason: reason || undefined, finishedAt: finishedMs || undefined, warning }).slice(1, -1),
-  ]
+  const { state, attempts, progress, result, reason, finishedMs, warning, waitingFor } = job
+  const duplicateOf = job.duplicateOf && { partition: job.duplicateOf.partition, offset: job.duplicateOf.offset }
+  const fields = { state, attempts, reason: reason || undefined, finishedAt: finishedMs || undefined, warning, waitingFor, duplicateOf }
+  const members = [JSON.stringify(fields).slice(1, -1)]
   if (progress !== '') members.push(`"progress":${compactJson(progress)}`)
   if (result !== null) members.push(resultMember(result))
   reply(exchange, httpStatus, 'application/json', `{${members.join(',')}}\n`)

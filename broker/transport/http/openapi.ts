@@ -6,6 +6,7 @@
  */
 import type { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { ERRORS } from '../../../protocol/errors.ts'
+import { DEPENDENCIES_MAX } from '../../../protocol/job-headers.ts'
 import { JOB_STATE_NAMES } from '../../../protocol/job-states.ts'
 import { type CallSchema, type JsonSchema, schemasOf } from '../../../protocol/json-schema.ts'
 import { PER_KEY_MAX } from '../../../protocol/queue-policy.ts'
@@ -44,9 +45,29 @@ const PLACEMENT = {
   timestamp: described({ type: ['integer', 'string'] }, 'Milliseconds since 1970, or a date. Default: now.'),
 }
 
+const DELAY = {
+  delay: described({ type: ['number', 'string'] }, 'Writes the record after this delay: milliseconds, or a duration such as "15m".'),
+  deliverAt: described({ type: ['number', 'string'] }, 'Writes the record at this time: milliseconds since 1970, or a date.'),
+}
+
+const NEW_JOB = {
+  ...CONTENT,
+  partition: PLACEMENT.partition,
+  ...DELAY,
+  dedupe: described(text, "Jobs with the same value run once within the topic's jobs.dedupe.window.ms."),
+  expires: described(duration, 'The job fails unless it starts within this duration, or by this date. A number is a duration.'),
+  after: described({ ...list(text), maxItems: DEPENDENCIES_MAX }, 'The ids of the jobs that must complete first.'),
+  ifDependencyFails: { type: 'string', enum: ['fail', 'run'] },
+}
+
 const RESULT = { result: anything, resultBase64: described(text, 'The result in base64, if it is not UTF-8.') }
 
-const JOB = { group: text, partition: nonNegativeInteger, offset: nonNegativeInteger }
+const JOB = {
+  id: described(text, 'Replaces group, partition and offset.'),
+  group: text,
+  partition: nonNegativeInteger,
+  offset: nonNegativeInteger,
+}
 const JOB_QUERY = { ...JOB, wait: described(text, 'How long to wait for the job to finish, such as 20s.') }
 
 const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
@@ -58,6 +79,11 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       ...RESULT,
       reason: described(text, 'Why a finished job has no result.'),
       finishedAt: described(nonNegativeInteger, 'Milliseconds since 1970.'),
+      waitingFor: described(list(text), 'The ids of the unfinished dependencies of a waiting job.'),
+      duplicateOf: described(
+        object({ partition: nonNegativeInteger, offset: nonNegativeInteger }),
+        'The first job with the same dedupe value, which the other fields describe.',
+      ),
       warning: described(text, 'Present if the group has no workers on the topic, so that its name may be mistyped.'),
     },
     ['state', 'attempts'],
@@ -66,11 +92,11 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
     {
       ...CONTENT,
       ...PLACEMENT,
-      delay: described({ type: ['number', 'string'] }, 'Writes the record after this delay: milliseconds, or a duration such as "15m".'),
-      deliverAt: described({ type: ['number', 'string'] }, 'Writes the record at this time: milliseconds since 1970, or a date.'),
+      ...DELAY,
     },
     [],
   ),
+  NewJob: object(NEW_JOB, []),
   TransactionRecord: object({ topic: text, ...CONTENT, ...PLACEMENT }, ['topic']),
   StoredRecord: object(
     {
@@ -96,6 +122,8 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       timestamp: nonNegativeInteger,
       attempt: nonNegativeInteger,
       leaseMs: nonNegativeInteger,
+      id: described(text, 'Present if the job was submitted with add.'),
+      after: described(list(text), 'The ids of its dependencies, if it has any.'),
       ...CONTENT,
     },
     ['receipt', 'partition', 'offset', 'timestamp', 'attempt', 'leaseMs', 'headers'],
@@ -219,6 +247,13 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
       ),
     ),
   },
+  'POST /queues/{topic}/add': {
+    summary: 'Adds one job or a list of jobs. Responds with their ids when they are durable.',
+    tag: 'Jobs',
+    headers: traceHeaders,
+    request: json({ anyOf: [object({ group: text, jobs: list(ref('NewJob')) }), object({ group: text, ...NEW_JOB }, ['group'])] }),
+    response: json({ anyOf: [object({ jobs: list(object({ id: text })) }), object({ id: text })] }),
+  },
   'POST /queues/{topic}/receive': {
     summary: 'Leases jobs. No other worker of the group receives them until their leases end.',
     tag: 'Jobs',
@@ -297,7 +332,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /queues/{topic}/cancel': {
     summary: 'Cancels a job unless it has finished, and returns its state.',
     tag: 'Jobs',
-    request: json(object(JOB)),
+    request: json(object(JOB, [])),
     response: json(ref('JobStatus')),
   },
   'POST /transactions': {

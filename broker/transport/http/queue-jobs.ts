@@ -2,6 +2,8 @@
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { ORDERINGS, parseLimits, policyOf } from '../../../protocol/queue-policy.ts'
+import { parseJobHeaders } from '../../../protocol/job-headers.ts'
+import { formatJobId } from '../../../protocol/job-ids.ts'
 import { RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
 import { compactJson, memberSources } from '../../../protocol/json-source.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -67,7 +69,17 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
 function textOf(worker: Worker, { partition, attempt, leaseMs, record }: ReceivedJob): Text {
   const { offset, timestampMs: timestamp } = record
   const receipt = encodeReceipt({ ...worker, partition, offset, attempt })
-  return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs }, record)
+  return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs, ...optionFieldsOf(worker, partition, record) }, record)
+}
+
+function optionFieldsOf({ topic, group }: Worker, partition: number, { offset, headers }: ReceivedJob['record']): JsonObject {
+  try {
+    const { token, after } = parseJobHeaders(headers, topic) ?? {}
+    return { id: token && formatJobId({ topic, group, partition, token, offset }), after: after?.length ? after : undefined }
+  } catch {
+    // Only a leader of an earlier version delivers a job with malformed options.
+    return {}
+  }
 }
 
 /** Returns the route handler that acknowledges, retries or rejects jobs, or extends their leases, depending on `kind`. */
@@ -160,7 +172,7 @@ function outcomeOf(kind: SettlementKind, { json, source }: ParsedBody): Settleme
   }
 }
 
-interface ParsedBody extends ParsedJson {
+export interface ParsedBody extends ParsedJson {
   readonly json: JsonObject
 }
 
@@ -169,16 +181,20 @@ export async function bodyOf(exchange: BodyExchange, known: readonly string[]): 
   return withoutNulls((await parseBody(exchange, known, BODY_BYTES_MAX)).json)
 }
 
-async function parseBody(exchange: BodyExchange, known: readonly string[], bytesMax: number): Promise<ParsedBody> {
+export async function parseBody(exchange: BodyExchange, known: readonly string[], bytesMax: number): Promise<ParsedBody> {
   const { request } = exchange
   checkNotInQuery(request, known)
   if (contentType(request) !== 'application/json') throw unsupportedContentType(request)
   const { json: body, source } = parseJsonWithSource(await exchange.body.read(bytesMax))
   if (!isObject(body)) throw invalidRequest('the body must be a JSON object')
+  checkFields(body, known)
+  return { json: body, source }
+}
+
+export function checkFields(body: JsonObject, known: readonly string[]): void {
   const unknown = Object.keys(body).find((name) => !known.includes(name))
   if (unknown !== undefined)
     throw invalidRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected one of ${known.join(', ')}`)
-  return { json: body, source }
 }
 
 function countOf(body: JsonObject, name: string): number | undefined {

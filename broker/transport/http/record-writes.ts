@@ -35,11 +35,7 @@ export async function writeRecords(exchange: BodyExchange, broker: Broker, conte
   const { request } = exchange
   const type = contentType(request)
   if (type !== 'application/json' && !NDJSON.test(type)) throw unsupportedContentType(request, 'application/json or application/x-ndjson')
-  const writer = (caller: RequestContext): Promise<TopicWriter> =>
-    TopicWriter.open(caller, broker, topic, async (metadata, records) => {
-      const { writeDelayed } = await import('../../schedules/operations/delayed-writes.ts')
-      return writeDelayed(caller, broker, metadata, records)
-    })
+  const writer = (caller: RequestContext): Promise<TopicWriter> => openWriter(caller, broker, topic)
   const expectedOffset = expectedOffsetOf(request.headers['if-match'])
   if (type === 'application/json') await writeBody(exchange, broker, await writer(context), expectedOffset)
   else if (expectedOffset !== undefined)
@@ -50,6 +46,13 @@ export async function writeRecords(exchange: BodyExchange, broker: Broker, conte
     )
 }
 
+export function openWriter(context: RequestContext, broker: Broker, topic: string): Promise<TopicWriter> {
+  return TopicWriter.open(context, broker, topic, async (metadata, records) => {
+    const { writeDelayed } = await import('../../schedules/operations/delayed-writes.ts')
+    return writeDelayed(context, broker, metadata, records)
+  })
+}
+
 /** Writes the records of a JSON body and responds. All records are validated before any is written. */
 async function writeBody(exchange: BodyExchange, broker: Broker, writer: TopicWriter, expectedOffset: number | undefined): Promise<void> {
   const { records, isOne, refusal } = await readRecords(exchange, broker, writer)
@@ -58,8 +61,22 @@ async function writeBody(exchange: BodyExchange, broker: Broker, writer: TopicWr
     return
   }
   const results = await writer.write(records, { retryMs: broker.router.failoverMs, expectedOffset })
+  replyWritten(exchange, results, isOne ? undefined : 'records', ({ partition, offset, deliverAtMs }) =>
+    deliverAtMs === undefined ? { partition, offset } : { deliverAt: deliverAtMs },
+  )
+}
+
+/** Responds with the results of a write. `listName` is the field that lists them, or undefined if the request had a single record. */
+export function replyWritten(
+  exchange: BodyExchange,
+  results: readonly WrittenRecord[],
+  listName: string | undefined,
+  successOf: (written: WrittenRecord, index: number) => object,
+): void {
   const { index, error } = reportedFailure(results) ?? {}
-  const body = isOne ? resultBody(results[0] as WrittenRecord) : { records: results.map(resultBody) }
+  const entries = results.map((one, at) => (one.error ? { partition: one.partition, error: errorBody(one.error) } : successOf(one, at)))
+  const isOne = listName === undefined
+  const body = isOne ? (entries[0] as object) : { [listName]: entries }
   if (error === undefined) replyJson(exchange, 200, body)
   else if (isOne) replyError(exchange, error, error.outcome === 'indeterminate' ? {} : { written: 0 })
   else replyError(exchange, error, { index, written: countOf(results), ...body })
@@ -99,11 +116,6 @@ async function readRecords({ request, body }: BodyExchange, { runtime }: Broker,
 function reportedFailure(results: readonly WrittenRecord[]): { readonly index: number; readonly error: TidemarkError } | undefined {
   const failures = results.flatMap(({ error }, index) => (error === undefined ? [] : [{ index, error }]))
   return failures.find(({ error }) => error.outcome === 'indeterminate') ?? failures[0]
-}
-
-function resultBody({ partition, offset, deliverAtMs, error }: WrittenRecord): object {
-  if (deliverAtMs !== undefined) return { deliverAt: deliverAtMs }
-  return error === undefined ? { partition, offset } : { partition, error: errorBody(error) }
 }
 
 function countOf(results: readonly WrittenRecord[]): number {

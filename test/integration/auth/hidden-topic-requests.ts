@@ -137,6 +137,7 @@ export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Tar
 export function httpRequest(method: string, path: string, { topic = 'orders', group }: Target): [string, RequestInit] {
   const url = path.replace('{topic}', topic)
   if (method === 'GET' && path.startsWith('/queues/')) return [`${url}?group=${group}&partition=0&offset=0`, {}]
+  if (path.endsWith('/add')) return [url, { method, body: JSON.stringify({ group, value: 'sweep' }) }]
   if (path.endsWith('/cancel')) return [url, { method, body: JSON.stringify({ group, partition: 0, offset: 1e9 }) }]
   if (method === 'GET') return [url.startsWith('/console/') ? `${url}?${new URLSearchParams({ topic, group }).toString()}` : url, {}]
   if (path === '/transactions') return [url, { method, body: JSON.stringify({ records: [{ topic, value: 'sweep' }] }) }]

@@ -306,6 +306,7 @@ describe('S06 a call', () => {
     const settlement = { receipt, ...(path.endsWith('extend') && { lease: '1m' }), ...(path.endsWith('progress') && { progress: 1 }) }
     const bodies: Record<string, object> = {
       records: { value: 1 },
+      add: { group, value: 1 },
       receive: { group },
       cancel: { group, partition: 0, offset: 0 },
       transactions: { records: [{ topic, value: 1 }] },

@@ -1,0 +1,124 @@
+/** `POST /queues/TOPIC/add`: adds one job or a list of jobs, and returns their ids. All are validated before any is written. */
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { formatJobId } from '../../../protocol/job-ids.ts'
+import { type CheckedJob, checkJobOptions, type JobOptions, partitionOfJob, planJob } from '../../../protocol/job-options.ts'
+import { elementSources, memberSources } from '../../../protocol/json-source.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import { prepareJobs } from '../../queues/operations/job-dependencies.ts'
+import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
+import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
+import { replyError } from './exchange.ts'
+import { isObject, type ParsedJson, withoutNulls } from './json.ts'
+import { checkFields, parseBody } from './queue-jobs.ts'
+import { parseRecord, RECORD_FIELDS } from './record-json.ts'
+import { BODY_BYTES_MAX, openWriter, replyWritten } from './record-writes.ts'
+import type { BodyExchange } from './request-body.ts'
+import { requestTraceOf, withRequestTrace } from './request-trace.ts'
+
+/** A job cannot set its timestamp, because the deduplication window is measured between timestamps. */
+const JOB_FIELDS = [
+  ...RECORD_FIELDS.filter((name) => !['timestamp', 'topic', 'offset'].includes(name)),
+  ...['dedupe', 'expires', 'after', 'ifDependencyFails'],
+]
+
+interface ParsedJob {
+  readonly record: NewRecord
+  readonly options: CheckedJob
+}
+
+interface Batch {
+  readonly group: string
+  /** The body is a single job, not a list. */
+  readonly isOne: boolean
+  readonly writer: TopicWriter
+  readonly records: readonly (NewRecord & { readonly token: string })[]
+}
+
+/** The error of a job, with its position if the body is a list. */
+class InvalidJob extends Error {
+  readonly index: number | undefined
+
+  constructor(cause: unknown, index: number | undefined) {
+    super('invalid job', { cause })
+    this.index = index
+  }
+}
+
+export async function addJobs(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  context.access.check('write', 'topic', topic)
+  let batch: Batch
+  try {
+    batch = await readBatch(exchange, broker, context, topic)
+  } catch (error) {
+    if (!(error instanceof InvalidJob)) throw withOutcome(TidemarkError.from(error), 'failed')
+    return replyError(exchange, withOutcome(TidemarkError.from(error.cause), 'failed'), { index: error.index, written: 0 })
+  }
+  const { group, isOne, writer, records } = batch
+  const results = await writer.write(records, { retryMs: broker.router.failoverMs })
+  replyWritten(exchange, results, isOne ? undefined : 'jobs', (written, index) => {
+    const { token, partition = written.partition as number } = records[index] as Batch['records'][number]
+    return { id: formatJobId({ topic, group, partition, token, offset: written.offset }) }
+  })
+}
+
+/** Reads and validates the jobs of the body, checks their dependencies, and builds their records. */
+async function readBatch(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<Batch> {
+  const { clock, random } = broker.runtime
+  const { group, isOne, list } = await readList(exchange)
+  const eachJob = <Job, Result>(all: readonly Job[], step: (job: Job) => Result): Result[] =>
+    all.map((job, index) => {
+      try {
+        return step(job)
+      } catch (error) {
+        throw new InvalidJob(error, isOne ? undefined : index)
+      }
+    })
+  const nowMs = clock.now()
+  const jobs = eachJob(list, (job) => parseJob(job, nowMs))
+  const writer = await openWriter(context, broker, topic)
+  await broker.lazyQueues.load()
+  await broker.catchUp.ensurePartitions(
+    topic,
+    jobs.map(({ record }) => record),
+  )
+  const dependencies = [...new Set(jobs.flatMap(({ options }) => options.after))]
+  const delayMs = jobs.reduce((longest, { options: { due } }) => Math.max(longest, Math.ceil((due?.atMs ?? 0) - nowMs)), 0)
+  const prepared = await prepareJobs(context, broker, { topic, group, dependencies, unwritten: [], delayMs })
+  const trace = requestTraceOf(exchange.request)
+  const records = eachJob(jobs, ({ record: given, options }) => {
+    const { token, headers, due } = planJob(options, given, { topic, random, prepared })
+    const partition = partitionOfJob(given, options, token, {
+      partitioner: writer.config.partitioner,
+      count: prepared.partitionCount,
+      random,
+    })
+    const record = withRequestTrace({ ...given, headers, partition, due }, trace, writer)
+    const refusal = writer.refusalOf(due === undefined ? record : { ...record, headers: headersWhenMoved(record) })
+    if (refusal !== undefined) throw refusal
+    return { ...record, token }
+  })
+  return { group, isOne, writer, records }
+}
+
+async function readList(exchange: BodyExchange): Promise<Pick<Batch, 'group' | 'isOne'> & { readonly list: readonly ParsedJson[] }> {
+  const { json, source } = await parseBody(exchange, ['group', 'jobs', ...JOB_FIELDS], BODY_BYTES_MAX)
+  const { group, jobs = null, ...fields } = json
+  if (typeof group !== 'string')
+    throw invalidRequest('group is required, as in {"group": "mailers"}: an id names a job in the queue of one group')
+  if (jobs === null) return { group, isOne: true, list: [{ json: fields, source }] }
+  if (!Array.isArray(jobs)) throw invalidRequest('jobs must be an array')
+  const [misplaced] = Object.keys(withoutNulls(fields))
+  if (misplaced !== undefined) throw invalidRequest(`"${misplaced}" is not allowed beside "jobs": set it in each job`)
+  const sources = elementSources(memberSources(source).get('jobs') as string)
+  return { group, isOne: false, list: sources.map((element, at) => ({ json: jobs[at], source: element })) }
+}
+
+function parseJob({ json, source }: ParsedJson, nowMs: number): ParsedJob {
+  if (!isObject(json)) throw invalidRequest('a job must be an object such as {"value": {"file": "a.mov"}}')
+  checkFields(json, JOB_FIELDS)
+  if (!['string', 'number'].includes(typeof (json.expires ?? 0))) throw invalidRequest('expires must be a duration such as "1h", or a date')
+  const recordFields = Object.fromEntries(Object.entries(json).filter(([name]) => RECORD_FIELDS.includes(name)))
+  return { record: parseRecord({ json: recordFields, source }, nowMs), options: checkJobOptions(withoutNulls(json) as JobOptions, nowMs) }
+}
