@@ -8,6 +8,7 @@ import { roughly } from '../groups/group.ts'
 import { note, printRows, type Row, write } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { describeExisting, describeOrNote, noQueueMessage } from './missing-queue.ts'
+import { addQueueAdd } from './queue-add.ts'
 import { addQueueDead } from './queue-dead.ts'
 import { addQueueJob } from './queue-job.ts'
 import { addQueueReset } from './queue-reset.ts'
@@ -47,6 +48,7 @@ export function addQueue(program: Command): void {
     .description('discard all waiting jobs; leased jobs are not affected')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
     .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
+  addQueueAdd(queue)
   addQueueJob(queue)
   addQueueReset(queue)
   addQueueWork(queue)
@@ -124,8 +126,11 @@ function countsOf(partitions: readonly QueueDescription[], all: readonly QueueDe
   const sum = (of: (one: QueueDescription) => number): number => partitions.reduce((total, one) => total + of(one), 0)
   const oldestMs = Math.max(0, ...partitions.map((one) => one.oldestMs))
   const isPaused = partitions.some(({ paused }) => paused)
+  const optional = (name: 'blocked' | 'filtered' | 'superseded' | 'duplicates' | 'overdue'): Row =>
+    output !== 'table' || all.some((one) => one[name] > 0) ? { [name]: sum((one) => one[name]) } : {}
   return {
     ready: sum(({ ready }) => ready),
+    ...optional('blocked'),
     delayed: sum(({ delayed }) => delayed),
     leased: sum(({ leased }) => leased),
     dead: sum(({ dead }) => dead),
@@ -134,8 +139,10 @@ function countsOf(partitions: readonly QueueDescription[], all: readonly QueueDe
     failed: sum(({ failed }) => failed),
     [output === 'table' ? 'dead-lettered' : 'deadLettered']: sum(({ deadLettered }) => deadLettered),
     expired: sum(({ expired }) => expired),
-    ...((output !== 'table' || all.some(({ filtered }) => filtered > 0)) && { filtered: sum(({ filtered }) => filtered) }),
-    ...((output !== 'table' || all.some(({ superseded }) => superseded > 0)) && { superseded: sum(({ superseded }) => superseded) }),
+    ...optional('filtered'),
+    ...optional('superseded'),
+    ...optional('duplicates'),
+    ...optional('overdue'),
     ...(output !== 'table' && {
       filter: partitions[0]?.filter,
       unchecked: sum(({ unchecked }) => unchecked),

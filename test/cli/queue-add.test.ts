@@ -1,0 +1,67 @@
+import { expect, it } from 'vitest'
+import { useNode } from './node.ts'
+
+const { cli, json, createTopic, node } = useNode()
+
+async function add(topic: string, args: readonly string[], input?: string | Buffer): Promise<string> {
+  const result = await cli(['queue', 'add', topic, '-g', 'g', ...args], input)
+  expect(result).toMatchObject({ code: 0, stderr: '', stdout: expect.stringMatching(/^j~\S+\n$/) })
+  return result.stdout.trim()
+}
+
+it('queue add prints an id for status, result and cancel; stats counts blocked jobs and duplicates', async () => {
+  await createTopic('clips')
+  const first = await add('clips', ['-f', '-', '-k', 'k', '-H', 'a=b', '--dedupe', 'x', '--expires', '1h'], 'one\r\ntwo')
+  const duplicate = await add('clips', ['again', '--dedupe', 'x'])
+  const tm = await node().connect()
+  const part = await tm.queue(await createTopic('idle'), { group: 'g' }).add('part')
+  const join = await add('clips', ['join', '--after', first, '--after', part, '--if-dependency-fails', 'run'])
+  const stop = new AbortController()
+  const working = tm
+    .queue('clips', { group: 'g', results: 'string' })
+    .work(({ key, value }) => `${String(key)} ${String(value)}`, { signal: stop.signal })
+  expect((await cli(['queue', 'result', duplicate])).stdout).toBe('k one\r\ntwo')
+  expect((await cli(['queue', 'status', duplicate])).stdout).toMatch(/duplicate of +partition 0, offset 0\n/)
+  expect((await cli(['queue', 'status', join])).stdout).toContain(`\nwaiting for\n  ${part}\n`)
+  await expect.poll(() => json('queue', 'stats', 'clips', '-g', 'g')).toMatchObject([{ ready: 1, blocked: 1, duplicates: 1, overdue: 0 }])
+  expect((await cli(['queue', 'list'])).stdout).toMatch(/ready +blocked .* duplicates\n/)
+  expect((await cli(['queue', 'cancel', part])).code).toBe(0)
+  expect((await cli(['queue', 'result', join])).stdout).toBe('null join')
+  const inHours = (hours: number) => new Date(Date.now() + hours * 3_600_000).toISOString()
+  const { id } = (await json('queue', 'add', 'clips', 'late', '-g', 'g', '--deliver-at', inHours(1), '--expires', inHours(2))) as {
+    id: string
+  }
+  expect(await json('queue', 'status', id)).toMatchObject({ state: 'delayed' })
+  stop.abort()
+  await working
+})
+
+it('reads 10,000 dependencies from a file saved on Windows', async () => {
+  const tm = await node().connect()
+  const parts = tm.queue(await createTopic('parts'), { group: 'g' })
+  const ids = await Promise.all(Array.from({ length: 10_000 }, () => parts.add('part')))
+  const id = await add(
+    await createTopic('joins'),
+    ['join', '--after-file', '-'],
+    Buffer.from(`\ufeff${ids.join(' \r\n')}\r\n\r\n`, 'utf16le'),
+  )
+  expect(await json('queue', 'status', id)).toMatchObject({ waitingFor: ids })
+})
+
+it('refuses invalid arguments, and writes nothing', async () => {
+  const id = await add(await createTopic('strict'), ['a'])
+  const adding = ['add', 'strict', '-g', 'g']
+  for (const [args, cause, input] of [
+    [adding, 'either as an argument or with --file', ''],
+    [[...adding, 'a', '--after', ''], 'not a job id', ''],
+    [[...adding, 'a', '--after-file', '-'], 'line 3: "17" is not a job id', `\ufeff${id}\r\r17`],
+    [[...adding, 'a', '--after-file', '-'], 'contains no job ids', '\n'],
+    [[...adding, '-f', '-', '--after-file', '-'], 'only one', ''],
+    [[...adding, 'a', '--expires', '30'], 'without a unit', ''],
+    [[...adding, 'a', '--expires', '1m', '--delay', '1h'], 'expire', ''],
+    [['status', 'strict', '-g', 'g'], 'name the job by its id', ''],
+    [['cancel', id, '-g', 'other'], 'cannot be combined', ''],
+  ] as const)
+    expect(await cli(['queue', ...args], input), cause).toMatchObject({ code: 2, stdout: '', stderr: expect.stringContaining(cause) })
+  expect(await (await node().connect()).admin.offsets('strict')).toMatchObject([{ highWatermark: 1n }])
+})
