@@ -2,6 +2,7 @@
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as archive from '../../../protocol/gen/tidemark/v1/archive.ts'
+import * as backlogs from '../../../protocol/gen/tidemark/v1/backlogs.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
@@ -30,6 +31,7 @@ export interface Target {
 const CONTRACT: Readonly<Record<string, unknown>> = {
   ...access,
   ...archive,
+  ...backlogs,
   ...cluster,
   ...groups,
   ...letters,
