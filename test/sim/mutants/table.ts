@@ -11,6 +11,7 @@ import type { Mutant } from './mutant.ts'
 import { QUEUE_MUTANTS } from './queue-table.ts'
 import { RECOVERY_MUTANTS } from './recovery-table.ts'
 import { SCENARIO_MUTANTS } from './scenario-table.ts'
+import { JOB_MUTANTS } from './job-table.ts'
 import { ROUTE_MUTANTS } from './route-table.ts'
 import { SCHEDULE_MUTANTS } from './schedule-table.ts'
 import { TRANSACTION_MUTANTS } from './transaction-table.ts'
@@ -355,5 +356,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...RECOVERY_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...ROUTE_MUTANTS,
+  ...JOB_MUTANTS,
   ...ARCHIVE_MUTANTS,
 ]

@@ -1,0 +1,57 @@
+/** Deliberate bugs (mutants) in job ids, deduplication and dependencies. */
+import type { Mutant } from './mutant.ts'
+
+const OPTIONS = 'broker/queues/options'
+const FAILOVERS = ['test/sim/scenarios/job-failovers.test.ts']
+const WAITS = ['test/sim/scenarios/job-waits.test.ts']
+
+export const JOB_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'JB01',
+    what: 'a new leader keeps the deduplication ids of lost records',
+    file: `${OPTIONS}/deduplicator.ts`,
+    find: 'if (forgetFrom !== undefined)',
+    replace: 'if (false)',
+    tests: FAILOVERS,
+  },
+  {
+    id: 'JB02',
+    what: 'an unblocked job starts while a younger job of its key is running',
+    file: 'broker/queues/queue-state.ts',
+    find: 'waits ? 1 : at + 1',
+    replace: 'at + 1',
+    tests: FAILOVERS,
+  },
+  {
+    id: 'JB03',
+    what: 'deduplication ids are evicted by the clock, although a partition lags',
+    file: `${OPTIONS}/deduplicator.ts`,
+    find: 'eviction.watermarkMs - keptMs',
+    replace: 'broker.time.atMost() - keptMs',
+    tests: WAITS,
+  },
+  {
+    id: 'JB04',
+    what: 'the sweep removes the cancellation of a job that is still unread',
+    file: `${OPTIONS}/cancellation-sweeper.ts`,
+    find: ' && where < from',
+    replace: '',
+    tests: WAITS,
+  },
+  {
+    id: 'JB05',
+    what: 'a result is not held for the delay of its dependent job',
+    file: `${OPTIONS}/result-holds.ts`,
+    find: ' + hold.delayMs',
+    replace: '',
+    tests: WAITS,
+  },
+  {
+    id: 'JB06',
+    what: 'a job starts when the first of its dependencies has completed',
+    file: `${OPTIONS}/dependents.ts`,
+    find: 'else if (open.size === 0) decide',
+    replace: 'else decide',
+    tests: ['test/sim/pipelines/jobs/jobs.test.ts'],
+  },
+]
