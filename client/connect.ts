@@ -13,7 +13,7 @@ import type { GroupConsumerOptions, TransactionalConsumerOptions } from './group
 import { checkKnown, type KnownOptions } from './known-options.ts'
 import { Producer } from './producer/producer.ts'
 import { Queue, type QueueSession } from './queue/queue.ts'
-import type { QueueOptions } from './queue/types.ts'
+import type { JobHandler, PriorityOptions, QueueOptions, TransactionalJobHandler } from './queue/types.ts'
 import { isTokenCallbackFailure } from './auth/token-callback.ts'
 import type { Table } from './table/table.ts'
 import type { TableOptions } from './table/types.ts'
@@ -119,6 +119,26 @@ export class Tidemark implements AsyncDisposable {
       keepOpen: (ended) => opened({ ended, close: () => ended }),
       send: (name, record, signal) => this.producer().send(name, record, signal && { signal }),
     })
+  }
+
+  /** Like the other form of `work`, but commits the records that the handler sends with `tx` together with the job's acknowledgement. */
+  work<K, V, Returned>(
+    queues: readonly Queue<K, V, unknown, Returned>[],
+    handler: TransactionalJobHandler<K, V, NoInfer<Returned>>,
+    options: PriorityOptions<K, V> & { readonly delivery: 'effectively-once' },
+  ): Promise<void>
+  /** Like `Queue.work`, but serves several queues with one `concurrency`: the first queue that has jobs, or all of them by `weights`. */
+  work<K, V, Returned>(
+    queues: readonly Queue<K, V, unknown, Returned>[],
+    handler: JobHandler<K, V, NoInfer<Returned>> | URL,
+    options?: PriorityOptions<K, V>,
+  ): Promise<void>
+  work<K, V>(
+    queues: readonly Queue<K, V, unknown>[],
+    handler: TransactionalJobHandler<K, V> | URL,
+    options: PriorityOptions<K, V> = {},
+  ): Promise<void> {
+    return Queue.workAll(this.#client, queues, handler, options)
   }
 
   /**

@@ -138,8 +138,12 @@ export type { PeekedJob, QueueAdmin, QueueDescription, QueueResetOptions, QueueR
 export { RateLimited } from './queue/rate-limited.ts'
 export { Reject } from './queue/reject.ts'
 export type {
+  BatchHandler,
+  BatchJob,
+  BatchOptions,
   Job,
   JobHandler,
+  PriorityOptions,
   QueueLimits,
   QueueName,
   QueueOptions,
@@ -147,6 +151,8 @@ export type {
   ReceiveOptions,
   RetryOptions,
   RunningJob,
+  ThreadJob,
+  TransactionalBatchHandler,
   TransactionalJobHandler,
   WorkOptions,
 } from './queue/types.ts'

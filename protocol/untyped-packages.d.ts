@@ -2,3 +2,8 @@
 declare module 'snappyjs'
 declare module 'lz4js'
 declare module 'lz4js/xxh32.js'
+
+// The declarations of workerpool refer to this type of the DOM library.
+interface WorkerOptions {
+  name?: string
+}

@@ -5,12 +5,16 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { constants } from 'node:os'
 import type { Job } from '../../client/index.ts'
+import type { RateLimited } from '../../client/queue/rate-limited.ts'
 import { Reject } from '../../client/queue/reject.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { RESULT_BYTES_MAX } from '../../protocol/job-results.ts'
 
 /** The exit status that dead-letters a job. */
 const EX_DATAERR = 65
+
+/** The exit status that reports a rate limit, if the worker has a pause for that. */
+const EX_TEMPFAIL = 75
 
 /** Time between SIGTERM and SIGKILL. */
 const KILL_AFTER_MS = 1000
@@ -20,10 +24,12 @@ const HAS_PROCESS_GROUPS = process.platform !== 'win32'
 export class JobCommands {
   readonly #program: readonly string[]
   readonly #capturesOutput: boolean
+  readonly #rateLimited: RateLimited | undefined
   readonly #running = new Set<ChildProcess>()
 
   /** Registers exit handlers that terminate the commands that are still running when this process exits. */
-  constructor(program: readonly string[], capturesOutput: boolean) {
+  constructor(program: readonly string[], capturesOutput: boolean, rateLimited?: RateLimited) {
+    this.#rateLimited = rateLimited
     this.#program = program
     this.#capturesOutput = capturesOutput
     process.once('exit', () => this.#terminateAll())
@@ -68,6 +74,7 @@ export class JobCommands {
     try {
       const status = await exited
       if (status === EX_DATAERR) throw new Reject(`${name} exited with status ${status}`)
+      if (status === EX_TEMPFAIL && this.#rateLimited !== undefined) throw this.#rateLimited
       if (status !== 0) throw new Error(`${name} ${typeof status === 'number' ? 'exited with status' : 'was killed by'} ${status}`)
       if (outputBytes > RESULT_BYTES_MAX)
         throw new Reject(`RESULT_TOO_LARGE: ${name} printed ${outputBytes} bytes, at most ${RESULT_BYTES_MAX} are allowed`)

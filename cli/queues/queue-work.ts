@@ -28,6 +28,8 @@ interface WorkFlags {
   readonly filter: readonly string[]
   readonly perKey?: string
   readonly rate?: string
+  readonly globalConcurrency?: string
+  readonly rateLimitPause?: string
   readonly results?: boolean
   readonly num?: string
 }
@@ -53,6 +55,8 @@ export function addQueueWork(queue: Command): void {
     )
     .option('--per-key <count>', 'maximum number of running jobs with the same key, across all workers')
     .option('--rate <rate>', 'maximum rate of job starts across all workers, such as 60/m')
+    .option('--global-concurrency <count>', 'maximum number of running jobs across all workers')
+    .option('--rate-limit-pause <duration>', 'exit status 75 pauses the queue for all workers for this long, and uses no attempt')
     .option('--results', "store each command's standard output as the result of its job")
     .option('-n, --num <count>', 'run the command this many times, then exit; retries count too')
     .action((topic: string, program: readonly string[], flags: WorkFlags, command: Command) =>
@@ -71,14 +75,18 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
     limits: {
       ...(flags.perKey !== undefined && { perKey: wholeNumber(flags.perKey, '--per-key') }),
       ...(flags.rate !== undefined && { rate: flags.rate }),
+      ...(flags.globalConcurrency !== undefined && { concurrency: wholeNumber(flags.globalConcurrency, '--global-concurrency') }),
     },
   }
   const limit = flags.num === undefined ? undefined : wholeNumber(flags.num, '--num')
   if (workOptions.concurrency === 0) throw new TidemarkError('USAGE', '--concurrency must be at least 1')
+  const { RateLimited } = await import('../../client/queue/rate-limited.ts')
+  const rateLimited =
+    flags.rateLimitPause === undefined ? undefined : new RateLimited(durationOf(flags.rateLimitPause, '--rate-limit-pause'))
   if (limit === 0) return
   await withClient(options, async (tm) => {
     const stop = new AbortController()
-    const commands = new JobCommands(program, flags.results === true)
+    const commands = new JobCommands(program, flags.results === true, rateLimited)
     onInterrupt(() => {
       stop.abort()
       const count = commands.runningCount

@@ -23,7 +23,7 @@ export class QueuePartition {
   /** The in-flight long poll for jobs. */
   parked: InFlightRequest | undefined
   /** The last response had jobs, so there may be more. */
-  hasMore = false
+  hasMore: boolean
   /** No requests are sent, because of a leader lookup or a backoff. */
   isSuspended = false
   /** True if the worker is stopping and must still send the request that ends its long poll on this partition. */
@@ -35,7 +35,8 @@ export class QueuePartition {
   /** When the first of those requests failed (monotonic). */
   failingSinceMs: number | undefined
 
-  constructor(partition: number) {
+  constructor(partition: number, hasMore: boolean) {
+    this.hasMore = hasMore
     this.partition = partition
   }
 

@@ -6,12 +6,28 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type Codec, type CodecLike, codecOf, type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 import type { Addable, AddOptions } from './add-types.ts'
+import { batchExecutor, inBatches } from './batches.ts'
+import { inOrder } from './dispatcher.ts'
+import { type Executor, executorOf } from './executor.ts'
 import { type AdderHost, ADDERS, JobAdder } from './job-adder.ts'
 import { JOB_CLIENTS, JobClient, type JobId, type JobStatus, type ResultOptions } from './job-client.ts'
+import { PrioritySlots } from './priorities.ts'
 import { ReceiveSession } from './receive-session.ts'
-import { checkQueue, receiveSettings, workSettings } from './settings.ts'
-import type { Job, JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, TransactionalJobHandler, WorkOptions } from './types.ts'
-import { START_TIMEOUT_MS, WorkSession } from './work-session.ts'
+import { batchSettings, checkQueue, prioritySettings, receiveSettings, type WorkSettings, workSettings } from './settings.ts'
+import type {
+  BatchHandler,
+  BatchOptions,
+  Job,
+  JobHandler,
+  PriorityOptions,
+  QueueOptions,
+  ReceivedJob,
+  ReceiveOptions,
+  TransactionalBatchHandler,
+  TransactionalJobHandler,
+  WorkOptions,
+} from './types.ts'
+import { START_TIMEOUT_MS, WorkSession, type WorkSessionParts } from './work-session.ts'
 import type { WorkerSettings } from './worker.ts'
 
 /** A running `work` or `receive` call. It is closed when the client closes. */
@@ -64,25 +80,80 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
   /**
    * Calls `handler` for each job until `signal` aborts or the connection closes. Resolves once running handlers have finished and unstarted
    * jobs are released. Rejects only with non-retriable errors; an error that the handler throws does not stop the worker.
+   *
+   * If `handler` is the URL of a module, its default export runs in threads, which `timeout` and cancellation terminate.
    */
-  work(handler: JobHandler<K, V, Returned>, options?: WorkOptions<K, V>): Promise<void>
-  async work(handler: TransactionalJobHandler<K, V>, options: WorkOptions<K, V> = {}): Promise<void> {
-    // Check the handler up front. Without one, every job would fail and end up as a dead letter.
-    if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work requires a handler function as its first argument')
-    const settings = { ...workSettings(options), ...this.#common(options), startTimeoutMs: START_TIMEOUT_MS }
+  work(handler: JobHandler<K, V, Returned> | URL, options?: WorkOptions<K, V>): Promise<void>
+  async work(handler: TransactionalJobHandler<K, V> | URL, options: WorkOptions<K, V> = {}): Promise<void> {
+    const settings = workSettings(options)
+    const executor = executorOf(handler, settings, this.#results !== undefined)
+    await this.#run([this.#open(options, settings, executor, (session) => inOrder(session, settings.concurrency))], executor, options)
+  }
+
+  /** Like the other form of `workBatch`, but each job has a `tx`, whose records are committed together with its acknowledgement. */
+  workBatch(
+    handler: TransactionalBatchHandler<K, V, Returned>,
+    options: BatchOptions<K, V> & { readonly delivery: 'effectively-once' },
+  ): Promise<void>
+  /** Like `work`, but calls `handler` with up to `size` jobs at a time. */
+  workBatch(handler: BatchHandler<K, V, Returned>, options?: BatchOptions<K, V>): Promise<void>
+  async workBatch(handler: TransactionalBatchHandler<K, V>, options: BatchOptions<K, V> = {}): Promise<void> {
+    if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'workBatch requires a handler function as its first argument')
+    const batching = batchSettings(options)
+    const settings = { ...batching, startTimeoutMs: batching.waitMs + START_TIMEOUT_MS }
+    const executor = batchExecutor(handler as BatchHandler<K, V>, this.#results !== undefined)
+    const session = this.#open(options, settings, executor, (parts) => inBatches(parts, settings, this.#client.runtime))
+    await this.#run([session], executor, options)
+  }
+
+  /** Implements the connection's `work` method. */
+  static async workAll<K, V>(
+    client: ClusterClient,
+    queues: readonly Queue<K, V, unknown>[],
+    handler: TransactionalJobHandler<K, V> | URL,
+    options: PriorityOptions<K, V>,
+  ): Promise<void> {
+    const isOwn = (queue: unknown): boolean => queue instanceof Queue && queue.#client === client
+    const [first] = Array.isArray(queues as unknown) && queues.every(isOwn) ? queues : []
+    if (first === undefined)
+      throw new TidemarkError('USAGE', 'work requires an array of one or more queues of this connection as its first argument')
+    const settings = { ...prioritySettings(options, queues.length), hasPriority: true }
+    const hasResults = queues.some((queue) => queue.#results !== undefined)
+    const executor = executorOf(handler, settings, hasResults)
+    const slots = new PrioritySlots(settings.concurrency)
+    const sessions = queues.map((queue, at) =>
+      queue.#open(options, settings, executor, (lane) => slots.addLane(lane, options.weights?.[at])),
+    )
+    await first.#run(sessions, executor, options)
+  }
+
+  #open(
+    options: WorkOptions<K, V>,
+    own: WorkSettings & Partial<Pick<WorkerSettings, 'startTimeoutMs' | 'hasPriority'>>,
+    executor: Executor<K, V>,
+    dispatcherOf: WorkSessionParts<K, V>['dispatcherOf'],
+  ): WorkSession<K, V> {
+    const settings = { startTimeoutMs: START_TIMEOUT_MS, ...own, ...this.#common(options) }
+    const session = new WorkSession(this.#client, this.#ref, { settings, executor, dispatcherOf, onError: options.onError })
+    this.#host.opened(session)
+    return session
+  }
+
+  /** Runs the sessions of one call until `signal` aborts or one of them ends. */
+  async #run(sessions: readonly WorkSession<K, V>[], executor: Executor<K, V>, options: WorkOptions<K, V>): Promise<void> {
     warnIfScalar(this.#client.warnings, 'work', options)
     warnIfScalar(this.#client.warnings, '`retry` of work', options.retry)
-    const { signal, onError } = options
-    const session = new WorkSession(this.#client, this.#ref, handler, { settings, onError })
-    this.#host.opened(session)
-    const stop = (): void => void session.close(signal?.reason)
+    const { signal } = options
+    const stop = (): void => {
+      for (const session of sessions) void session.close(signal?.reason)
+    }
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
-    try {
-      await this.#client.tracing.detached(() => session.run())
-    } finally {
-      signal?.removeEventListener('abort', stop)
-    }
+    const runs = this.#client.tracing.detached(() => sessions.map((session) => session.run().finally(stop)))
+    await Promise.allSettled(runs)
+    signal?.removeEventListener('abort', stop)
+    await executor.close?.()
+    await Promise.all(runs)
   }
 
   /**

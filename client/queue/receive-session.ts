@@ -8,7 +8,7 @@ import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
 import { AckEnlistment } from './ack-enlistment.ts'
-import { addOptionMembers } from './job-members.ts'
+import { createJob } from './job.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { leaseMs, pauseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
@@ -94,10 +94,10 @@ export class ReceiveSession<K, V> {
       if (!this.#worker.begin(lease)) continue
       try {
         const message = await decodeRecord(this.#ref, lease.partition, lease.record)
+        if (!this.#worker.admit(lease)) continue
         lease.isAutoExtended = false
         this.#unsettled.add(lease)
-        addOptionMembers(message, lease, this.#queue)
-        return Object.assign(message, this.#jobMethods(lease)) as ReceivedJob<K, V, unknown> & Enlistable
+        return Object.assign(createJob(message, lease, this.#worker, true), this.#jobMethods(lease))
       } catch (error) {
         this.#worker.warnings.failed(lease, error)
         await this.#worker.settle(lease, JobOutcome.REJECT, { reason: reasonOf(error) })
@@ -146,20 +146,17 @@ export class ReceiveSession<K, V> {
 
   #jobMethods(
     lease: Lease,
-  ): Pick<ReceivedJob<K, V, unknown>, 'attempt' | 'ack' | 'retry' | 'reject' | 'release' | 'rateLimited' | 'extend' | 'progress'> &
-    Enlistable {
+  ): Pick<ReceivedJob<K, V, unknown>, 'ack' | 'retry' | 'reject' | 'release' | 'rateLimited' | 'extend'> & Enlistable {
     const settle = (outcome: JobOutcome, details?: { readonly afterMs?: number; readonly reason?: string }): Promise<void> => {
       this.#unsettled.delete(lease)
       return this.#worker.settle(lease, outcome, details)
     }
     return {
-      attempt: lease.attempt,
       ack: async (result) => {
         // Without the option, ignore the argument: `ack` may be passed as a callback.
         if (this.#queue.results !== undefined) lease.result = await encodeResult(this.#queue, result, this.#client.warnings)
         return settle(JobOutcome.DONE)
       },
-      progress: (progress) => this.#worker.report(lease, progress),
       retry: async (options = {}) => {
         warnUnknown(this.#client.warnings, 'job.retry', options, { after: true, reason: true })
         return settle(JobOutcome.RETRY, { afterMs: retryDelayMs(options.after ?? 0, 'after'), reason: reasonOf(options.reason) })

@@ -7,7 +7,7 @@ import { type Duration, formatDuration, parseDuration } from '../../protocol/uni
 import { showNumber } from '../arguments.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Codec } from '../topic.ts'
-import type { QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
+import type { BatchOptions, PriorityOptions, QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
 
 /** The settings that a worker sends with each request. */
 export interface LeaseSettings {
@@ -27,6 +27,11 @@ export interface WorkSettings extends LeaseSettings {
   readonly timeoutMs: number | undefined
 }
 
+export interface BatchSettings extends WorkSettings {
+  readonly size: number
+  readonly waitMs: number
+}
+
 export interface ReceiveSettings extends LeaseSettings {
   readonly max: number
 }
@@ -35,6 +40,8 @@ const LEASE_MIN_MS = 1000
 const LEASE_MAX_MS = 12 * 3_600_000
 const DELAY_MAX_MS = 366 * 86_400_000
 const JOBS_MAX = 10_000
+const BATCH_WAIT_MAX_MS = 3_600_000
+const WEIGHT_MAX = 1_000_000
 const ATTEMPTS_MAX = 1_000_000
 
 const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true, filter: true, results: true }
@@ -91,6 +98,24 @@ export function workSettings<K, V>(options: WorkOptions<K, V>): WorkSettings {
     closeTimeoutMs: parseDuration(options.closeTimeout ?? '10s', 'closeTimeout'),
     timeoutMs: options.timeout === undefined ? undefined : within(parseDuration(options.timeout, 'timeout'), 1, DELAY_MAX_MS, 'timeout'),
   }
+}
+
+/** Like `workSettings`, for `Queue.workBatch`. */
+export function batchSettings<K, V>(options: BatchOptions<K, V>): BatchSettings {
+  checkKnown(options, { ...KNOWN_WORK, size: true, wait: true }, 'workBatch')
+  const { size = 100, wait = 0, ...others } = options
+  const waitMs = within(parseDuration(wait, 'wait'), 0, BATCH_WAIT_MAX_MS, 'wait')
+  return { ...workSettings(others), size: count(size, 'size', JOBS_MAX), waitMs }
+}
+
+/** Like `workSettings`, for a worker of several queues. */
+export function prioritySettings<K, V>(options: PriorityOptions<K, V>, queueCount: number): WorkSettings {
+  checkKnown(options, { ...KNOWN_WORK, weights: true }, 'work')
+  const { weights, ...others } = options
+  if (weights !== undefined && (!Array.isArray(weights) || weights.length !== queueCount))
+    throw new TidemarkError('USAGE', `weights must be an array with one number for each of the ${queueCount} queues`)
+  for (const weight of options.weights ?? []) count(weight, 'a weight', WEIGHT_MAX)
+  return workSettings(others)
 }
 
 /** Validates the options of `Queue.receive` and applies defaults. Throws `USAGE` or `INVALID_CONFIG` for an invalid option. */

@@ -25,6 +25,17 @@ export interface RunningJob<K, V> extends Job<K, V> {
   resultsOf<Result>(queue: { result(job: string): Promise<Result> }): Promise<Result[]>
 }
 
+/** A job of a batch. */
+export interface BatchJob<K, V> extends RunningJob<K, V> {
+  /** Fails only this job when the handler ends, as if a handler of `work` had thrown `error`, which may be a `Reject` or `RateLimited`. */
+  fail(error: unknown): void
+  /** Aborts when this job is cancelled or its lease is lost, or when `timeout` or `closeTimeout` is exceeded. */
+  readonly signal: AbortSignal
+}
+
+/** The copy of a job that a handler in a thread receives. */
+export type ThreadJob<K, V> = Omit<Job<K, V>, 'toJSON'> & Pick<RunningJob<K, V>, 'progress' | 'after'>
+
 /** A job from `receive`. The application must settle it once, with `ack`, `retry`, `reject` or `release`, or with `tx.ack`. */
 export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {
   /**
@@ -129,6 +140,20 @@ export interface WorkOptions<K = unknown, V = unknown> extends TakingOptions {
   readonly onError?: (error: unknown, job: Job<K | Buffer, V | Buffer>) => void
 }
 
+/** The options of `workBatch`. `concurrency` counts batches, and `timeout` applies to a whole batch. */
+export interface BatchOptions<K = unknown, V = unknown> extends WorkOptions<K, V> {
+  /** Maximum number of jobs in a batch, 1 to 10,000. Default 100. */
+  readonly size?: number
+  /** How long a job waits for its batch to fill up, at most 1 h. Default 0: a batch has the jobs that have already arrived. */
+  readonly wait?: Duration
+}
+
+/** The options of a worker of several queues. The queues share `concurrency`, and the other options apply to each of them. */
+export interface PriorityOptions<K = unknown, V = unknown> extends WorkOptions<K, V> {
+  /** Each queue's share of the job starts, such as `[3, 1]`: whole numbers from 1 to 1,000,000. Default: strict priority. */
+  readonly weights?: readonly number[]
+}
+
 /** The options of `receive`. */
 export interface ReceiveOptions extends TakingOptions {
   /** Maximum number of jobs that are leased at a time. Other workers cannot receive them meanwhile. Default 1. */
@@ -158,3 +183,21 @@ export type TransactionalJobHandler<K, V, Result = unknown> = (
   job: RunningJob<K, V>,
   context: { readonly signal: AbortSignal; readonly tx: Transaction },
 ) => Result | PromiseLike<Result>
+
+/** A batch handler returns one result for each job, in order, or nothing. Without the queue's `results` option, it may return anything. */
+type BatchResults<Result> = unknown extends Result ? unknown : readonly (Result | void)[] | void
+
+/**
+ * Processes several jobs. Returning acknowledges all jobs except those whose `fail` was called, and throwing fails them all. `signal` aborts
+ * when the signals of all jobs have aborted.
+ */
+export type BatchHandler<K, V, Result = unknown> = (
+  jobs: readonly BatchJob<K, V>[],
+  context: { readonly signal: AbortSignal },
+) => BatchResults<Result> | PromiseLike<BatchResults<Result>>
+
+/** A batch handler with `delivery: 'effectively-once'`. The records that it sends with a job's `tx` commit with that job's acknowledgement. */
+export type TransactionalBatchHandler<K, V, Result = unknown> = (
+  jobs: readonly (BatchJob<K, V> & { readonly tx: Transaction })[],
+  context: { readonly signal: AbortSignal },
+) => BatchResults<Result> | PromiseLike<BatchResults<Result>>

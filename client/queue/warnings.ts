@@ -25,7 +25,7 @@ export class QueueWarnings {
 
   keyUnblocked(lease: Lease): void {
     const problem = `the handler of ${jobName(this.#queue, lease)} is still running one lease period after its timeout`
-    this.#warn('TIDEMARK_HANDLER_HUNG', `${problem}, and no longer blocks the other jobs of its key`)
+    this.#warn('TIDEMARK_HANDLER_HUNG', `${problem}, and no longer blocks other jobs`)
   }
 
   unfinished(lease: Lease, isReleased: boolean): void {

@@ -2,22 +2,24 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { formatDuration } from '../../protocol/units.ts'
+import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { decodeRecord, StoredMessage } from '../consumer/messages.ts'
-import { HandlerPool } from '../group/handler-pool.ts'
 import { isInterruption, reasonWithCauses } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
+import type { DispatchedSession, Dispatcher } from './dispatcher.ts'
+import type { Executor } from './executor.ts'
+import { createJob } from './job.ts'
 import type { JobCommitter } from './job-committer.ts'
-import { addOptionMembers } from './job-members.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { RateLimited } from './rate-limited.ts'
 import { Reject } from './reject.ts'
 import type { WorkSettings } from './settings.ts'
-import type { Job, JobHandler, RunningJob, TransactionalJobHandler, WorkOptions } from './types.ts'
+import type { Job, RunningJob, WorkOptions } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 
 /**
@@ -33,14 +35,29 @@ const LAST_SETTLEMENTS_MS = 2000
 /** Maximum time for handlers to return after `closeTimeout` has aborted them. */
 const ABORT_GRACE_MS = 1000
 
+export interface WorkSessionParts<K, V> {
+  readonly settings: WorkSettings & WorkerSettings
+  readonly executor: Executor<K, V>
+  readonly dispatcherOf: (session: DispatchedSession) => Dispatcher
+  readonly onError: WorkOptions<K, V>['onError']
+}
+
+/** Once it is started, `promise` rejects with `error` after the handler's timeout. */
+interface HandlerTimeout {
+  readonly promise: Promise<never>
+  readonly error: TidemarkError
+  readonly start: () => void
+  readonly cancel: () => void
+}
+
 export class WorkSession<K, V> {
   readonly #client: ClusterClient
   readonly #ref: TopicRef<K, V, never, never>
-  readonly #handler: TransactionalJobHandler<K, V>
+  readonly #executor: Executor<K, V>
   readonly #settings: WorkSettings & WorkerSettings
   readonly #onError: WorkOptions<K, V>['onError']
   readonly #worker: Worker
-  readonly #pool: HandlerPool
+  readonly #dispatcher: Dispatcher
   readonly #ended = Promise.withResolvers<void>()
   /** The jobs whose handlers are running and have not timed out. */
   readonly #running = new Map<Lease, Job<K, V>>()
@@ -64,21 +81,21 @@ export class WorkSession<K, V> {
   constructor(
     client: ClusterClient,
     ref: TopicRef<K, V, never, never>,
-    handler: TransactionalJobHandler<K, V>,
-    { settings, onError }: { readonly settings: WorkSettings & WorkerSettings; readonly onError: WorkOptions<K, V>['onError'] },
+    { settings, executor, dispatcherOf, onError }: WorkSessionParts<K, V>,
   ) {
     this.#client = client
     this.#ref = ref
-    this.#handler = handler
+    this.#executor = executor
     this.#settings = settings
     this.#onError = onError
     this.#worker = new Worker(client, settings, {
-      capacity: () => (this.#suspects.length > 0 ? 0 : settings.concurrency + this.#prefetchCount() - this.#pool.keyCount),
+      capacity: () => (this.#suspects.length > 0 ? 0 : this.#dispatcher.capacity() + this.#prefetchCount()),
+      onOutlook: () => this.#dispatcher.onOutlook?.(),
       onJob: (lease) => this.#onJob(lease),
       onLeaseLost: (lease, error) => this.#report(lease, this.#running.get(lease), error),
       onFatalError: (error) => this.#fail(error),
     })
-    this.#pool = new HandlerPool(settings.concurrency, () => this.#worker.schedule())
+    this.#dispatcher = dispatcherOf({ worker: this.#worker, handle: (leases) => this.#handle(leases), confirmed: () => this.#confirmed() })
   }
 
   /** Resolves when the session has ended, for any reason. */
@@ -109,6 +126,7 @@ export class WorkSession<K, V> {
       const parts = { runtime: this.#client.runtime, runner, worker: this.#worker, queue: this.#settings }
       this.#committer = new JobCommitter({ ...parts, onFatalError: (error) => this.#fail(error) })
     }
+    if (this.#executor.open !== undefined) await Promise.race([this.#executor.open(), this.ended])
     await this.#worker.start()
   }
 
@@ -116,8 +134,8 @@ export class WorkSession<K, V> {
     const { timers } = this.#client.runtime
     const { closeTimeoutMs } = this.#settings
     this.#worker.stop()
-    this.#pool.clear()
-    const handled = Promise.all([this.#pool.idle(), this.#isolated]).then(() => Promise.all(this.#overdue.keys()))
+    this.#dispatcher.clear()
+    const handled = Promise.all([this.#dispatcher.idle(), this.#isolated]).then(() => Promise.all(this.#overdue.keys()))
     await waitAtMost(timers, closeTimeoutMs, this.#committer === undefined ? handled : handled.then(() => this.#committer?.idle()))
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
     await waitAtMost(timers, Math.min(ABORT_GRACE_MS, closeTimeoutMs), handled)
@@ -142,9 +160,11 @@ export class WorkSession<K, V> {
 
   #onJob(lease: Lease): void {
     if (lease.isSuspect) {
-      if (this.#suspects.push(lease) === 1) this.#isolated = this.#runSuspects()
+      if (this.#suspects.push(lease) > 1) return
+      this.#worker.releaseWaiting()
+      this.#isolated = this.#dispatcher.alone(() => this.#runSuspects())
     } else if (this.#suspects.length > 0) this.#worker.release(lease)
-    else this.#pool.add(`${lease.partition} ${lease.record.offset} ${lease.attempt}`, () => this.#handle(lease))
+    else this.#dispatcher.add(lease)
   }
 
   /**
@@ -152,17 +172,19 @@ export class WorkSession<K, V> {
    * starts, so that a crash in the next job is not attributed to the suspect. Never rejects.
    */
   async #runSuspects(): Promise<void> {
-    this.#worker.releaseWaiting()
-    await this.#pool.idle()
     if (this.#committer !== undefined) await this.#committer.idle()
     for (let [lease] = this.#suspects; lease !== undefined; [lease] = this.#suspects) {
       await this.#worker.startAlone(lease)
-      await this.#handle(lease)
-      await this.#committer?.idle()
-      await this.#worker.confirmed()
+      await this.#handle([lease])
+      await this.#confirmed()
       this.#suspects.shift()
     }
     this.#worker.schedule()
+  }
+
+  async #confirmed(): Promise<void> {
+    await this.#committer?.idle()
+    await this.#worker.confirmed()
   }
 
   #prefetchCount(): number {
@@ -173,37 +195,39 @@ export class WorkSession<K, V> {
     return Math.min(PREFETCH_MAX, 2 * Math.max(doneCount, beforeCount))
   }
 
-  #countDone(): void {
+  #countDone(count: number): void {
     const nowMs = this.#client.runtime.clock.monotonic()
     const { sinceMs, doneCount } = this.#recent
     const tookMs = nowMs - sinceMs
     if (tookMs > PREFETCH_WINDOW_MS)
-      this.#recent = { sinceMs: nowMs, doneCount: 1, beforeCount: Math.floor((doneCount * PREFETCH_WINDOW_MS) / tookMs) }
-    else this.#recent.doneCount++
+      this.#recent = { sinceMs: nowMs, doneCount: count, beforeCount: Math.floor((doneCount * PREFETCH_WINDOW_MS) / tookMs) }
+    else this.#recent.doneCount += count
   }
 
-  async #handle(lease: Lease): Promise<void> {
-    if (!this.#worker.begin(lease)) return
-    const { partition, attempt, record } = lease
-    // The job counts as started while it waits for a time slice. If it were released instead, other loops could starve this worker.
+  /** Runs one job, or the jobs of one batch. Never rejects. */
+  async #handle(leases: readonly Lease[]): Promise<void> {
+    // A job counts as started while it waits for a time slice. If it were released instead, other loops could starve this worker.
+    const begun = leases.filter((lease) => this.#worker.begin(lease))
+    if (begun.length === 0) return
     const { slice } = this.#client
-    if (slice.isSpent()) await slice.next()
     try {
-      let job: RunningJob<K, V>
-      try {
-        job = Object.assign(await decodeRecord(this.#ref, partition, record), { attempt }) as RunningJob<K, V>
-        // Not enumerable, so that a job still compares, logs and clones as plain data.
-        Object.defineProperty(job, 'progress', { value: (progress: unknown) => this.#worker.report(lease, progress) })
-        addOptionMembers(job, lease, this.#settings)
-      } catch (error) {
-        const stored = new StoredMessage(this.#ref.name, partition, record, record.key, record.value)
-        this.#settleFailure(lease, Object.assign(stored, { attempt }), JobOutcome.REJECT, error)
-        return
+      const decoded: { readonly lease: Lease; readonly job: RunningJob<K, V> }[] = []
+      for (const lease of begun) {
+        const { partition, record } = lease
+        if (slice.isSpent()) await slice.next()
+        try {
+          decoded.push({ lease, job: createJob(await decodeRecord(this.#ref, partition, record), lease, this.#worker) })
+        } catch (error) {
+          const stored = new StoredMessage(this.#ref.name, partition, record, record.key, record.value)
+          this.#settleFailure(lease, createJob(stored, lease, this.#worker), JobOutcome.REJECT, error)
+        }
       }
       if (slice.isSpent()) await slice.next()
-      if (this.#closing !== undefined || !this.#worker.holds(lease)) return this.#worker.release(lease)
-      await this.#run(lease, job)
-      this.#countDone()
+      const runs: Promise<void>[] = []
+      for (const { lease, job } of decoded) if (this.#worker.admit(lease)) runs.push(this.#run(lease, job))
+      this.#executor.flush?.()
+      await (runs.length === 1 ? runs[0] : Promise.all(runs))
+      this.#countDone(runs.length)
     } catch (error) {
       this.#fail(error)
     }
@@ -214,10 +238,12 @@ export class WorkSession<K, V> {
     const output = this.#committer?.createBuffer()
     const operation = this.#client.tracing.startProcess(job, this.#settings.group)
     lease.operation = operation
+    const timeout = this.#createTimeout()
     const handle = async (): Promise<unknown> =>
-      output === undefined ? (this.#handler as JobHandler<K, V>)(job, { signal }) : output.fill((tx) => this.#handler(job, { signal, tx }))
+      output === undefined
+        ? this.#executor.run(job, { signal }, timeout?.start)
+        : output.fill((tx) => this.#executor.run(job, { signal, tx }, timeout?.start))
     this.#running.set(lease, job)
-    const timeout = this.#startTimeout()
     const handling = operation === undefined ? handle() : operation.run(handle)
     try {
       const returned = await (timeout === undefined ? handling : Promise.race([handling, timeout.promise]).finally(timeout.cancel))
@@ -292,14 +318,14 @@ export class WorkSession<K, V> {
     })
   }
 
-  /** Returns a promise that rejects with `error` after the handler's timeout, or undefined if there is no timeout. */
-  #startTimeout(): { readonly promise: Promise<never>; readonly error: TidemarkError; readonly cancel: () => void } | undefined {
+  #createTimeout(): HandlerTimeout | undefined {
     const { timeoutMs } = this.#settings
     if (timeoutMs === undefined) return undefined
     const { promise, reject } = Promise.withResolvers<never>()
     const error = new TidemarkError('STALLED', `the handler timed out after ${formatDuration(timeoutMs)}`)
-    const timer = this.#client.runtime.timers.after(timeoutMs, () => reject(error))
-    return { promise, error, cancel: () => timer.cancel() }
+    let timer: Timer | undefined
+    const start = (): void => void (timer = this.#client.runtime.timers.after(timeoutMs, () => reject(error)))
+    return { promise, error, start, cancel: () => timer?.cancel() }
   }
 
   /** Passes an error to `onError`, or else emits a warning. `job` is undefined for the lost lease of a job that is not running. */

@@ -30,6 +30,7 @@ import { encodeProgress, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
 import { type InFlightRequest, QueuePartition } from './queue-partition.ts'
 import type { LeaseSettings } from './settings.ts'
+import type { QueueName } from './types.ts'
 import { jobName, QueueWarnings } from './warnings.ts'
 import { WorkStreams } from './work-streams.ts'
 
@@ -44,6 +45,8 @@ const MIN_POLL_MS = 100
 const SETTLEMENTS_PER_REQUEST = 1000
 /** Maximum size of prefetched jobs, across all partitions. */
 const PREFETCH_BYTES_MAX = 16 * 1024 * 1024
+/** A partition whose leader takes longer to respond no longer holds back the queues of lower priority. */
+const EXPECT_MS = 1000
 const CHECK_INTERVAL_MS = 1000
 /** The minimum time between two progress reports of a job. */
 const REPORT_INTERVAL_MS = 500
@@ -57,6 +60,8 @@ export interface WorkerSettings extends LeaseSettings {
   readonly results?: Codec<unknown, unknown> | undefined
   /** A job that has not started within this time is released. */
   readonly startTimeoutMs: number
+  /** True if the worker competes with others for slots, and must therefore keep `expectsJobs` accurate. */
+  readonly hasPriority?: boolean
   /** Reports a warning from a node. Called at most once per worker. Default: a process warning. */
   readonly onWarning: ((message: string) => void) | undefined
 }
@@ -65,6 +70,8 @@ export interface WorkerEvents {
   /** Returns how many more jobs the session can accept. Jobs that have been requested but have not arrived are not subtracted. */
   capacity(): number
   onJob(lease: Lease): void
+  /** Reports that `Worker.expectsJobs` may have changed. */
+  onOutlook?(): void
   /** Reports that the lease of an unsettled job has expired. */
   onLeaseLost(lease: Lease, error: TidemarkError): void
   /** Reports a non-retriable error. */
@@ -144,6 +151,25 @@ export class Worker {
     this.#timers.add(timers.every(WATCH_EVERY_MS, () => void this.#refresh()))
   }
 
+  get queue(): QueueName {
+    return this.#settings
+  }
+
+  /** Whether a request for jobs is likely to return some at once. A partition with a long poll in flight has none. */
+  get expectsJobs(): boolean {
+    if (this.#state !== 'running' || this.#pausingCount > 0) return this.#state === 'new'
+    const sinceMs = this.#client.runtime.clock.monotonic() - EXPECT_MS
+    const isStalled = this.#partitions.some(
+      ({ immediate }) => immediate !== undefined && immediate.maxJobs > 0 && immediate.sentMs < sinceMs,
+    )
+    // A stalled request can use up the capacity, so that the other partitions are not asked.
+    if (isStalled) return false
+    return this.#partitions.some(
+      ({ hasMore, parked, immediate, isSuspended, failingSinceMs }) =>
+        hasMore && parked === undefined && !isSuspended && failingSinceMs === undefined && (immediate?.sentMs ?? sinceMs) >= sinceMs,
+    )
+  }
+
   /** Sends the pending requests in a microtask. */
   schedule(): void {
     if (this.#isScheduled || this.#state === 'ended') return
@@ -156,15 +182,22 @@ export class Worker {
 
   /** Marks a job as started. Returns false if it must not start, because it was released or its lease may have expired. */
   begin(lease: Lease): boolean {
-    // The queue finishes an overdue job when it is released.
-    if (lease.state === 'waiting' && hasBecomeOverdue(lease, this.#settings.topic, this.#client.runtime.clock)) this.release(lease)
-    if (lease.state !== 'waiting' || !this.holds(lease)) return false
+    if (lease.state !== 'waiting' || !this.#holds(lease)) return false
     lease.state = 'running'
     return true
   }
 
-  /** Whether a job may still be passed to the application: its lease is valid, and it was not cancelled. */
-  holds(lease: Lease): boolean {
+  /** The last check before a job is passed to the application. If the job must not run, releases it and returns false. */
+  admit(lease: Lease): boolean {
+    // The queue finishes an overdue job when it is released.
+    const isOverdue = hasBecomeOverdue(lease, this.#settings.topic, this.#client.runtime.clock)
+    if (this.#state === 'running' && this.#pausingCount === 0 && !isOverdue && this.#holds(lease)) return true
+    this.release(lease)
+    return false
+  }
+
+  /** Whether the job's lease is valid, and the job was not cancelled. */
+  #holds(lease: Lease): boolean {
     if (lease.untilMs <= this.#client.runtime.clock.monotonic()) this.#lose(lease, 'expired before the job started')
     return !lease.isAborted
   }
@@ -240,8 +273,7 @@ export class Worker {
   /** Releases a rate-limited job and the prefetched ones, and pauses the queue. No job starts until the node has responded. */
   async rateLimited(lease: Lease, pauseMs: number): Promise<void> {
     const settled = this.settle(lease, JobOutcome.RATE_LIMITED, { afterMs: pauseMs })
-    this.#pausingCount++
-    for (const other of [...this.#leases]) if (other.state === 'waiting') this.release(other)
+    if (this.#pausingCount++ === 0) for (const other of [...this.#leases]) if (other.state === 'waiting') this.release(other)
     await this.#succeedsWithinLease(lease, settled)
     this.#pausingCount--
     this.schedule()
@@ -315,7 +347,8 @@ export class Worker {
   }
 
   #addPartitions(count: number): void {
-    for (let partition = this.#partitions.length; partition < count; partition++) this.#partitions.push(new QueuePartition(partition))
+    for (let partition = this.#partitions.length; partition < count; partition++)
+      this.#partitions.push(new QueuePartition(partition, this.#settings.hasPriority === true))
     this.schedule()
   }
 
@@ -340,7 +373,17 @@ export class Worker {
     }
     const share = Math.min(JOBS_PER_REQUEST, Math.max(1, Math.floor(capacity / Math.max(1, idle.length))))
     if (mayPark) for (const partition of idle) this.#send(partition, share, true)
+    else if (isRunning && this.#settings.hasPriority === true) this.#watch(idle)
     this.#checkDrained()
+    this.#events.onOutlook?.()
+  }
+
+  /** Ensures that a busy worker notices new jobs in empty partitions: with a long poll, or else with a request once it has capacity. */
+  #watch(idle: readonly QueuePartition[]): void {
+    for (const partition of idle) {
+      if (!this.mayPrefetch && this.#events.capacity() <= 0) partition.hasMore = true
+      else if (!partition.hasMore) this.#send(partition, 1, true)
+    }
   }
 
   /**
@@ -430,8 +473,9 @@ export class Worker {
       request.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - request.sentMs < MIN_POLL_MS
     if (isTooSoon && request !== partition.left) this.#backOff(partition)
     else partition.failureCount = 0
-    // Under a concurrency limit, a partition whose poll was cut short takes its turn, or else faster partitions would starve it.
-    const isCutShort = request === partition.left && this.#settings.limits.concurrency > 0
+    // Under a concurrency limit, a partition whose poll was cut short takes its turn, or else faster partitions would starve it. A request
+    // with settlements does not wait for a permit, so it does not show that the partition is empty either.
+    const isCutShort = this.#settings.limits.concurrency > 0 && (request === partition.left || request.settlements.length > 0)
     if (request.maxJobs > 0) partition.hasMore = response.jobs.length > 0 || isCutShort
     this.#completeSettlements(request, response)
     if (response.jobs.length > 0) {
@@ -606,6 +650,7 @@ export class Worker {
         )
       }
     }
+    this.#events.onOutlook?.()
     this.#checkDrained()
   }
 

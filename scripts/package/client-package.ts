@@ -5,7 +5,7 @@ import type { OutputChunk } from 'rolldown'
 import { root } from '../tools.ts'
 import { licensesOf, output, packageOf, reachable } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
-import { CLIENT } from './library.ts'
+import { CLIENT, THREAD_MAIN } from './library.ts'
 
 const NAME = 'tidemark-client'
 
@@ -13,8 +13,10 @@ export function buildClientPackage(library: readonly OutputChunk[]): void {
   const directory = join(output, NAME)
   const dist = join(directory, 'dist')
   const requiredBy = (file: string): string[] =>
-    [...readFileSync(join(output, file), 'utf8').matchAll(/\brequire\("([^"]+)"\)/g)].map(([, id = '']) => id)
-  const files = reachable([`${CLIENT}.js`, `${CLIENT}.cjs`], (file) =>
+    [...readFileSync(join(output, file), 'utf8').matchAll(/(?:\brequire\("|^import .* from ['"])([^'"]+)['"][);]/gm)].map(
+      ([, id = '']) => id,
+    )
+  const files = reachable([`${CLIENT}.js`, `${CLIENT}.cjs`, THREAD_MAIN], (file) =>
     requiredBy(file).flatMap((id) => (id.startsWith('.') ? [posix.join(file, '..', id)] : [])),
   )
   for (const file of files) cpSync(join(output, file), join(dist, file))

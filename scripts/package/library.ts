@@ -2,15 +2,17 @@
  * Bundles the library. The implementation is CommonJS, which Jest requires, and the ES module entry points re-export it. An application
  * that uses both `import` and `require` therefore loads one copy.
  */
-import { writeFileSync } from 'node:fs'
+import { cpSync, writeFileSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { join } from 'node:path'
 import type { OutputChunk, Plugin } from 'rolldown'
-import { bundle, licensesOf, output } from './bundle.ts'
+import { bundle, compiled, licensesOf, output } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
 import { REAL_TIMERS, USE_REAL_TIMERS } from './real-timers.ts'
 
 export const CLIENT = 'client/index'
+/** The entry point of handler threads. It stays an ES module, because it imports the application's handler. */
+export const THREAD_MAIN = 'library/thread-main.js'
 const VERSION_CHECK = 'runtime/node-prerequisites'
 const ENTRIES = [CLIENT, 'testing/index']
 
@@ -96,6 +98,7 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
   })
   for (const { name, exports } of chunks)
     if (ENTRIES.includes(name)) writeFileSync(join(output, `${name}.js`), `export { ${exports.join(', ')} } from './index.cjs'\n`)
+  cpSync(join(compiled, 'client/queue/threads/thread-main.js'), join(output, THREAD_MAIN))
   writeFileSync(join(output, 'library/licenses.txt'), licensesOf(chunks))
   writeDeclarations(ENTRIES, output)
   return chunks

@@ -30,7 +30,7 @@ export const MODULES: Readonly<Record<string, Module>> = {
       '@smithy/core',
     ],
   },
-  client: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js'] },
+  client: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js', 'workerpool'] },
   cli: { modules: ['client', 'protocol', 'runtime', 'broker', 'log'], packages: ['*'] },
   console: { modules: ['protocol'], packages: ['preact', 'uplot', '@grpc/grpc-js'] },
   testing: { modules: ['broker', 'client', 'controller', 'protocol', 'runtime'], packages: [] },

@@ -54,6 +54,17 @@ describe('queue work', () => {
     ])
   })
 
+  it('pauses the queue after status 75 with --rate-limit-pause, until `queue retry`', async () => {
+    const topic = await filled('limited', ['a'])
+    const work = (...flags: string[]) =>
+      cli(['queue', 'work', topic, '-g', 'g', '-n', '1', ...flags, ...PROGRAM, `${READ} process.exit(75)`])
+    expect(await work('--rate-limit-pause', '1h', '--global-concurrency', '1')).toMatchObject({ code: 0, stdout: 'a k 1\n' })
+    expect(await json('queue', 'stats', topic, '-g', 'g')).toMatchObject([{ failed: 0, warnings: [{ code: 'QUEUE_RATE_LIMITED' }] }])
+    await cli(['queue', 'retry', topic, '-g', 'g'])
+    expect(await work()).toMatchObject({ stdout: 'a k 1\n', stderr: expect.stringContaining('exited with status 75') })
+    expect(await work('--global-concurrency', '0')).toMatchObject({ code: 2, stderr: expect.stringContaining('concurrency is 0') })
+  })
+
   it('exits with an error if the command cannot be run', async () => {
     const topic = await filled('unrunnable', ['a'])
     expect(await cli(['queue', 'work', topic, '-g', 'g', '--', '/nonexistent/program'])).toMatchObject({

@@ -18,6 +18,7 @@ const PAGES = [
   'docs/client.md',
   'docs/client-reference.md',
   'docs/queues.md',
+  'docs/workers.md',
   'docs/delays.md',
   'docs/backlog.md',
   'docs/dead-letters.md',

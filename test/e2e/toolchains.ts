@@ -4,6 +4,7 @@
  */
 import { cp, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { beforeAll, describe, expect, it } from 'vitest'
 import * as library from '../../client/index.ts'
 import { startTidemark } from '../../testing/index.ts'
@@ -35,6 +36,21 @@ connect(process.env.ADDRESS).then(async (tm) => {
   console.log(read.every((text, index) => text === compressions[index].repeat(500)), read.length, jobs, typeof globalThis.require)
 })
 `
+
+/** An application and its handler module, whose first attempt blocks its thread and whose second one rejects the job. */
+function threadedApplication(name: string, format: 'mjs' | 'cjs'): { readonly main: string; readonly handler: string } {
+  const imports = format === 'mjs' ? `import { connect, Reject } from '${name}'` : `const { connect, Reject } = require('${name}')`
+  const main = `${imports}
+connect(process.env.ADDRESS).then(async (tm) => {
+  await tm.admin.createTopic('jobs', { partitions: 1 })
+  await tm.producer().send('jobs', { value: 'job' })
+  const onError = (error) => { console.log(error.code ?? error.message); if (error instanceof Reject) tm.close() }
+  await tm.queue('jobs', { group: 'g' }).work(new URL(process.argv[2]), { timeout: 500, retry: { backoff: 0 }, onError })
+    .catch((error) => { console.log(error.message); return tm.close() })
+})`
+  const exported = format === 'mjs' ? 'await 0; export default' : 'module.exports ='
+  return { main, handler: `${imports}\n${exported} (job) => { while (job.attempt === 1); throw new Reject(String(job.value)) }` }
+}
 
 export function describeToolchains(packed: () => Packed): void {
   const path = (...parts: readonly string[]): string => join(packed().directory, ...parts)
@@ -125,6 +141,7 @@ export function describeToolchains(packed: () => Packed): void {
       expect(new Set(code.match(/(?<=^\/\/ )\w+(?=\/\S+\.js$)/gm))).toEqual(new Set(['client', 'protocol', 'runtime']))
       expect(code.match(/^(import|export) .* from ["'](?!\.|node:).*/gm)).toBeNull()
       await writeFile(path('client/application.mjs'), application('tidemark-client'))
+      expect(files).toContain('workerpool')
       expect(await runAgainstNode('client/application.mjs')).toBe('true 5 5 undefined\n')
     })
 
@@ -135,6 +152,17 @@ export function describeToolchains(packed: () => Packed): void {
         expect((await runOk(tool('esbuild'), options, { ...within('express'), input: application(name) })).stderr).toBe('')
         expect((await stat(file)).size).toBeLessThan(BUNDLE_MAX_BYTES)
         expect(await runAgainstNode(file)).toBe('true 5 5 undefined\n')
+      })
+
+      it.each(['mjs', 'cjs'] as const)('runs and terminates handlers in threads, unless it is bundled: %s', async (format) => {
+        const { main, handler } = threadedApplication(name, format)
+        const url = pathToFileURL(path(`express/handler.${format}`))
+        await writeFile(url, handler)
+        await writeFile(path(`express/threads.${format}`), main)
+        expect(await runAgainstNode(`express/threads.${format}`, url.href)).toBe('STALLED\njob\n')
+        const options = ['--bundle', '--platform=node', `--format=${format === 'mjs' ? 'esm' : 'cjs'}`, `--outfile=../threads.${format}`]
+        await runOk(tool('esbuild'), options, { ...within('express'), input: main })
+        expect(await runAgainstNode(`threads.${format}`, url.href)).toContain('mark it as external')
       })
 
       it('passes publint', async () => {

@@ -13,7 +13,7 @@ import { callsOf, openHandles } from './calls.ts'
 
 /** The calls that return nothing, a boolean, a string or a number. The test must make every other call. */
 const WITHOUT_OBJECT_RESULT = Object.entries({
-  tm: 'close',
+  tm: 'close work',
   'tm.admin': 'deleteTopic growTopic alterConfigs alterClusterConfigs',
   'tm.admin.cluster': 'removeController reassign drainNode undrainNode removeNode',
   'tm.admin.groups': 'pause resume delete',
@@ -26,7 +26,7 @@ const WITHOUT_OBJECT_RESULT = Object.entries({
   producer: 'enqueue ready flush close',
   consumer: 'run seek pause resume',
   member: 'run commit seek pause resume',
-  queue: 'work cancel',
+  queue: 'add work workBatch cancel',
   table: 'has forEach delete close',
 }).flatMap(([owner, names]) => names.split(' ').map((name) => `${owner}.${name}`))
 

@@ -1,6 +1,7 @@
 /** `limits.concurrency` and `RateLimited`, through the library and HTTP. Failovers are in `test/sim/scenarios/worker-limits.test.ts`. */
 import { describe, expect, it } from 'vitest'
 import { RateLimited } from '../../../client/index.ts'
+import { startTidemark } from '../../../testing/index.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { sharedCluster, start, times } from './support.ts'
 
@@ -139,4 +140,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     }
     expect(await totals('invalid')).toMatchObject({ leased: 1, warnings: [] })
   })
+})
+
+it('the test clock ends a pause', async () => {
+  await using node = await startTidemark()
+  const tm = await node.connect()
+  await tm.admin.createTopic('jobs', { partitions: 2 })
+  await tm.producer().send('jobs', { value: 'job' })
+  const attempts: number[] = []
+  for await (const job of tm.queue('jobs', { group: 'g' }).receive()) {
+    if (attempts.push(job.attempt) === 2) return await job.ack().then(() => expect(attempts).toEqual([1, 1]))
+    await job.rateLimited('1h')
+    await node.advanceTime('1h')
+  }
 })

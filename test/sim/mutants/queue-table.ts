@@ -99,8 +99,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q13',
     what: 'a worker runs a suspect beside other jobs',
     file: 'client/queue/work-session.ts',
-    find: '      await this.#handle(lease)\n      await this.#committer?.idle()\n      await this.#worker.confirmed()\n',
-    replace: '      void this.#handle(lease)\n',
+    find: '      await this.#handle([lease])\n      await this.#confirmed()\n',
+    replace: '      void this.#handle([lease])\n',
     tests: ['test/sim/scenarios/queues.test.ts'],
   },
   {

@@ -1,0 +1,54 @@
+/** How a work session calls the application's handler: directly, in batches (`batches.ts`), or in threads (`threads/`). */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Transaction } from '../transactions/types.ts'
+import type { WorkSettings } from './settings.ts'
+import type { HandlerThreads } from './threads/handler-threads.ts'
+import type { JobHandler, RunningJob, TransactionalJobHandler } from './types.ts'
+
+export interface JobContext {
+  readonly signal: AbortSignal
+  readonly tx?: Transaction
+}
+
+export interface Executor<K, V> {
+  /** Called before the first job is leased. */
+  open?(): Promise<unknown>
+  /** Returns the job's result or throws its error. Calls `onStart`, from which the timeout counts, when the handler starts. */
+  run(job: RunningJob<K, V>, context: JobContext, onStart: (() => void) | undefined): unknown
+  /** Called after `run` has been called for all jobs that start together. */
+  flush?(): void
+  close?(): Promise<void>
+}
+
+/** Returns the executor for the handler of `work`. Throws `USAGE` for an invalid handler, which would dead-letter every job. */
+export function executorOf<K, V>(
+  handler: TransactionalJobHandler<K, V> | URL,
+  settings: WorkSettings,
+  hasResults: boolean,
+): Executor<K, V> {
+  if (typeof handler === 'function')
+    return {
+      run(job, context, onStart) {
+        onStart?.()
+        return (handler as JobHandler<K, V>)(job, context)
+      },
+    }
+  if (typeof (handler as URL | undefined)?.href !== 'string')
+    throw new TidemarkError('USAGE', 'work requires a handler function, or a URL object that names a module with one')
+  if (settings.isTransactional) throw new TidemarkError('USAGE', "a handler in a thread does not support delivery: 'effectively-once'")
+  let threads: HandlerThreads | undefined
+  let opened: Promise<unknown> | undefined
+  let isClosed = false
+  return {
+    open: () =>
+      (opened ??= import('./threads/handler-threads.ts').then(({ HandlerThreads }) => {
+        if (!isClosed) threads = new HandlerThreads(handler.href, hasResults)
+        return threads?.load()
+      })),
+    run: (job, { signal }, onStart) => (threads as HandlerThreads).run(job, signal, onStart),
+    async close() {
+      isClosed = true
+      await threads?.close()
+    },
+  }
+}
