@@ -2,10 +2,9 @@
  * Cluster settings are stored in the metadata and can be changed at run time, like Kafka's dynamic broker configs. There are two kinds: the
  * settings in `CLUSTER_SETTINGS`, and cluster-wide defaults for topic settings, which are stored under the topic setting's name.
  */
-import { isBacklogSetting } from './backlog.ts'
 import { TidemarkError } from './errors.ts'
 import { checkKept, type KeptSetting, keptSetting } from './kept-settings.ts'
-import { checkTopicConfig, parseTopicSetting, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
+import { checkTopicConfig, parseTopicSetting, queueFeatureOf, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
 import { nearestName } from './nearest-name.ts'
 
 export interface ClusterSetting extends ValueRules {
@@ -127,7 +126,7 @@ export function keptClusterSetting(key: string): KeptSetting | undefined {
 
 /** Whether the topic setting can have a cluster-wide default. */
 export function isTopicDefault(key: string): boolean {
-  return (Object.hasOwn(TOPIC_SETTINGS, key) && !isBacklogSetting(key)) || BROKER_NAMES.has(key)
+  return (Object.hasOwn(TOPIC_SETTINGS, key) && !queueFeatureOf(key)) || BROKER_NAMES.has(key)
 }
 
 /** Parses the value that `configs` has for `key`, a setting in `CLUSTER_SETTINGS`. Undefined if it is not set. */
@@ -139,7 +138,7 @@ export function clusterNumber(configs: Readonly<Record<string, string>>, key: st
 /** Throws `INVALID_CONFIG` unless `key` is a cluster setting. */
 export function checkClusterKey(key: string): void {
   if (clusterSetting(key) !== undefined || isTopicDefault(key) || KEPT_BROKER_SETTINGS.has(key)) return
-  if (isBacklogSetting(key)) throw new TidemarkError('INVALID_CONFIG', `${key} has no cluster-wide default; set it on each topic`)
+  if (queueFeatureOf(key)) throw new TidemarkError('INVALID_CONFIG', `${key} has no cluster-wide default; set it on each topic`)
   throw new TidemarkError('INVALID_CONFIG', `${JSON.stringify(key.slice(0, 80))} cannot be changed at run time; ${alternativeTo(key)}`)
 }
 

@@ -158,13 +158,13 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     field: 'dedupeWindowMs',
     type: { kind: 'duration', min: 1, max: YEARS_MS },
     defaultText: '5m',
-    text: 'Jobs with the same deduplication id run once if their timestamps are less than this far apart.',
+    text: 'Jobs with the same deduplication id run once if their timestamps are less than this far apart. Has no cluster-wide default.',
   },
   'jobs.overdue': {
     field: 'overdueJobs',
     type: { kind: 'choice', values: ['dead-letter', 'drop'] },
     defaultText: 'dead-letter',
-    text: 'What the queues of the topic do with a job that has not started by its expiry time. Dropped jobs are counted.',
+    text: 'What the queues of the topic do with a job that has not started by its expiry time. Dropped jobs are counted. Has no cluster-wide default.',
   },
   'retention.ms': {
     field: 'retentionMs',
@@ -357,4 +357,13 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
       return Math.min(Math.max(value, type.min), type.max)
     }
   }
+}
+
+/**
+ * The feature of a topic setting that applies to the topic's queues, or undefined for other settings. These settings have no cluster-wide
+ * default: a backlog limit would block every topic that has no queue.
+ */
+export function queueFeatureOf(key: string): 'backlog-limit' | 'job-options' | undefined {
+  if (key === 'backlog.max.records' || key === 'backlog.groups') return 'backlog-limit'
+  return key === 'jobs.dedupe.window.ms' || key === 'jobs.overdue' ? 'job-options' : undefined
 }

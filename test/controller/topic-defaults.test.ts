@@ -176,6 +176,8 @@ describe('feature levels', () => {
     [ofOrders({ 'cleanup.policy': '' }), 3],
     [ofOrders({ 'backlog.max.records': '5' }), 7],
     [ofOrders({ 'backlog.groups': 'g' }), 7],
+    [ofOrders({ 'jobs.dedupe.window.ms': '1h' }), 7],
+    [ofOrders({ 'jobs.overdue': 'drop' }), 7],
     [ofOrders({ 'message.timestamp.before.max.ms': '1d' }), 1],
     [ofOrders({ [MIN_ISR]: '4' }), 1],
   ])('%j waits for the last node, and leaves the cluster at level %d', (resource, level) => {
