@@ -1,7 +1,7 @@
 /** The entry point of the library: `connect` and the `Tidemark` client that it returns. */
 import { isRegExp } from 'node:util/types'
 import { TidemarkError } from '../protocol/errors.ts'
-import { parseDuration } from '../protocol/units.ts'
+import { type Duration, parseDuration } from '../protocol/units.ts'
 import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
 import { parseBootstrap } from './addresses.ts'
 import { Admin } from './admin/admin.ts'
@@ -49,6 +49,8 @@ export class Tidemark implements AsyncDisposable {
   readonly #client: ClusterClient
   readonly #producers = new Set<Producer>()
   readonly #members = new Set<{ close(): Promise<void> }>()
+  /** The producers of the queues that have a `deliveryTimeout`, by that option. */
+  readonly #queueProducers = new Map<Duration, Producer>()
   #shared: Producer | undefined
   #isClosing = false
   #isCloseRequested = false
@@ -117,7 +119,7 @@ export class Tidemark implements AsyncDisposable {
     return new Queue<K, V, unknown>(this.#client, topic, options, {
       opened,
       keepOpen: (ended) => opened({ ended, close: () => ended }),
-      send: (name, record, signal) => this.producer().send(name, record, signal && { signal }),
+      send: (name, record, signal) => this.#queueProducer(options.deliveryTimeout).send(name, record, signal && { signal }),
     })
   }
 
@@ -139,6 +141,13 @@ export class Tidemark implements AsyncDisposable {
     options: PriorityOptions<K, V> = {},
   ): Promise<void> {
     return Queue.workAll(this.#client, queues, handler, options)
+  }
+
+  #queueProducer(deliveryTimeout: Duration | undefined): Producer {
+    if (deliveryTimeout === undefined) return this.producer()
+    const producer = this.#queueProducers.get(deliveryTimeout) ?? this.producer({ deliveryTimeout })
+    this.#queueProducers.set(deliveryTimeout, producer)
+    return producer
   }
 
   /**

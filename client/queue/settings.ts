@@ -44,7 +44,7 @@ const BATCH_WAIT_MAX_MS = 3_600_000
 const WEIGHT_MAX = 1_000_000
 const ATTEMPTS_MAX = 1_000_000
 
-const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true, filter: true, results: true }
+const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true, filter: true, results: true, deliveryTimeout: true }
 const KNOWN_RETRY: KnownOptions<RetryOptions> = { attempts: true, backoff: true, backoffMax: true }
 const KNOWN_WORK: KnownOptions<WorkOptions> = {
   delivery: true,
@@ -81,6 +81,7 @@ export function checkQueue(options: QueueOptions): void {
     throw new TidemarkError('USAGE', "results must be a codec: json(), 'string', 'bytes', or an object with encode and decode")
   checkChoice(options.start ?? 'earliest', ['earliest', 'latest'], 'start')
   Filter.from(options.filter)
+  parseDuration(options.deliveryTimeout ?? 0, 'deliveryTimeout')
 }
 
 /** Validates the options of `Queue.work` and applies defaults. Throws `USAGE` or `INVALID_CONFIG` for an invalid option. */

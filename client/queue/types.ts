@@ -77,6 +77,8 @@ export interface QueueOptions {
    * new queue. If the queue has a different one, or none, the worker fails with `QUEUE_SETTINGS_CONFLICT`. Default: the queue's filter.
    */
   readonly filter?: string | readonly string[]
+  /** How long `add` tries to write a job, as for a producer. At a backlog limit, it then fails with `BACKLOG_FULL`. Default 2 min. */
+  readonly deliveryTimeout?: Duration
 }
 
 /** Limits that apply across all workers of a queue. If workers request different limits, the strictest apply. */

@@ -17,6 +17,25 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await topic.values()).toEqual(['0', '1', 'later'])
   })
 
+  it('fails add at the deliveryTimeout of its queue, and does not use up the dedupe value', async () => {
+    const topic = await limited('added', 1)
+    const queue = topic.cluster.tm.queue(topic.name, { group: 'g', deliveryTimeout: '2s' })
+    await expect(queue.add('refused', { partition: 0, dedupe: 'x' })).rejects.toMatchObject(FULL)
+    await topic.finish(1)
+    const id = await queue.add('accepted', { partition: 0, dedupe: 'x' })
+    await topic.finish(1)
+    expect(await queue.status(id)).toMatchObject({ state: 'completed' })
+    expect(await topic.values()).toEqual(['0', 'accepted'])
+  })
+
+  it('does not fill a partition with the dependents of a delayed job', async () => {
+    const topic = await limited('dependents', 2, 1)
+    const queue = topic.cluster.tm.queue(topic.name, { group: 'g' })
+    const first = await queue.add('first', { partition: 0, delay: '2s' })
+    await Promise.all([topic.finish(7), ...numbers(5).map((value) => queue.add(value, { partition: 0, after: [first] }))])
+    expect((await topic.values()).slice(0, 2)).toEqual(['0', 'first'])
+  })
+
   it('exceeds the limit by at most a tenth, and writes the rest in order when there is room', async () => {
     const topic = await limited('paced', 20, 1)
     const sent = topic.cluster.tm.producer().send(topic.name, records(50))
