@@ -157,7 +157,7 @@ export class Schedules {
       return await this.atShard(caller, this.#shardFor(request), {
         kind: 'write',
         permissions: [['write', 'topic', request.topic]],
-        local: (shard) => shard.store(request.records, request.producer),
+        local: (shard) => this.#storeIn(shard, request),
         remote: (node) => node.delayRecords(request),
       })
     } finally {
@@ -222,6 +222,17 @@ export class Schedules {
 
   close(reason: TidemarkError): void {
     this.#leadership.close(reason)
+  }
+
+  async #storeIn(shard: ScheduleShard, { records, producer }: DelayRequest): Promise<number[]> {
+    try {
+      return await shard.store(records, producer)
+    } catch (error) {
+      if (TidemarkError.from(error).code !== 'OUT_OF_ORDER_SEQUENCE') throw error
+      // The request has no leader epoch, so it can reach a deposed leader, which lacks the producer's last batches.
+      await this.#catchUp()
+      return shard.store(records, producer)
+    }
   }
 
   #listLocal(): readonly ScheduleDescription[] {

@@ -1,5 +1,6 @@
 /** Job ids, deduplication and dependencies across failovers and unclean elections. */
 import { describe, expect, it } from 'vitest'
+import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
 import { SIM_CONFIG } from '../cluster.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
 import { type Jobs, PARTS, STATE, withJobs } from './job-fixture.ts'
@@ -109,6 +110,28 @@ describe('a failover', () => {
       expect(await jobs.result(older)).toBe('older')
     }),
   )
+
+  it('does not let a deposed leader refuse a delayed job as out of sequence', () =>
+    withJobs({}, async (s, jobs) => {
+      const [deposed, ...others] = s.nodesByController as [number, number, number]
+      const add = () => openQueue(jobs.app.tm, TOPIC).add('delayed', { partition: 0, delay: '1h' })
+      await s.cluster.run(add())
+      const shard =
+        s.cluster.image.topics
+          .get(SCHEDULED_TOPIC)
+          ?.partitions.findIndex((_, at) => s.cluster.partitionOf(s.node(1), SCHEDULED_TOPIC, at)?.log.logEndOffset) ?? 0
+      await jobs.place(SCHEDULED_TOPIC, shard, [deposed, ...others])
+      await s.advance(500)
+      s.cut(deposed, others)
+      s.cluster.network.refuse('app', `n${deposed}`)
+      await s.cluster.run(add())
+      for (const nodeId of others) s.node(nodeId).kill()
+      s.cluster.network.heal()
+      const id = add().catch(String)
+      await s.advance(8000)
+      for (const nodeId of others) s.node(nodeId).start()
+      expect(await s.cluster.run(id)).toMatch(/^j~/)
+    }))
 
   it('does not let a deposed leader report a new job as unknown', () =>
     withJobs({}, async (s, jobs) => {

@@ -37,7 +37,7 @@ export class Jobs {
   }
 
   /** Starts a worker, and returns the function that kills it. A job's result is its value, unless the handler returns another. */
-  work(topic = TOPIC, handler?: (job: RunningJob<string, string>) => unknown): () => void {
+  work(topic = TOPIC, handler?: (job: RunningJob<string, string>) => Promise<string | string[] | void>): () => void {
     const { tm, process } = this.#s.cluster.openClient()
     const run = async (job: RunningJob<string, string>): Promise<string> => {
       this.started.push(String(job.value))
@@ -75,7 +75,12 @@ export class Jobs {
   async place(topic: string, partition: number, nodeIds: number[]): Promise<void> {
     const { cluster, admin } = this.#s
     await cluster.run(admin.cluster.reassign(topic, partition, nodeIds))
-    await this.#s.until('the move has ended', () => cluster.stateOf(topic, partition)?.isr.toSorted().join() === nodeIds.toSorted().join())
+    await this.#s.until(
+      'the move has ended',
+      () =>
+        cluster.stateOf(topic, partition)?.replicas.join() === nodeIds.join() &&
+        cluster.stateOf(topic, partition)?.isr.length === nodeIds.length,
+    )
     await cluster.run(admin.cluster.electLeaders([{ topic }]))
   }
 
