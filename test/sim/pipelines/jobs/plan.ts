@@ -44,6 +44,8 @@ export interface JobsPlan {
   readonly unfinished: number
   /** The topic setting `backlog.max.records`. */
   readonly backlogMax: number | undefined
+  /** `priorities` and `weights` serve all queues with one worker. */
+  readonly workers: 'plain' | 'batches' | 'priorities' | 'weights'
   readonly queues: readonly QueuePlan[]
   readonly steps: readonly JobStep[]
 }
@@ -70,9 +72,14 @@ export function jobsPlanOf(seed: number): JobsPlan {
     if (at < 0.65) return { kind: 'add partition', topic: pick(chance, queues).topic }
     return { kind: at < 0.7 ? 'kill worker' : at < 0.87 ? 'fault' : 'repair' }
   })
+  const unfinished = pick(chance, [3, 6, 12, 1000])
+  const workers = pick(chance, ['plain', 'plain', 'batches', 'priorities', 'weights'] as const)
+  const { ordering, startMs } = queues[0] as QueuePlan
+  const shared = (workers === 'priorities' || workers === 'weights') && { ordering, startMs }
   return {
-    unfinished: pick(chance, [3, 6, 12, 1000]),
-    queues,
+    unfinished,
+    workers,
+    queues: queues.map((queue) => ({ ...queue, ...shared })),
     steps,
     backlogMax: pick(streamOf(seed, 'backlog'), [undefined, undefined, 5, 20]),
   }

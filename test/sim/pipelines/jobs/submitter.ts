@@ -85,7 +85,7 @@ export class Submitter {
     const { code, outcome, retriable, message } = TidemarkError.from(caught)
     if (caught === ABORT || outcome === 'failed') for (const job of jobs) job.write = 'failed'
     if (caught === ABORT) return
-    this.#cluster.trace.say('app', `cannot add ${jobs.map(({ name }) => name)}: ${reasonOf(caught)}`)
+    this.#cluster.trace.say('app', `cannot add ${jobs.map(({ name }) => name).join()}: ${reasonOf(caught)}`)
     const isExpected = retriable || code === 'BACKLOG_FULL' || code.includes('TRANSACTION') || message.includes('the job would expire')
     if (!isExpected) this.#verdict.fail('add-refused', `${jobs.at(-1)?.name}: ${code}: ${message}`)
   }

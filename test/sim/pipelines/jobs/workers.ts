@@ -44,8 +44,25 @@ export class Workers {
         .catch((error: unknown) =>
           TidemarkError.from(error).retriable ? startAt(0, work) : oracles.broke(`a worker failed: ${reasonOf(error)}`),
         )
-    for (const { topic, ordering, startMs } of this.#plan.queues)
-      startAt(startMs, () => openQueue(client.tm, topic).work(handler, { ...OPTIONS, ordering }))
+    const { queues, workers } = this.#plan
+    const all = queues.map(({ topic }) => openQueue(client.tm, topic))
+    const weights = workers === 'weights' && { weights: queues.map((_, at) => at + 1) }
+    for (const [at, { topic, ordering, startMs }] of queues.entries()) {
+      const [queue, options] = [openQueue(client.tm, topic), { ...OPTIONS, ordering }]
+      if (workers === 'plain') startAt(startMs, () => queue.work(handler, options))
+      else if (workers === 'batches')
+        startAt(startMs, () =>
+          queue.workBatch(
+            (jobs) => Promise.all(jobs.map((job) => handler(job, job).catch((error: unknown) => (job.fail(error), undefined)))),
+            {
+              ...options,
+              size: 4,
+              wait: 100,
+            },
+          ),
+        )
+      else if (at === 0) startAt(startMs, () => client.tm.work(all, handler, { ...options, ...weights }))
+    }
     return client.process
   }
 
