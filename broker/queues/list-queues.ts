@@ -10,6 +10,7 @@ import { rateLimitedWarning } from './warnings.ts'
 export interface ListQueuesDeps extends Pick<NodeServices, 'catchUp'> {
   readonly queues: { readonly coordinator: QueueCoordinator }
   readonly router: Router<RemoteQueues>
+  readonly view: NodeServices['view']
 }
 
 /** How long to wait for another node. */
@@ -29,7 +30,7 @@ export async function listQueues(broker: ListQueuesDeps, filter: QueueFilter, re
   return broker.router.retry(THIS_NODE, retryMs, () => listOnce(broker, filter))
 }
 
-async function listOnce({ router, queues: { coordinator } }: ListQueuesDeps, { group, topicId }: QueueFilter): Promise<QueueSummary[]> {
+async function listOnce({ router, view, queues: { coordinator } }: ListQueuesDeps, { group, topicId }: QueueFilter): Promise<QueueSummary[]> {
   const topic = coordinator.topic.name
   const shards = coordinator.topic.metadata?.partitions.map((_, partition) => ({ topic, partition })) ?? []
   const lists = [...router.byLeader(shards)].map(async ([nodeId, led]) => {
@@ -57,6 +58,7 @@ async function listOnce({ router, queues: { coordinator } }: ListQueuesDeps, { g
     if (shared?.pausedUntilMs === undefined || warned.has(shared)) return { ...queue, filter: shared?.conditions }
     // A pause applies to all partitions, but is reported once.
     warned.add(shared)
-    return { ...queue, filter: shared.conditions, warnings: [...queue.warnings, rateLimitedWarning(queue.group, shared.pausedUntilMs)] }
+    const warning = rateLimitedWarning(queue.group, view.image.topicNamesById.get(queue.topicId) ?? '', shared.pausedUntilMs)
+    return { ...queue, filter: shared.conditions, warnings: [...queue.warnings, warning] }
   })
 }

@@ -17,7 +17,7 @@ import type { Partition } from '../partitions/partition.ts'
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Transactions } from '../transactions/transactions.ts'
-import { type PeekResult, QueueCoordinator } from './coordinator.ts'
+import { type PeekResult, QueueCoordinator, type QueueSummary } from './coordinator.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
 import { CancellationSweeper } from './options/cancellation-sweeper.ts'
 import { Deduplicator } from './options/deduplicator.ts'
@@ -37,7 +37,7 @@ import { ResultsTopic } from './results/results-topic.ts'
 import type { RetentionGuardDeps } from './retention-guard.ts'
 import { RetentionGuard } from './retention-guard.ts'
 import type { RoundRequest, RoundResponse } from './round.ts'
-import { mixedOrderingMessage } from './warnings.ts'
+import { mixedOrderingMessage, rateLimitedWarning } from './warnings.ts'
 
 export type QueuesDeps = {
   readonly router: Router<RemoteQueues>
@@ -113,6 +113,16 @@ export class Queues {
       if (changedGroups.length === 0) return
       for (const { group, queue } of this.#queues.values()) queue.setPaused(groupConfigOf(image, group).paused)
     })
+  }
+
+  /** The warnings of the queues that this node coordinates. */
+  warnings(): Pick<QueueSummary, 'group' | 'topicId' | 'warnings'>[] {
+    const { queues, filters } = this.coordinator.list(undefined, undefined)
+    const pauses = filters.flatMap(({ group, topicId, pausedUntilMs }) => {
+      const topic = this.#broker.view.image.topicNamesById.get(topicId) ?? ''
+      return pausedUntilMs === undefined ? [] : { group, topicId, warnings: [rateLimitedWarning(group, topic, pausedUntilMs)] }
+    })
+    return [...queues, ...pauses]
   }
 
   /** The queues with active workers on the partitions that this node leads. */

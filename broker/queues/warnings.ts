@@ -35,8 +35,8 @@ export function mixedOrderingMessage({ group, partition }: QueueLabel): string {
   return `the workers of group ${group} in ${partition} disagree on ordering: new jobs are ordered by key for now, but earlier ones may run out of order; give all workers the same ordering option`
 }
 
-export function rateLimitedWarning(group: string, untilMs: number): QueueWarning {
-  const message = `a worker of group ${group} has reported a rate limit, so the queue is paused in all partitions until ${isoOf(untilMs)}; \`tidemark queue retry\` ends the pause`
+export function rateLimitedWarning(group: string, topic: string, untilMs: number): QueueWarning {
+  const message = `a worker of group ${group} has reported a rate limit, so its queue is paused in all partitions of ${topic} until ${isoOf(untilMs)}; \`tidemark queue retry\` ends the pause`
   return { code: 'QUEUE_RATE_LIMITED', message }
 }
 

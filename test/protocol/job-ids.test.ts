@@ -1,9 +1,9 @@
 /** Job ids and option headers. */
-import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { parseJobHeaders, tokenOf, withJobHeaders } from '../../protocol/job-headers.ts'
 import { formatJobId, newToken, parseJobId } from '../../protocol/job-ids.ts'
 import { nodeRandom } from '../../runtime/node.ts'
+import { fc } from '../support/properties.ts'
 
 it('an id is URL-safe, and gives back any group, partition and offset', () => {
   const fields = {

@@ -130,7 +130,7 @@ function clockWarnings({ time, config }: HealthDeps): HealthReason[] {
 
 /** Warnings for the queues that this node coordinates and the caller has permission to describe. */
 export function queueWarnings(access: Access, { lazyQueues, view }: HealthDeps): HealthReason[] {
-  const queues = lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []
+  const queues = lazyQueues.present?.warnings() ?? []
   const all = queues.flatMap(({ group, topicId, warnings }) => {
     const topic = view.image.topicNamesById.get(topicId)
     if (warnings.length === 0 || topic === undefined) return []

@@ -1,8 +1,8 @@
 /** The table of deduplication ids and its index, compared with simple models. */
-import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { ClaimIndex } from '../../../broker/queues/options/claim-index.ts'
 import { type ClaimRecord, ClaimTable, claimOf } from '../../../broker/queues/options/claim-table.ts'
+import { fc } from '../../support/properties.ts'
 
 const RULES = { windowMs: 100, hasRoom: () => true, isLost: () => false }
 

@@ -37,6 +37,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await failureOf(queue.result(blocked))).toMatch(/overdue/)
   })
 
+  it('does not start a job that expires while it waits for its batch', async () => {
+    const queue = await newQueue(shared(), 'batched')
+    const [started, stop] = [[] as unknown[], new AbortController()]
+    const ended = queue.workBatch((jobs) => void started.push(...jobs.map(({ value }) => value)), { wait: '4s', signal: stop.signal })
+    const [late, timely] = await Promise.all([queue.add('late', { expires: '2s' }), queue.add('timely')])
+    expect(await failureOf(queue.result(late))).toMatch(/overdue/)
+    await expect.poll(() => queue.status(timely)).toMatchObject({ state: 'completed' })
+    stop.abort()
+    await ended
+    expect(started).toEqual(['timely'])
+  })
+
   it.each([
     ['dedupe', ''],
     ['expires', 'tomorrow'],

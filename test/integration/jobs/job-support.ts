@@ -77,3 +77,8 @@ export async function warningsOf(tm: Tidemark, name: string): Promise<string> {
 }
 
 export const times = <Item>(length: number, itemAt: (at: number) => Item): Item[] => Array.from({ length }, (_, at) => itemAt(at))
+
+export async function fromAllNodes(cluster: Deployment, path: string): Promise<string> {
+  const texts = cluster.nodes.map(async (node) => (await fetch(cluster.url(path, node), { headers: { ...cluster.user?.headers } })).text())
+  return (await Promise.all(texts)).join('\n')
+}

@@ -1,12 +1,7 @@
 /** Blocked, duplicate and overdue jobs in stats, health reports and metrics. */
 import { describe, expect, it } from 'vitest'
-import { type Deployment, TOPOLOGIES } from '../topologies.ts'
-import { newQueue, queueSettings, startWorker } from './job-support.ts'
-
-async function fromAllNodes(cluster: Deployment, path: string): Promise<string> {
-  const texts = cluster.nodes.map(async (node) => (await fetch(cluster.url(path, node), { headers: { ...cluster.user?.headers } })).text())
-  return (await Promise.all(texts)).join('\n')
-}
+import { TOPOLOGIES } from '../topologies.ts'
+import { fromAllNodes, newQueue, queueSettings, startWorker } from './job-support.ts'
 
 const series = (name: string, value: number): string => `tidemark_queue_${name}{group="g",topic="jobs",partition="0"} ${value}\n`
 

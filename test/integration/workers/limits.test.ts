@@ -2,6 +2,8 @@
 import { describe, expect, it } from 'vitest'
 import { RateLimited } from '../../../client/index.ts'
 import { startTidemark } from '../../../testing/index.ts'
+import { Bucket, untilArchived } from '../archive/archive-support.ts'
+import { fromAllNodes, newQueue, startWorker, textQueue } from '../jobs/job-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { sharedCluster, start, times } from './support.ts'
 
@@ -121,6 +123,27 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await cluster().tm.admin.queues.retryNow({ topic, group: 'g' })
     await expect.poll(() => totals(topic)).toMatchObject({ completed: 8, warnings: [] })
     expect(attempts).toEqual(times(8, () => 1))
+  })
+
+  it('keeps a pause across a restore, and then runs all jobs under the concurrency limit', async () => {
+    const [options, limits] = [new Bucket().options(), { concurrency: 2 }]
+    const lost = await deploy(options)
+    const before = await newQueue(lost, 'restored', { partitions: 2 })
+    const ids = await Promise.all(times(6, (at) => before.add(`${at}`, { partition: at % 2 })))
+    const jobs = before.receive({ limits, max: 2, lease: '2s' })[Symbol.asyncIterator]()
+    await jobs.next()
+    await (await jobs.next()).value.rateLimited('1h')
+    await untilArchived(lost)
+    await lost.close()
+    const restored = await deploy(options)
+    await restored.tm.admin.archive.restoreCluster()
+    const after = textQueue(restored.tm, 'restored')
+    const worker = startWorker(after, { limits, concurrency: 4 })
+    await expect.poll(() => fromAllNodes(restored, '/healthz')).toContain('paused in all partitions of restored')
+    expect(await fromAllNodes(restored, '/metrics')).toContain('tidemark_node_warning{code="QUEUE_RATE_LIMITED"} 1')
+    expect(worker.started).toEqual([])
+    await restored.tm.admin.queues.retryNow({ topic: 'restored', group: 'g' })
+    expect(await Promise.all(ids.map((id) => after.result(id)))).toEqual(times(6, String))
   })
 
   it('refuses invalid or unauthorized requests, and does not pause', async () => {
