@@ -3,12 +3,15 @@
  * terminating it also terminates its children.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
-import { constants } from 'node:os'
-import type { Job } from '../../client/index.ts'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { constants, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Job, RunningJob } from '../../client/index.ts'
 import type { RateLimited } from '../../client/queue/rate-limited.ts'
 import { Reject } from '../../client/queue/reject.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { RESULT_BYTES_MAX } from '../../protocol/job-results.ts'
+import { note } from '../terminal/output.ts'
 
 /** The exit status that dead-letters a job. */
 const EX_DATAERR = 65
@@ -26,13 +29,18 @@ export class JobCommands {
   readonly #capturesOutput: boolean
   readonly #rateLimited: RateLimited | undefined
   readonly #running = new Set<ChildProcess>()
+  /** The temporary directories of the running commands. */
+  readonly #directories = new Set<string>()
 
   /** Registers exit handlers that terminate the commands that are still running when this process exits. */
   constructor(program: readonly string[], capturesOutput: boolean, rateLimited?: RateLimited) {
     this.#rateLimited = rateLimited
     this.#program = program
     this.#capturesOutput = capturesOutput
-    process.once('exit', () => this.#terminateAll())
+    process.once('exit', () => {
+      this.#terminateAll()
+      for (const directory of this.#directories) this.#remove(directory)
+    })
     // Exit explicitly on these signals. Their default action would kill the process without the `exit` event that terminates the commands.
     for (const name of ['SIGHUP', 'SIGQUIT'] as const) process.once(name, () => process.exit(128 + constants.signals[name]))
   }
@@ -45,10 +53,34 @@ export class JobCommands {
    * Runs the command for one job, and resolves with its captured output if it exits with status 0. Throws `Reject` for status 65 or too
    * much output, an ordinary error for any other status, and `USAGE` if the command cannot be started. Aborting `signal` terminates it.
    */
-  async run(job: Job<Buffer, Buffer>, signal: AbortSignal): Promise<Buffer> {
+  async run(job: RunningJob<Buffer, Buffer>, signal: AbortSignal): Promise<Buffer> {
+    if (job.after.length === 0) return this.#spawn(job, undefined, signal)
+    // The ids are passed in a file, because an environment variable holds at most 128 KiB on Linux, and less on Windows.
+    const directory = mkdtempSync(join(tmpdir(), 'tidemark-job-'))
+    this.#directories.add(directory)
+    try {
+      const afterFile = join(directory, 'after')
+      writeFileSync(afterFile, `${job.after.join('\n')}\n`)
+      return await this.#spawn(job, afterFile, signal)
+    } finally {
+      this.#remove(directory)
+    }
+  }
+
+  #remove(directory: string): void {
+    this.#directories.delete(directory)
+    try {
+      rmSync(directory, { recursive: true, force: true })
+    } catch (error) {
+      // Throwing would repeat a job that has succeeded.
+      note(`warning: cannot remove ${directory}: ${(error as Error).message}`)
+    }
+  }
+
+  async #spawn(job: Job<Buffer, Buffer>, afterFile: string | undefined, signal: AbortSignal): Promise<Buffer> {
     const [name = '', ...args] = this.#program
     const child = spawn(name, args, {
-      env: environmentOf(job),
+      env: environmentOf(job, afterFile),
       stdio: ['pipe', this.#capturesOutput ? 'pipe' : 'inherit', 'inherit'],
       detached: HAS_PROCESS_GROUPS,
     })
@@ -113,9 +145,15 @@ function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
   }
 }
 
-function environmentOf({ topic, partition, offset, attempt, rawKey }: Job<Buffer, Buffer>): NodeJS.ProcessEnv {
+function environmentOf(
+  { id, topic, partition, offset, attempt, rawKey }: Job<Buffer, Buffer>,
+  afterFile: string | undefined,
+): NodeJS.ProcessEnv {
   return {
     ...process.env,
+    // Undefined removes a variable that this process has inherited.
+    TIDEMARK_JOB_ID: id,
+    TIDEMARK_JOB_AFTER_FILE: afterFile,
     TIDEMARK_JOB_TOPIC: topic,
     TIDEMARK_JOB_PARTITION: String(partition),
     TIDEMARK_JOB_OFFSET: String(offset),

@@ -1,7 +1,9 @@
+import { existsSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { useNode } from './node.ts'
+import { runCli } from './support.ts'
 
-const { cli, json, createTopic, node } = useNode()
+const { cli, env, json, createTopic, node } = useNode()
 
 async function add(topic: string, args: readonly string[], input?: string | Buffer): Promise<string> {
   const result = await cli(['queue', 'add', topic, '-g', 'g', ...args], input)
@@ -36,7 +38,7 @@ it('queue add prints an id for status, result and cancel; stats counts blocked j
   await working
 })
 
-it('reads 10,000 dependencies from a file saved on Windows', async () => {
+it('reads 10,000 dependencies from a file saved on Windows, and queue work passes them to its command', async () => {
   const tm = await node().connect()
   const parts = tm.queue(await createTopic('parts'), { group: 'g' })
   const ids = await Promise.all(Array.from({ length: 10_000 }, () => parts.add('part')))
@@ -46,6 +48,22 @@ it('reads 10,000 dependencies from a file saved on Windows', async () => {
     Buffer.from(`\ufeff${ids.join(' \r\n')}\r\n\r\n`, 'utf16le'),
   )
   expect(await json('queue', 'status', id)).toMatchObject({ waitingFor: ids })
+  const stop = new AbortController()
+  const working = parts.work(() => {}, { concurrency: 500, signal: stop.signal })
+  const program = `const { TIDEMARK_JOB_ID: id, TIDEMARK_JOB_AFTER_FILE: path } = process.env
+    console.log(JSON.stringify({ id, path, after: path && require('node:fs').readFileSync(path, 'utf8') }))`
+  const work = async () => {
+    const inherited = { ...env(), TIDEMARK_JOB_ID: 'outer', TIDEMARK_JOB_AFTER_FILE: 'outer' }
+    const args = ['queue', 'work', 'joins', '-g', 'g', '-n', '1', '--', process.execPath, '-e', program]
+    return JSON.parse((await runCli(args, { env: inherited })).stdout) as { path: string }
+  }
+  const seen = await work()
+  expect(seen).toMatchObject({ id, after: `${ids.join('\n')}\n` })
+  expect(existsSync(seen.path)).toBe(false)
+  await tm.producer().send('joins', { value: 'plain' })
+  expect(await work()).toEqual({})
+  stop.abort()
+  await working
 })
 
 it('refuses invalid arguments, and writes nothing', async () => {
