@@ -1,7 +1,7 @@
 /** Tracks the backlog of every topic that has `backlog.max.records`. The state is in memory: a new leader measures it again. */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { Partition } from '../partitions/partition.ts'
-import { type BacklogGate, backlogUnknown } from '../records/backlog-check.ts'
+import { type BacklogGate, backlogUnknown, type BacklogWriter } from '../records/backlog-check.ts'
 import type { PartitionBacklog } from './partition-backlog.ts'
 import type { ProgressDeps } from './progress.ts'
 import { TopicBacklog } from './topic-backlog.ts'
@@ -34,9 +34,9 @@ export class Backlogs implements BacklogGate {
     return this.#topics.get(topicId)
   }
 
-  refusal(partition: Partition, isTransactional: boolean): TidemarkError | undefined {
+  refusal(partition: Partition, writer: BacklogWriter): TidemarkError | undefined {
     const topic = this.of(partition.topicId)
-    return topic === undefined ? backlogUnknown(partition.name) : topic.refusal(partition, isTransactional)
+    return topic === undefined ? backlogUnknown(partition.name) : topic.refusal(partition, writer)
   }
 
   close(): void {

@@ -6,6 +6,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'
+import type { BacklogWriter } from '../records/backlog-check.ts'
 import type { OffsetLookups } from '../records/offset-lookups.ts'
 import { DrainRate } from './drain-rate.ts'
 import type { Progress, TopicProgress } from './progress.ts'
@@ -33,6 +34,7 @@ export interface GroupBacklog {
 
 interface Measurement {
   readonly records: number
+  readonly blocked: number
   readonly rate: DrainRate
   /** The rate of a consumer group is in offsets, which include transaction markers. This converts it to records. */
   readonly recordsPerUnit: number
@@ -91,7 +93,7 @@ export class PartitionBacklog {
     if (!isWatermarkKnown) return
     const groups: [string, Measurement][] = []
     for (const [group, partitions] of progress) {
-      const { nextOffset, unfinished, finished } = partitions.get(partition) ?? NOT_STARTED
+      const { nextOffset, unfinished, blocked = 0, finished } = partitions.get(partition) ?? NOT_STARTED
       const unread = await this.#countRecords(nextOffset, stableOffset, lookups)
       // A queue still tracks deleted jobs until the next retention check.
       const records = Math.min(unfinished + unread, this.#countOffsets(0, stableOffset))
@@ -99,7 +101,7 @@ export class PartitionBacklog {
       rate.observe(finished ?? countOffsets(this.partition.gaps, 0, nextOffset), records > 0, this.#clock.monotonic())
       const recordsPerUnit =
         finished === undefined && unread > 0 ? unread / Math.max(unread, this.#countOffsets(nextOffset, stableOffset)) : 1
-      groups.push([group, { records, rate, recordsPerUnit }])
+      groups.push([group, { records, blocked, rate, recordsPerUnit }])
     }
     groups.sort(([, a], [, b]) => b.records - a.records)
     this.#measured = { records: groups[0]?.[1].records ?? (await this.#countRecords(0, stableOffset, lookups)), offset: stableOffset }
@@ -109,9 +111,11 @@ export class PartitionBacklog {
   }
 
   /** Returns `BACKLOG_FULL` if the partition has no room. The message names no group, because a producer may not describe groups. */
-  refusal(isTransactional: boolean): TidemarkError | undefined {
+  refusal(writer: BacklogWriter): TidemarkError | undefined {
     const { records, limit } = this
-    if (records < limit || (isTransactional && this.#mayBeDeadlocked)) return undefined
+    if (records < limit || (writer === 'transaction' && this.#mayBeDeadlocked)) return undefined
+    // Blocked jobs may be waiting for the delayed job that the node is delivering.
+    if (writer === 'node' && this.#isFullOfBlockedJobs) return undefined
     const [slowest] = this.groups
     const drainMs = slowest?.drainRate ? Math.ceil((1000 * (records - limit + 1)) / slowest.drainRate) : RETRY_UNKNOWN_MS
     const retryAfterMs = Math.min(RETRY_MAX_MS, Math.max(RETRY_MIN_MS, drainMs))
@@ -123,6 +127,7 @@ export class PartitionBacklog {
     const size = `has a backlog of ${this.records} records, and backlog.max.records is ${this.limit}`
     if (this.#groups.size === 0) return `${size}; all records count, because the topic has no queue and no backlog.groups`
     if (!this.isStalled) return size
+    if (this.#isFullOfBlockedJobs) return `${size}; it is not draining, because its jobs are waiting for their dependencies`
     return `${size}; it is not draining: its consumers are stopped or failing, or are deadlocked because they write to this topic themselves`
   }
 
@@ -135,6 +140,11 @@ export class PartitionBacklog {
     const measured = this.#measured
     if (measured === undefined || measured.offset !== transactions?.oldestOpen?.firstOffset || measured.records >= this.limit) return false
     return logEndOffset === this.#logEnd.offset && this.#clock.monotonic() - this.#logEnd.sinceMs >= DEADLOCK_MS
+  }
+
+  get #isFullOfBlockedJobs(): boolean {
+    const room = this.limit - this.#appendedCount
+    return this.#groups.size > 0 && this.#groups.values().every(({ records, blocked }) => records - blocked < room)
   }
 
   get #appendedCount(): number {

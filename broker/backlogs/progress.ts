@@ -20,6 +20,8 @@ export interface Progress {
   readonly nextOffset: number
   /** The number of unfinished jobs below `nextOffset`. */
   readonly unfinished: number
+  /** The part of `unfinished` that is waiting for dependencies. */
+  readonly blocked?: number | undefined
   /** The total of jobs that a queue has processed. Undefined for a consumer group. */
   readonly finished?: number
 }
@@ -41,10 +43,10 @@ async function queueProgress(broker: ProgressDeps, topicId: string): Promise<Top
   const groups = new Map<string, Map<number, Progress>>()
   if (!broker.view.image.topics.has(QUEUE_STATE_TOPIC)) return groups
   await broker.lazyQueues.load()
-  for (const { group, partition, nextOffset, ready, delayed, leased, dead, totals } of await listQueues(broker, { topicId }, 0)) {
+  for (const { group, partition, nextOffset, ready, blocked, delayed, leased, dead, totals } of await listQueues(broker, { topicId }, 0)) {
     const finished = totals.completed + totals.deadLettered + totals.filtered + totals.superseded + totals.duplicates + totals.overdue
     const partitions = groups.get(group) ?? new Map<number, Progress>()
-    groups.set(group, partitions.set(partition, { nextOffset, unfinished: ready + delayed + leased + dead, finished }))
+    groups.set(group, partitions.set(partition, { nextOffset, unfinished: ready + delayed + leased + dead, blocked, finished }))
   }
   return groups
 }

@@ -5,7 +5,7 @@ import { allOf } from '../../runtime/concurrently.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { LastingError } from '../limits/lasting-error.ts'
 import type { Partition } from '../partitions/partition.ts'
-import { backlogUnknown } from '../records/backlog-check.ts'
+import { backlogUnknown, type BacklogWriter } from '../records/backlog-check.ts'
 import { PartitionBacklog } from './partition-backlog.ts'
 import { fetchProgress, type ProgressDeps } from './progress.ts'
 
@@ -35,11 +35,11 @@ export class TopicBacklog {
     return [...this.#partitions.values()].filter(({ isCurrent, isMeasured }) => isCurrent && isMeasured)
   }
 
-  refusal(partition: Partition, isTransactional: boolean): TidemarkError | undefined {
+  refusal(partition: Partition, writer: BacklogWriter): TidemarkError | undefined {
     const backlog = this.#partitions.get(partition)
     const isKnown = backlog?.isCurrent === true && backlog.isMeasured
     if (!isKnown || isHalfFull(backlog)) this.measureSoon()
-    return isKnown ? backlog.refusal(isTransactional) : backlogUnknown(partition.name)
+    return isKnown ? backlog.refusal(writer) : backlogUnknown(partition.name)
   }
 
   measureSoon(): void {

@@ -2,11 +2,15 @@
 import { producerOf } from '../../log/append-checks.ts'
 import { BATCH_HEADER_BYTES, isTransactionalBatch } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { type Access, NODE_ACCESS } from '../access/access.ts'
 import type { Partition } from '../partitions/partition.ts'
+
+/** `node` is for the records that a node writes on its own behalf, such as delayed records that are due. */
+export type BacklogWriter = 'producer' | 'transaction' | 'node'
 
 export interface BacklogGate {
   /** Returns the error for new records, or undefined if the partition has room. */
-  refusal(partition: Partition, isTransactional: boolean): TidemarkError | undefined
+  refusal(partition: Partition, writer: BacklogWriter): TidemarkError | undefined
 }
 
 export interface BacklogCheckDeps {
@@ -14,12 +18,18 @@ export interface BacklogCheckDeps {
 }
 
 /** Returns the error with which the leader must refuse the batch, if any. The append must follow synchronously. */
-export function backlogRefusal({ lazyBacklogs }: BacklogCheckDeps, partition: Partition, batch: Buffer): TidemarkError | undefined {
+export function backlogRefusal(
+  { lazyBacklogs }: BacklogCheckDeps,
+  partition: Partition,
+  batch: Buffer,
+  access: Access,
+): TidemarkError | undefined {
   const limit = partition.config.backlogMaxRecords
   if (limit === Number.POSITIVE_INFINITY) return undefined
   if (partition.log.logEndOffset - partition.records.logStartOffset < limit || isExempt(partition, batch)) return undefined
   const gate = lazyBacklogs.present
-  return gate === undefined ? backlogUnknown(partition.name) : gate.refusal(partition, isTransactionalBatch(batch))
+  if (gate === undefined) return backlogUnknown(partition.name)
+  return gate.refusal(partition, isTransactionalBatch(batch) ? 'transaction' : access === NODE_ACCESS ? 'node' : 'producer')
 }
 
 export function backlogUnknown(name: string): TidemarkError {

@@ -154,7 +154,7 @@ function appendOne(
     checkExpectedOffset(partition, entry)
     if (!allowsAnyTimeUnit && partition.config.timestampType === 'create') checkTimestampUnit(entry.batch)
     if (isTransactionalBatch(entry.batch)) checkTransactionalBatch(partition, entry, request, broker.view.image)
-    checkBacklog(broker, partition, entry.batch)
+    checkBacklog(context, broker, partition, entry.batch)
     firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
     const appended = partition.append(entry.batch)
@@ -192,8 +192,8 @@ function appendOne(
   }
 }
 
-function checkBacklog(broker: ProduceDeps, partition: Partition, batch: Buffer): void {
-  const refusal = backlogRefusal(broker, partition, batch)
+function checkBacklog({ access }: RequestContext, broker: ProduceDeps, partition: Partition, batch: Buffer): void {
+  const refusal = backlogRefusal(broker, partition, batch, access)
   if (refusal === undefined) return
   broker.counters.backlogRefusedCount++
   throw refusal

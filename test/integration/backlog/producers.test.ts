@@ -36,6 +36,16 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((await topic.values()).slice(0, 2)).toEqual(['0', 'first'])
   })
 
+  it('delivers a delayed job to a partition that is full of its blocked dependents', async () => {
+    const topic = await limited('blocked', 2, 1)
+    const { tm } = topic.cluster
+    const queue = tm.queue(topic.name, { group: 'g' })
+    const first = await queue.add('first', { partition: 0, delay: '3s' })
+    await tm.transaction((tx) => Promise.all(numbers(3).map((value) => tx.add(queue, value, { partition: 0, after: [first] }))))
+    await topic.finish(5)
+    await topic.untilBacklog(0)
+  })
+
   it('exceeds the limit by at most a tenth, and writes the rest in order when there is room', async () => {
     const topic = await limited('paced', 20, 1)
     const sent = topic.cluster.tm.producer().send(topic.name, records(50))

@@ -79,7 +79,7 @@ export class BacklogHold {
       context.access.check('write', 'topic', entry.topic)
       const partition = broker.partitions.find(entry.topic, entry.partition, undefined)
       partition.checkLeadership(undefined)
-      refusal ??= backlogRefusal(broker, partition, entry.batch)
+      refusal ??= backlogRefusal(broker, partition, entry.batch, context.access)
     }
     return refusal
   }
