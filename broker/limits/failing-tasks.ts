@@ -7,6 +7,7 @@ const TASKS = [
   'shard-load',
   'transaction-markers',
   'queue-timeouts',
+  'deduplication',
   'audit',
   'retention',
   'compaction',

@@ -30,7 +30,10 @@ export async function listQueues(broker: ListQueuesDeps, filter: QueueFilter, re
   return broker.router.retry(THIS_NODE, retryMs, () => listOnce(broker, filter))
 }
 
-async function listOnce({ router, view, queues: { coordinator } }: ListQueuesDeps, { group, topicId }: QueueFilter): Promise<QueueSummary[]> {
+async function listOnce(
+  { router, view, queues: { coordinator } }: ListQueuesDeps,
+  { group, topicId }: QueueFilter,
+): Promise<QueueSummary[]> {
   const topic = coordinator.topic.name
   const shards = coordinator.topic.metadata?.partitions.map((_, partition) => ({ topic, partition })) ?? []
   const lists = [...router.byLeader(shards)].map(async ([nodeId, led]) => {

@@ -20,10 +20,12 @@ import type { Transactions } from '../transactions/transactions.ts'
 import { type PeekResult, QueueCoordinator, type QueueSummary } from './coordinator.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
 import { CancellationSweeper } from './options/cancellation-sweeper.ts'
+import type { ClaimResult } from './options/claim-table.ts'
 import { Deduplicator } from './options/deduplicator.ts'
 import { DependencyWaits } from './options/dependency-waits.ts'
 import { Dependents } from './options/dependents.ts'
 import { JobResolver, type ResolverDeps } from './options/job-resolver.ts'
+import type { ClaimCall } from './options/leader-options.ts'
 import { ResultHolds } from './options/result-holds.ts'
 import { TokenSearch, type TokenSearchDeps } from './options/token-search.ts'
 import { PartitionQueue } from './partition-queue.ts'
@@ -158,7 +160,7 @@ export class Queues {
         name: { group, topic: partition.topic },
         isEnabled: () => view.image.featureLevel >= levelOf('job-options'),
         enable: () => enableFeature(this.#broker, 'job-options'),
-        claim: (call) => this.deduplicator.send({ ...queueId, topic: partition.topic, ...call }),
+        claim: (call) => this.#claim(queueId, partition, call),
       },
       onUndecodable: this.#broker.counters.undecodable.counterOf({ kind: 'queue', group, topic: partition.topic }, runtime.clock),
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
@@ -167,6 +169,21 @@ export class Queues {
     this.#queues.set(key, { group, partition, queue })
     this.#idleTimer ??= runtime.timers.every(IDLE_MS, () => this.#dropIdle())
     return queue
+  }
+
+  /** A queue stops reading while its claims fail, so that is reported. */
+  async #claim(queueId: QueueId, partition: Partition, call: ClaimCall): Promise<ClaimResult> {
+    const { failingTasks } = this.#broker
+    const [{ group }, { topic }, key] = [queueId, partition, queueKey(queueId)]
+    try {
+      const result = await this.deduplicator.send({ ...queueId, topic, ...call })
+      failingTasks.succeeded('deduplication', key)
+      return result
+    } catch (error) {
+      const isCurrent = (): boolean => call.claims.length > 0 && partition.isLeader && this.#queues.has(key)
+      failingTasks.failed('deduplication', { name: `queue ${group} of ${partition.name}`, key, topic, group, isCurrent }, error)
+      throw error
+    }
   }
 
   /**

@@ -1,7 +1,9 @@
 /** Deduplication, cancellations and dependencies over long waits and at their limits. */
 import { describe, expect, it } from 'vitest'
+import { queueKey } from '../../../broker/queues/queue-records.ts'
+import { partitionForKey } from '../../../protocol/partitioner.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
-import { PARTS, withJobs } from './job-fixture.ts'
+import { PARTS, STATE, withJobs } from './job-fixture.ts'
 import { TOPIC } from './scenario.ts'
 
 const HOUR_MS = 3_600_000
@@ -140,3 +142,22 @@ describe.each([
     }),
   )
 })
+
+it('a partition that cannot check for duplicates reports it, and continues afterwards', () =>
+  withJobs({ queues: { statePartitions: 7 } }, async (s, jobs) => {
+    const kill = jobs.work()
+    await jobs.result(await jobs.add('first', { partition: 0, dedupe: 'a' }))
+    kill()
+    const topicId = s.cluster.image.topics.get(TOPIC)?.topicId ?? ''
+    const claims = partitionForKey('murmur3', Buffer.from(queueKey({ group: 'g', topicId, partition: -2 })), 7)
+    await jobs.place(STATE, claims, [3])
+    const id = await jobs.add('second', { partition: 0, dedupe: 'b' })
+    const isReported = () =>
+      [1, 2].some((nodeId) => s.node(nodeId).life?.inside?.broker()?.failingTasks.list()[0]?.task === 'deduplication')
+    s.node(3).kill()
+    jobs.work()
+    await s.until('the failure is reported', isReported, 120_000)
+    s.node(3).start()
+    expect(await jobs.result(id)).toBe('second')
+    expect(isReported()).toBe(false)
+  }))
