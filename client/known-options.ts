@@ -6,21 +6,26 @@ import { checkSignal } from './arguments.ts'
 /** The set of valid option names. The type ensures that it is complete. */
 export type KnownOptions<Options> = Readonly<Record<keyof Options, true>>
 
+const NO_HINTS = {}
+
 /**
  * Throws `USAGE` for an unknown option, and suggests a similar name. `owner` names the configured object in the error message, such as `a
- * producer`.
+ * producer`. `hints` has advice for specific unknown names.
  */
-export function checkKnown<Options extends object>(options: Options, known: KnownOptions<Options>, owner: string): void {
+export function checkKnown<Options extends object>(
+  options: Options,
+  known: KnownOptions<Options>,
+  owner: string,
+  hints: Readonly<Record<string, string>> = NO_HINTS,
+): void {
   if (options === undefined || options === null)
     throw new TidemarkError('USAGE', `the options of ${owner} are ${String(options)}, expected an object`)
   if ('signal' in known) checkSignal(options, owner)
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(known, name)) continue
     const nearest = nearestName(name, Object.keys(known))
-    throw new TidemarkError(
-      'USAGE',
-      `${owner} has no option ${JSON.stringify(name)}${nearest === undefined ? '' : `; did you mean ${nearest}?`}`,
-    )
+    const hint = Object.hasOwn(hints, name) ? hints[name] : nearest && `did you mean ${nearest}?`
+    throw new TidemarkError('USAGE', `${owner} has no option ${JSON.stringify(name)}${hint === undefined ? '' : `; ${hint}`}`)
   }
 }
 

@@ -686,7 +686,7 @@ export const ERRORS = {
     grpc: GRPC.NOT_FOUND,
     retriable: false,
     text: 'the queue has no job at this offset',
-    help: 'Check the group, the partition and the offset.',
+    help: 'Check the id, or the group, the partition and the offset.',
   },
   RESULT_EXPIRED: {
     number: 1059,

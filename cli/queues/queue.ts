@@ -185,12 +185,9 @@ function retry(topic: string, group: string, options: GlobalOptions): Promise<vo
   return withClient(options, async ({ admin }) => {
     const partitions = await describeExisting(admin, { topic, group })
     await admin.queues.retryNow({ topic, group })
-    note(
-      `${plural(
-        partitions.reduce((sum, { delayed }) => sum + delayed, 0),
-        'job',
-      )} will be retried now`,
-    )
+    const count = partitions.reduce((sum, { delayed }) => sum + delayed, 0)
+    const wasPaused = partitions.some(({ warnings }) => warnings.some(({ code }) => code === 'QUEUE_RATE_LIMITED'))
+    note(`${plural(count, 'job')} will be retried now${wasPaused ? '; the rate-limit pause has ended' : ''}`)
   })
 }
 

@@ -33,6 +33,15 @@ const KNOWN: KnownOptions<AddOptions<unknown>> = {
   signal: true,
 }
 
+/** The options of other job queues, and what replaces them. */
+const ALTERNATIVES: Readonly<Record<string, string>> = {
+  jobId: 'use dedupe, and the id that add returns',
+  deduplication: 'use dedupe',
+  priority: 'use one topic per priority, and tm.work',
+  attempts: 'use the retry option of work',
+  backoff: 'use the retry option of work',
+}
+
 export interface AdderHost {
   readonly send: (topic: string, record: OutgoingRecord<Buffer, Buffer>, signal: AbortSignal | undefined) => Promise<Receipt>
   /** Makes the client wait for `work` before it closes its producer. */
@@ -103,7 +112,7 @@ export class JobAdder {
     try {
       if (extra.length > 0 || typeof options !== 'object')
         throw new TidemarkError('USAGE', 'add takes a value and options; jobs have no name')
-      checkKnown(options, KNOWN, 'add')
+      checkKnown(options, KNOWN, 'add', ALTERNATIVES)
       const { key, headers, partition, delay, deliverAt } = options
       if (unwritten !== undefined && (delay ?? deliverAt) !== undefined)
         throw new TidemarkError('USAGE', 'a job has delay or deliverAt, which a transaction does not support')

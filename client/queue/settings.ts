@@ -138,6 +138,9 @@ export function retryDelayMs(duration: Duration, name: string): number {
 /** Parses the pause after a rate-limited job. Throws like `retryDelayMs`. */
 export function pauseMs(duration: Duration): number {
   const name = 'the pause of a rate-limited job'
+  // Elsewhere such a text means milliseconds, but here it is probably the value of a Retry-After header.
+  if (typeof duration === 'string' && /^\d+$/.test(duration))
+    throw new TidemarkError('USAGE', `${name} has no unit; for the seconds of a Retry-After header, pass '${duration}s'`)
   return within(parseDuration(typeof duration === 'number' ? duration : String(duration), name), 0, PAUSE_MAX_MS, name)
 }
 

@@ -114,6 +114,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       [{ expires: Date.now() }, /a number is a duration/],
       [{ dedupe: '' }, /dedupe must be a string/],
       [{ dedup: 'a' }, /did you mean dedupe/],
+      [{ priority: 1 }, /use one topic per priority/],
     ]
     for (const [options, message] of cases) expect(await failureOf(queue.add('a', options))).toMatch(message)
     expect(await failureOf(Reflect.apply(queue.add.bind(queue), queue, ['name', {}, {}]))).toMatch(/jobs have no name/)

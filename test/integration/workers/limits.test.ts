@@ -132,7 +132,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const ids = await Promise.all(times(6, (at) => before.add(`${at}`, { partition: at % 2 })))
     const jobs = before.receive({ limits, max: 2, lease: '2s' })[Symbol.asyncIterator]()
     await jobs.next()
-    await (await jobs.next()).value.rateLimited('1h')
+    await (await jobs.next()).value?.rateLimited('1h')
     await untilArchived(lost)
     await lost.close()
     const restored = await deploy(options)
@@ -156,7 +156,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       ['retry', { receipt, rateLimited: true, after: '2d' }, 'of a pause'],
     ] as const)
       expect(await post('invalid', action, body)).toMatchObject({ status: 400, text: expect.stringContaining(message) })
-    for (const pause of ['2d', 'soon', Number.NaN, undefined]) expect(() => new RateLimited(pause as number)).toThrow('rate-limited job')
+    for (const pause of ['2d', 'soon', '30', Number.NaN, undefined])
+      expect(() => new RateLimited(pause as number)).toThrow('rate-limited job')
     if (isSecured) {
       const { headers } = await cluster().createUser('stranger')
       expect(await post('invalid', 'retry', { receipt, rateLimited: true }, headers)).toMatchObject({ status: 403 })
