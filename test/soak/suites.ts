@@ -11,6 +11,11 @@ export const SUITES: readonly Suite[] = [
   simulation('simulation', 8, '--again 10'),
   { name: 'pipelines', minSeconds: 10, command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${seconds - 5}` },
   {
+    name: 'job-pipelines',
+    minSeconds: 15,
+    command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${Math.floor(seconds / 5)} --workload jobs`,
+  },
+  {
     name: 'fuzz',
     minSeconds: 45,
     command: (seed, seconds) => `npm run fuzz -- --seed ${seed} --executions ${(seconds - 30) * 8000}`,

@@ -1,6 +1,4 @@
 /** Applies a plan of jobs and the simulation's faults to a cluster, waits for the queues to drain, and collects the outcome. */
-import { FULL_ACCESS } from '../../../../broker/access/access.ts'
-import { featureWarnings } from '../../../../broker/monitoring/feature-warnings.ts'
 import type { QueueSummary } from '../../../../broker/queues/coordinator.ts'
 import type { Tidemark } from '../../../../client/index.ts'
 import { between, streamOf } from '../../../support/random.ts'
@@ -21,7 +19,7 @@ const POLL_MS = 500
 const FAULTS = FAULT_NAMES.filter((name) => name !== 'clock')
 
 export class JobsDriver {
-  readonly outcome: JobsOutcome = { submissions: new Map(), summaries: new Map(), healthWarnings: [] }
+  readonly outcome: JobsOutcome = { submissions: new Map(), summaries: new Map() }
   readonly #cluster: SimCluster
   readonly #plan: JobsPlan
   readonly #verdict: Verdict
@@ -65,15 +63,7 @@ export class JobsDriver {
       isDrained = this.#pendingCount === 0 && cluster.isWhole && (await cluster.run(this.#isEmpty().catch(() => false)))
     }
     for (const { topic } of this.#plan.queues) await cluster.run(this.#collect(topic))
-    this.outcome.healthWarnings.length = 0
-    for (const broker of isDrained ? [] : cluster.nodes.flatMap(({ life }) => life?.inside?.broker() ?? []))
-      this.outcome.healthWarnings.push(...(await cluster.run(featureWarnings(FULL_ACCESS, broker))))
     return isDrained
-  }
-
-  async removeBacklogLimits(): Promise<void> {
-    for (const { topic } of this.#plan.queues)
-      await this.#cluster.run(this.#tm.admin.alterConfigs(topic, { set: { 'backlog.max.records': 'unlimited' } }))
   }
 
   #apply(step: JobStep, workers: Workers): void {

@@ -54,11 +54,11 @@ export class JobsModel {
   isStalledAtLimit(): boolean {
     const unfinished = this.#jobs.filter((job) => job.status !== undefined && textOf(job) === undefined && !job.status?.duplicateOf)
     const isFull = ({ plan, record }: Submission): boolean => {
-      // A delayed job is still waiting for room in its topic.
-      if (record === undefined)
-        return this.#outcome.healthWarnings.some(({ code, message }) => code.includes('BACKLOG') && message.includes(plan.topic))
-      const summary = this.#outcome.summaries.get(plan.topic)?.find(({ partition }) => partition === record?.partition)
-      return summary?.blocked === this.#plan.unfinished && summary.warnings.some(({ code }) => code === 'QUEUE_LIMIT_REACHED')
+      // A delayed job has no record while its stopped partition is at the backlog limit.
+      const summaries = this.#outcome.summaries.get(plan.topic)?.filter(({ partition }) => partition === (record?.partition ?? partition))
+      return (summaries ?? []).some(
+        ({ blocked, warnings }) => blocked === this.#plan.unfinished && warnings.some(({ code }) => code === 'QUEUE_LIMIT_REACHED'),
+      )
     }
     const runnable = unfinished.filter(({ after }) => after.every((dependency) => textOf(dependency) !== undefined))
     return runnable.length > 0 && runnable.every(isFull)

@@ -38,8 +38,6 @@ export interface JobsOutcome {
   readonly submissions: Map<string, Submission>
   /** The partitions of each queue at the end of the run, by topic. */
   readonly summaries: Map<string, readonly QueueSummary[]>
-  /** Collected only if the queues have stalled. */
-  readonly healthWarnings: { readonly code: string; readonly message: string }[]
 }
 
 export const LEASE_MS = 2000

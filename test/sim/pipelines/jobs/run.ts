@@ -31,7 +31,6 @@ async function runOnce(seed: number, print?: (line: string) => void): Promise<Pi
     if (!isDrained && model().isStalledAtLimit()) {
       // Follow the advice of the warning, after which every job must finish.
       verdict.count('stalls excused')
-      await driver.removeBacklogLimits()
       for (const node of cluster.nodes) node.kill()
       queues.unfinished = SIM_CONFIG.queues.unfinished
       for (const node of cluster.nodes) node.start()
