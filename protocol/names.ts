@@ -12,7 +12,8 @@ export function validateTopicName(name: string): void {
   if (problem !== undefined) throw new TidemarkError('INVALID_TOPIC_NAME', `topic name ${quote(name)} ${problem}`)
 }
 
-function topicNameProblem(name: string): string | undefined {
+/** Returns the rule that a topic name violates, or undefined if it is valid. */
+export function topicNameProblem(name: string): string | undefined {
   if (name.length === 0) return 'is empty'
   if (name.length > TOPIC_NAME_MAX_LENGTH) return `has ${name.length} characters, at most ${TOPIC_NAME_MAX_LENGTH} are allowed`
   if (name === '.' || name === '..') return 'is reserved'

@@ -1,6 +1,6 @@
 /** The value types that node, topic, group and cluster settings share, and their parser. */
 import { TidemarkError } from './errors.ts'
-import { groupIdProblem } from './names.ts'
+import { groupIdProblem, topicNameProblem } from './names.ts'
 import { formatDuration, formatSize, parseSize, parseStoredDuration } from './units.ts'
 
 export type SettingType =
@@ -11,6 +11,8 @@ export type SettingType =
   | { readonly kind: 'choice'; readonly values: readonly string[] }
   | { readonly kind: 'boolean' }
   | { readonly kind: 'group ids' }
+  | { readonly kind: 'topic name' }
+  | { readonly kind: 'string map' }
 
 export interface Range {
   readonly min: number
@@ -35,6 +37,15 @@ export function parseSetting(key: string, { type }: { readonly type: SettingType
       return text
     case 'group ids':
       return parseGroupIds(key, text)
+    case 'topic name': {
+      const problem = text === '' ? undefined : topicNameProblem(text)
+      if (problem !== undefined) throw new TidemarkError('INVALID_CONFIG', `the topic name in ${key} ${problem}`)
+      return text
+    }
+    case 'string map':
+      if (!isStringMap(text))
+        throw new TidemarkError('INVALID_CONFIG', `${key} must be a JSON object of strings, such as {"team":"billing"}`)
+      return text
     case 'integer':
       if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
       if (!/^\d+$/.test(text)) throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a whole number`)
@@ -60,6 +71,14 @@ function parseGroupIds(key: string, text: string): string {
     if (problem !== undefined) throw new TidemarkError('INVALID_CONFIG', `a group id in ${key} ${problem}`)
   }
   return [...ids].join()
+}
+
+function isStringMap(text: string): boolean {
+  try {
+    return text.startsWith('{') && Object.values(JSON.parse(text)).every((value) => typeof value === 'string')
+  } catch {
+    return false
+  }
 }
 
 /** Whether the text means "no limit": `unlimited`, or -1 as in Kafka. */

@@ -36,6 +36,11 @@ export interface TopicConfig {
   readonly maxCompactionLagMs: number
   readonly dedupeWindowMs: number
   readonly overdueJobs: 'dead-letter' | 'drop'
+  readonly allowsLateSettlement: boolean
+  readonly leaseExpiry: 'isolate' | 'count'
+  readonly jobRetentionMs: number
+  /** Empty if each queue has its own dead-letter topic. */
+  readonly deadLetterTopic: string
   readonly retentionMs: number
   readonly retentionBytes: number
   readonly holdsUnfinished: boolean
@@ -53,6 +58,17 @@ export interface TopicConfig {
   readonly timestampBeforeMaxMs: number
   readonly timestampAfterMaxMs: number
   readonly fileDeleteDelayMs: number
+  readonly sqsQueue: 'none' | 'standard' | 'fifo'
+  readonly sqsVisibilityMs: number
+  readonly sqsDelayMs: number
+  readonly sqsWaitMs: number
+  readonly sqsMessageBytesMax: number
+  readonly sqsReceivesMax: number
+  readonly sqsDedupesContent: boolean
+  readonly sqsDedupeScope: 'queue' | 'messageGroup'
+  /** JSON objects of strings. */
+  readonly sqsTags: string
+  readonly sqsMetadata: string
 }
 
 /** How the value of a setting is parsed. */
@@ -166,6 +182,30 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     defaultText: 'dead-letter',
     text: 'What the queues of the topic do with a job that has not started by its expiry time. Dropped jobs are counted. Has no cluster-wide default.',
   },
+  'jobs.late.settlement': {
+    field: 'allowsLateSettlement',
+    type: { kind: 'boolean' },
+    defaultText: 'false',
+    text: 'If true, a worker whose lease has expired can still settle or extend the job, until it is leased again. Has no cluster-wide default.',
+  },
+  'jobs.lease.expiry': {
+    field: 'leaseExpiry',
+    type: { kind: 'choice', values: ['isolate', 'count'] },
+    defaultText: 'isolate',
+    text: 'isolate: a job whose leases keep expiring is delivered alone, and only then does an expiry use up an attempt. count: every expiry uses up an attempt. Has no cluster-wide default.',
+  },
+  'jobs.retention.ms': {
+    field: 'jobRetentionMs',
+    type: { kind: 'duration', min: 1000, max: YEARS_MS, unlimited: true },
+    defaultText: 'unlimited',
+    text: 'The queues of the topic drop unfinished jobs that are older than this, and count them. Has no cluster-wide default.',
+  },
+  'jobs.dead.letter.topic': {
+    field: 'deadLetterTopic',
+    type: { kind: 'topic name' },
+    defaultText: '',
+    text: 'The topic that receives the dead letters of the queues of this topic. If empty, each queue has its own dead-letter topic. Has no cluster-wide default.',
+  },
   'retention.ms': {
     field: 'retentionMs',
     type: { kind: 'duration', min: 0, max: YEARS_MS, unlimited: true },
@@ -276,6 +316,66 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     defaultText: '1m',
     text: 'How long the files of a deleted segment are kept under a temporary name, so that reads in progress can finish.',
   },
+  'sqs.queue': {
+    field: 'sqsQueue',
+    type: { kind: 'choice', values: ['none', 'standard', 'fifo'] },
+    defaultText: 'none',
+    text: 'Whether the SQS API serves the topic as a queue, and of which type. The sqs.* settings apply only to that API, and have no cluster-wide default.',
+  },
+  'sqs.visibility.timeout.ms': {
+    field: 'sqsVisibilityMs',
+    type: { kind: 'duration', min: 0, max: DAY_MS / 2 },
+    defaultText: '30s',
+    text: 'The VisibilityTimeout of an SQS queue.',
+  },
+  'sqs.delay.ms': {
+    field: 'sqsDelayMs',
+    type: { kind: 'duration', min: 0, max: 900_000 },
+    defaultText: '0ms',
+    text: 'The DelaySeconds of a standard SQS queue.',
+  },
+  'sqs.receive.wait.ms': {
+    field: 'sqsWaitMs',
+    type: { kind: 'duration', min: 0, max: 20_000 },
+    defaultText: '0ms',
+    text: 'The ReceiveMessageWaitTimeSeconds of an SQS queue.',
+  },
+  'sqs.max.message.bytes': {
+    field: 'sqsMessageBytesMax',
+    type: { kind: 'size', min: 1024, max: MIB },
+    defaultText: '1MiB',
+    text: 'The MaximumMessageSize of an SQS queue.',
+  },
+  'sqs.max.receives': {
+    field: 'sqsReceivesMax',
+    type: { kind: 'integer', min: 1, max: 1000, unlimited: true },
+    defaultText: 'unlimited',
+    text: 'The maxReceiveCount in the RedrivePolicy of an SQS queue.',
+  },
+  'sqs.dedupe.content': {
+    field: 'sqsDedupesContent',
+    type: { kind: 'boolean' },
+    defaultText: 'false',
+    text: 'The ContentBasedDeduplication of a FIFO queue.',
+  },
+  'sqs.dedupe.scope': {
+    field: 'sqsDedupeScope',
+    type: { kind: 'choice', values: ['queue', 'messageGroup'] },
+    defaultText: 'queue',
+    text: 'The DeduplicationScope of a FIFO queue.',
+  },
+  'sqs.tags': {
+    field: 'sqsTags',
+    type: { kind: 'string map' },
+    defaultText: '{}',
+    text: 'The tags of an SQS queue.',
+  },
+  'sqs.metadata': {
+    field: 'sqsMetadata',
+    type: { kind: 'string map' },
+    defaultText: '{}',
+    text: 'The attributes of an SQS queue that are only reported, such as CreatedTimestamp.',
+  },
 }
 
 export function isCompacted({ cleanupPolicy }: Pick<TopicConfig, 'cleanupPolicy'>): boolean {
@@ -342,6 +442,8 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
       if (list) return text === '' ? '' : parseSetting(key, rules, [...new Set(splitList(text))].join(','))
       return type.values.find((value) => kafkaValues[value] === text) ?? parseSetting(key, rules, text)
     case 'group ids':
+    case 'topic name':
+    case 'string map':
       return parseSetting(key, rules, text)
     case 'ratio':
       return inRange(key, parseJavaDouble(text) ?? Number(parseSetting(key, rules, text)), type, String)
@@ -363,7 +465,8 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
  * The feature of a topic setting that applies to the topic's queues, or undefined for other settings. These settings have no cluster-wide
  * default: a backlog limit would block every topic that has no queue.
  */
-export function queueFeatureOf(key: string): 'backlog-limit' | 'job-options' | undefined {
+export function queueFeatureOf(key: string): 'backlog-limit' | 'job-options' | 'sqs' | undefined {
   if (key === 'backlog.max.records' || key === 'backlog.groups') return 'backlog-limit'
-  return key === 'jobs.dedupe.window.ms' || key === 'jobs.overdue' ? 'job-options' : undefined
+  if (key === 'jobs.dedupe.window.ms' || key === 'jobs.overdue') return 'job-options'
+  return /^(jobs|sqs)\./.test(key) && Object.hasOwn(TOPIC_SETTINGS, key) ? 'sqs' : undefined
 }

@@ -56,6 +56,8 @@ export function parseValue(key: string, type: NodeSettingType, text: string): un
     case 'boolean':
     case 'choice':
     case 'group ids':
+    case 'topic name':
+    case 'string map':
     case 'integer':
     case 'ratio':
     case 'duration':

@@ -23,7 +23,7 @@ type Texts = Readonly<Record<string, string>>
 /** Maximum length of a setting's value, in characters. It bounds the size of the metadata. */
 export const CONFIG_TEXT_MAX_LENGTH = 256
 
-/** Maximum characters of a list of throttled replicas: the longest string that Kafka's protocol can carry. */
+/** Maximum characters of a list of throttled replicas, or of SQS tags: the longest string that Kafka's protocol can carry. */
 export const REPLICA_LIST_MAX_LENGTH = 32_767
 
 export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest): Decision<AlterConfigsResponse> {
@@ -78,7 +78,7 @@ export function checkMinIsrSupported(image: MetadataImage, texts: Texts, replica
 
 function checkLengths(texts: Texts): void {
   for (const [key, text] of Object.entries(texts)) {
-    const max = keptSetting(key)?.kind === 'list' ? REPLICA_LIST_MAX_LENGTH : CONFIG_TEXT_MAX_LENGTH
+    const max = keptSetting(key)?.kind === 'list' || key === 'sqs.tags' ? REPLICA_LIST_MAX_LENGTH : CONFIG_TEXT_MAX_LENGTH
     if (text.length > max)
       throw new TidemarkError(
         'INVALID_CONFIG',

@@ -128,6 +128,8 @@ function typeOf({ type, list }: Setting): number {
     case 'ratio':
       return CONFIG_TYPE.double
     case 'group ids':
+    case 'topic name':
+    case 'string map':
     case 'choice':
       return CONFIG_TYPE.string
     case 'boolean':
