@@ -11,6 +11,7 @@ import { topicById } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Gaps } from '../../protocol/offset-gaps.ts'
+import { type LeaseRules, leaseRulesOf } from '../../protocol/queue-rules.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
@@ -23,6 +24,7 @@ import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { Marker } from '../transactions/markers.ts'
+import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts } from './dead-letter-mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
 import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart } from './finish-jobs.ts'
@@ -51,7 +53,8 @@ const RETRY_MS = 1000
 
 /**
  * The coordinator keeps a lease this much longer than the duration that it reports to the worker. The margin protects workers that start
- * their lease timer only when the response arrives.
+ * their lease timer only when the response arrives. It does not apply with `jobs.lease.expiry=count`, where workers time their retries
+ * by the lease.
  */
 export const LEASE_GRACE_MS = 500
 
@@ -201,12 +204,14 @@ export class QueueCoordinator {
       allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
       isCompacted: config !== undefined && isCompacted(config),
       gaps: this.#gapsOf(queueId),
+      rules: this.#rulesOf(queueId),
     }
     const partitionCount = this.#partitionCount(topic)
-    const calls = request.calls.map(withLeaseGrace)
+    const graceMs = limits.rules.countsEveryExpiry ? 0 : LEASE_GRACE_MS
+    const calls = graceMs === 0 ? request.calls : request.calls.map(withLeaseGrace)
     const resultBytes = calls.reduce((sum, call) => sum + resultBytesOf(call), 0)
     if (resultBytes > 0) this.#archiver.admit(shard, resultBytes)
-    const { live, results } = await this.#change(shard, key, (queue, nowMs) => {
+    const { live, results, hasSkippedJobs } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkQueueLimit(topic, queueId)
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
       if (request.isDedupeFull === true) queue.dedupeFullUntilMs = nowMs + DEDUPE_FULL_WARNING_MS
@@ -218,7 +223,7 @@ export class QueueCoordinator {
       const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, leasesMax, partitionCount, nowMs })
       const respond = () => {
         queue.watch.report(calls, result.results)
-        return { live: queue, results: result.results }
+        return { live: queue, results: result.results, hasSkippedJobs: result.hasSkippedJobs }
       }
       return { records: result.records, respond }
     })
@@ -230,13 +235,14 @@ export class QueueCoordinator {
     return {
       ...queueStatus(live, nowMs, settings),
       permitWaitMs,
+      hasSkippedJobs,
       answers: results.map((result) => ({
         ...refusedSettlements(result),
         leased: result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
           offset,
           attempt,
           isLast,
-          leaseMs: Math.max(0, untilMs - LEASE_GRACE_MS - nowMs),
+          leaseMs: Math.max(0, untilMs - graceMs - nowMs),
           isSuspect,
         })),
       })),
@@ -402,6 +408,11 @@ export class QueueCoordinator {
     return gapsOf(topicById(this.#parts.view.image, topicId), partition)
   }
 
+  #rulesOf({ topicId, group }: QueueId): LeaseRules {
+    const topic = topicById(this.#parts.view.image, topicId)
+    return topic === undefined ? DEFAULT_LEASE_RULES : leaseRulesOf(topic.config, topic.name, group)
+  }
+
   #partitionCount(topic: string): number {
     return this.#parts.view.image.topics.get(topic)?.partitions.length ?? 0
   }
@@ -469,8 +480,9 @@ export class QueueCoordinator {
       if (queue.state.options.needsBackgroundWork) this.#parts.serveOptions(queue)
       if (queue.state.dead.size > 0) this.#deadLetters.tick(queue, (jobs) => this.#finishDead(shard, key, jobs))
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
+      const rules = this.#rulesOf(queue.state.queueId)
       shard
-        .change(key, ({ state }) => ({ records: applyTimeouts(state, nowMs), respond: () => undefined, isProgress: true }))
+        .change(key, ({ state }) => ({ records: applyTimeouts(state, nowMs, rules), respond: () => undefined, isProgress: true }))
         .catch((error: unknown) => this.#onTimeoutsFailed(shard, queue, error))
     }
   }
@@ -520,7 +532,8 @@ function oldestOf(state: QueueState, max: number): TrackedJob[] {
     for (const [index, job] of state.block(number).entries()) {
       if (!isUnfinished(job)) continue
       if (jobs.length >= max) return jobs
-      const { attempts, worker, reason, timeMs } = job
+      const { attempts, reason, timeMs } = job
+      const worker = job.state === 'leased' ? job.worker : ''
       const isDelayed = job.state === 'ready' && timeMs > 0
       jobs.push({ offset: number * BLOCK_OFFSETS + index, attempts, worker, reason, state: isDelayed ? 'delayed' : job.state })
     }

@@ -4,14 +4,16 @@
  */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { gapAt, type Gaps } from '../../protocol/offset-gaps.ts'
+import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill } from './intake.ts'
+import { LateSettlements } from './late-settlements.ts'
 import { type GrantedLease, grantedLeaseOf, type LeaseContext, leaseJobs } from './lease-jobs.ts'
 import { acknowledgesInTransaction, leadershipProof } from './pending-acks.ts'
 import { applyKeying, recheck } from './policies/keying.ts'
 import { restoreSuperseded, supersedeReturned } from './policies/latest.ts'
 import type { QueueRecord, QueueState, Round, RoundAnswer } from './queue-state.ts'
-import type { LeaderInfo, RoundRequest, WorkerCall } from './round.ts'
+import type { LeaderInfo, RoundRequest, RoundResponse, WorkerCall } from './round.ts'
 import { blockedError, endBackoffs, expireDueJobs, leaseLostError, settle } from './settle-jobs.ts'
 import { isWebhookWorker } from './webhook-queues.ts'
 
@@ -26,7 +28,7 @@ export interface WorkerResult {
   readonly leased: readonly GrantedLease[]
 }
 
-export interface RoundResult {
+export interface RoundResult extends Pick<RoundResponse, 'hasSkippedJobs'> {
   readonly records: readonly QueueRecord[]
   /** One result for each worker request in the round, in order. */
   readonly results: readonly WorkerResult[]
@@ -49,20 +51,31 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context.gaps)
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
   if (!draft.hasWorkers && request.calls.some(({ worker, wanted }) => wanted.max > 0 && !isWebhookWorker(worker))) draft.hasWorkers = true
-  expireDueJobs(state, draft, context.nowMs)
+  if (request.calls.some(({ wanted }) => wanted.max > 0)) draft.hasConcurrencyLimit = request.concurrency !== undefined || undefined
+  const { nowMs, rules } = context
+  expireDueJobs(state, draft, nowMs, rules)
+  const late = rules.allowsLateSettlement ? new LateSettlements(state, draft, context) : undefined
   const errors = request.calls.map(({ worker, settlements }) =>
-    settlements.map((settlement) => settle(draft, worker, settlement, request.logStartOffset, context.nowMs)),
+    settlements.map((settlement) => {
+      late?.restoreLease(worker, settlement)
+      return settle(draft, worker, settlement, request.logStartOffset, nowMs, rules)
+    }),
   )
   if (request.calls.some(({ retryNow }) => retryNow)) endBackoffs(draft)
   if (request.policy !== undefined) applyKeying(draft, request.policy)
   supersedeReturned(draft)
   if (isLogContinuous) takeIn(draft, request, context)
   const mayLease = isLogContinuous && isUpToDate(state, draft, request, context)
-  const leased = mayLease ? leaseJobs(state, draft, request.calls, context, request.policy?.startsMax) : []
+  const { leasesMax } = late ?? context
+  const leased = mayLease ? leaseJobs(state, draft, request.calls, { nowMs, rules, leasesMax }, request.policy?.startsMax) : []
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
   draft.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
   const records = draft.records()
-  return { records: records.length === 0 && request.calls.some(acknowledgesInTransaction) ? leadershipProof(state) : records, results }
+  return {
+    records: records.length === 0 && request.calls.some(acknowledgesInTransaction) ? leadershipProof(state) : records,
+    results,
+    hasSkippedJobs: draft.hasSkippedJobs,
+  }
 }
 
 /** Updates the jobs from the records that the leader has scanned. */
@@ -94,10 +107,10 @@ function isUpToDate(
 }
 
 /** Expires the leases and backoffs that are due, without waiting for a worker request. */
-export function applyTimeouts(state: QueueState, nowMs: number): readonly QueueRecord[] {
+export function applyTimeouts(state: QueueState, nowMs: number, rules = DEFAULT_LEASE_RULES): readonly QueueRecord[] {
   if ((state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) return []
   const draft = new Draft(state)
-  expireDueJobs(state, draft, nowMs)
+  expireDueJobs(state, draft, nowMs, rules)
   supersedeReturned(draft)
   return draft.records()
 }

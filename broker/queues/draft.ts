@@ -58,6 +58,9 @@ export class Draft {
   round: Round | undefined
   intent: Buffer | undefined
   hasWorkers: boolean | undefined
+  hasConcurrencyLimit: boolean | undefined
+  /** See `RoundResponse`. */
+  hasSkippedJobs: true | undefined
   keying: Keying | undefined
   recheck: Recheck | undefined
   readonly totals: { -readonly [Name in keyof QueueTotals]: number }
@@ -81,6 +84,7 @@ export class Draft {
     this.round = progress?.round
     this.intent = progress?.intent
     this.hasWorkers = progress?.hasWorkers
+    this.hasConcurrencyLimit = progress?.hasConcurrencyLimit
     this.keying = progress?.keying
     this.recheck = progress?.recheck
     this.totals = { ...(progress?.totals ?? NO_TOTALS) }
@@ -242,6 +246,7 @@ export class Draft {
       round: this.round,
       intent: this.intent,
       hasWorkers: this.hasWorkers,
+      hasConcurrencyLimit: this.hasConcurrencyLimit,
       initialPartitionCount: this.#initialPartitionCount,
       fromEnd: this.#fromEnd,
       isProvisional: this.#isProvisional,
@@ -321,6 +326,7 @@ function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
     a.leaderEpoch === b.leaderEpoch &&
     a.intent === b.intent &&
     a.hasWorkers === b.hasWorkers &&
+    a.hasConcurrencyLimit === b.hasConcurrencyLimit &&
     a.keying === b.keying &&
     a.recheck === b.recheck &&
     (Object.keys(NO_TOTALS) as (keyof QueueTotals)[]).every((name) => a.totals[name] === b.totals[name]) &&

@@ -1,5 +1,6 @@
 /** Leases the available jobs of a queue to a batch of worker requests. Pure. */
-import { isLastAttempt } from './attempts.ts'
+import type { LeaseRules } from '../../protocol/queue-rules.ts'
+import { afterReject, isLastAttempt, UNLIMITED_ATTEMPTS } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { expiryOf } from './options/option-state.ts'
 import type { Job, QueueState } from './queue-state.ts'
@@ -10,6 +11,7 @@ export interface LeaseContext {
   readonly nowMs: number
   /** Maximum number of jobs that are leased at a time. */
   readonly leasesMax: number
+  readonly rules: LeaseRules
 }
 
 export interface GrantedLease {
@@ -28,7 +30,7 @@ export function leaseJobs(
   state: QueueState,
   draft: Draft,
   calls: readonly WorkerCall[],
-  { nowMs, leasesMax }: LeaseContext,
+  { nowMs, leasesMax, rules }: LeaseContext,
   startsMax = Number.POSITIVE_INFINITY,
 ): GrantedLease[][] {
   const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
@@ -43,7 +45,14 @@ export function leaseJobs(
       const job = draft.job(offset) as Job
       // The next decision finishes an overdue job.
       if (expiryOf(job) <= nowMs) continue
-      if (leased.length > 0 && (job.isSuspect || leased[0]?.isSuspect === true)) break
+      // The job has failed its last attempt, and was kept only for a late settlement.
+      if (job.reason !== '' && isLastAttempt({ ...job, attemptsMax })) {
+        draft.set(offset, afterReject(job, nowMs, job.reason))
+        draft.hasSkippedJobs = true
+        continue
+      }
+      const isSuspect = job.isSuspect && !rules.countsEveryExpiry
+      if (leased.length > 0 && (isSuspect || leased[0]?.isSuspect === true)) break
       // For speed, avoid a spread and keep the field order of `NEW_JOB`. This code runs for every job.
       const held: Job = {
         state: 'leased',
@@ -51,12 +60,12 @@ export function leaseJobs(
         worker,
         leaseMs,
         reason: '',
-        isolation: isolationOf(job, wanted),
-        attempts: job.attempts + 1,
+        isolation: rules.countsEveryExpiry ? 'shared' : isolationOf(job, wanted),
+        attempts: Math.min(job.attempts + 1, UNLIMITED_ATTEMPTS - 1),
         key: job.key,
         attemptsMax,
         excusedCount: job.excusedCount,
-        isSuspect: job.isSuspect,
+        isSuspect,
         latest: job.latest,
         options: job.options,
       }

@@ -353,7 +353,7 @@ export class PartitionQueue {
       if (this.#view.isLeaderAccepted) this.#options.accepted(leader.epoch, response)
       // Until the coordinator has accepted this leader's epoch, it leases no jobs and only reports the queue's position. Such a round does
       // not count as a try.
-      if (isLeaderAccepted) for (const call of calls) call.isTried = !this.#keepsSearching(call, policy)
+      if (isLeaderAccepted) for (const call of calls) call.isTried = !response.hasSkippedJobs && !this.#keepsSearching(call, policy)
       const isInTime = this.#policies.complete(policy, requests, response)
       await this.#deliver(calls, isInTime ? response.answers : this.#releaseAll(requests, response.answers), sentMs)
     } catch (caught) {

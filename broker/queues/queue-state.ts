@@ -45,13 +45,13 @@ export interface Job {
   readonly timeMs: number
   /** The hash of the record key, or 0 if the job is not ordered by key. Only the oldest unfinished job of each key is delivered. */
   readonly key: number
-  /** The lease holder. Empty if the job is not leased. */
+  /** The lease holder. A ready job keeps it while it can be settled late (see `late-settlements.ts`). Otherwise empty. */
   readonly worker: string
   /** The duration of the lease or, for a ready job, of its last backoff. 0 if there is none or it is unknown. */
   readonly leaseMs: number
   /** The number of failed attempts after which the job is dead-lettered. */
   readonly attemptsMax: number
-  /** The failure reason of a dead job. */
+  /** The failure reason of a dead job, or of a ready job whose last attempt can still be settled late. */
   readonly reason: string
   /**
    * How many of the job's leases expired while the worker may also have been running other jobs. These expiries do not count as failed
@@ -63,7 +63,7 @@ export interface Job {
   /**
    * How an expiry of the current lease is treated. `shared`: the worker may be running other jobs, so this job is not blamed. `pending`:
    * the worker has not started this suspected job yet, so the job is just released. `alone`: the worker runs only this job, so the expiry
-   * counts as a failed attempt.
+   * counts as a failed attempt. For a ready job with a `worker`, it is how the end of that lease was treated.
    */
   readonly isolation: 'shared' | 'pending' | 'alone'
   /** The transaction in which the worker has acknowledged this leased job. The lease cannot end before it does: see `pending-acks.ts`. */
@@ -236,6 +236,8 @@ export interface QueueProgress {
   readonly isProvisional?: boolean | undefined
   /** True once a worker other than a webhook has requested jobs. See `webhook-queues.ts`. */
   readonly hasWorkers?: boolean | undefined
+  /** True if the last request for jobs was subject to `limits.concurrency`. */
+  readonly hasConcurrencyLimit?: boolean | undefined
   /**
    * Opaque data from the caller of `finishJobs`, such as a redrive journal. It describes a write that was started and must be completed
    * after a failover.

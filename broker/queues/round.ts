@@ -156,6 +156,8 @@ export interface QueueStatus {
 export interface RoundResponse extends QueueStatus {
   /** One response for each worker request, in order. */
   readonly answers: readonly WorkerResponse[]
+  /** True if ready jobs were settled late or dead-lettered instead of being leased, so that another round may find others. */
+  readonly hasSkippedJobs?: boolean | undefined
 }
 
 /** The size of the results in a worker's settlements. */

@@ -1,5 +1,6 @@
 /** Ends leases and backoffs, because a worker settles a job or because they expire. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { LeaseRules } from '../../protocol/queue-rules.ts'
 import { afterExpiry, afterReject, afterRelease, afterRetry } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { finishOverdue } from './options/option-decisions.ts'
@@ -22,6 +23,7 @@ export function settle(
   { offset, attempt, outcome }: Settlement,
   logStartOffset: number,
   nowMs: number,
+  rules: LeaseRules,
 ): TidemarkError | undefined {
   const job = draft.job(offset)
   if (job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)) return leaseLostError(offset)
@@ -57,7 +59,7 @@ export function settle(
       draft.set(offset, { ...job, transaction: outcome.transaction })
       break
     case 'retry':
-      draft.set(offset, afterRetry(job, nowMs, outcome.delayMs, outcome.reason))
+      draft.set(offset, afterRetry(job, nowMs, outcome.delayMs, outcome.reason, rules))
       totals.failed++
       break
     case 'reject':
@@ -83,14 +85,14 @@ export function settle(
   return undefined
 }
 
-export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number): void {
+export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number, rules: LeaseRules): void {
   for (const offset of state.due(nowMs, DUE_MAX)) {
     const job = draft.job(offset) as Job
     if (draft.isLost(offset)) draft.set(offset, undefined)
     else if (job.isCancelled === true) finishCancelled(draft, offset)
     else if (job.state === 'ready') draft.set(offset, { ...job, timeMs: 0 })
     else {
-      draft.set(offset, afterExpiry(job, nowMs))
+      draft.set(offset, afterExpiry(job, nowMs, rules))
       if (job.isolation !== 'pending') draft.totals.failed++
     }
   }

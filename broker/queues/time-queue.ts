@@ -7,8 +7,12 @@ export interface HeapEntry {
   readonly order: number
 }
 
+/** A heap is not searched for stale entries below this size. */
+const PRUNE_SIZE_MIN = 4096
+
 export class TimeQueue {
-  readonly #heap: HeapEntry[] = []
+  #heap: HeapEntry[] = []
+  #pruneAtSize = PRUNE_SIZE_MIN
 
   add(offset: number, order: number): void {
     const heap = this.#heap
@@ -23,6 +27,11 @@ export class TimeQueue {
 
   /** Returns the first entry for which `isCurrent` is true, and removes the stale entries before it. */
   first(isCurrent: (offset: number, order: number) => boolean): HeapEntry | undefined {
+    // Without this, one long lease at the top would retain an entry for every later lease.
+    if (this.#heap.length >= this.#pruneAtSize) {
+      this.#heap = this.#heap.filter(({ offset, order }) => isCurrent(offset, order)).sort((a, b) => a.order - b.order)
+      this.#pruneAtSize = Math.max(PRUNE_SIZE_MIN, 2 * this.#heap.length)
+    }
     for (;;) {
       const first = this.#heap[0]
       if (first === undefined || isCurrent(first.offset, first.order)) return first

@@ -59,6 +59,7 @@ export class JobSearch {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #source: JobSource
   readonly #max: number
+  readonly #keepsExpired: boolean
   readonly #held: HeldJob[] = []
   readonly #over = new AbortController()
   readonly #ended = createDeferred<void>()
@@ -67,7 +68,9 @@ export class JobSearch {
   /** The number of long polls in progress. */
   #pollCount = 0
 
-  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, source: JobSource, max: number) {
+  /** With `keepsExpired`, jobs are delivered even if their leases expire during the search, because the attempt counts in any case. */
+  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, source: JobSource, max: number, keepsExpired = false) {
+    this.#keepsExpired = keepsExpired
     this.#runtime = runtime
     this.#source = source
     this.#max = max
@@ -126,20 +129,20 @@ export class JobSearch {
   async result(): Promise<readonly ReceivedJob[]> {
     await this.#ended.promise
     const nowMs = this.#runtime.clock.monotonic()
-    const jobs = this.#held.map(({ expiresMs, ...job }) => ({ ...job, leaseMs: Math.floor(expiresMs - nowMs) }))
+    const jobs = this.#held.map(({ expiresMs, ...job }) => ({ ...job, leaseMs: Math.max(0, Math.floor(expiresMs - nowMs)) }))
     if (jobs.length === 0 && this.#error !== undefined) throw this.#error
-    return jobs.filter(({ leaseMs }) => leaseMs > 0)
+    return jobs.filter(({ leaseMs }) => leaseMs > 0 || this.#keepsExpired)
   }
 
   async #lease(partition: number, untilMs: number, retry: boolean): Promise<void> {
     // Request at least two jobs, unless the worker wants only one. After a request for a single job, the coordinator assumes that the
     // worker runs nothing else, and blames that job if its lease expires.
-    const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, 2))
+    const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, this.#keepsExpired ? 1 : 2))
     const { response, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
     const nowMs = this.#runtime.clock.monotonic()
     const live = response.jobs
       .map((job) => ({ ...job, partition, warning: response.warning, expiresMs: sentMs + response.waitedMs + job.leaseMs }))
-      .filter(({ expiresMs }) => expiresMs > nowMs)
+      .filter(({ expiresMs }) => expiresMs > nowMs || this.#keepsExpired)
     // A job that is suspected of crashing workers must be delivered alone, so release the jobs collected so far.
     const isSuspect = !this.isOver && live[0]?.isSuspect === true
     if (isSuspect)
@@ -149,7 +152,7 @@ export class JobSearch {
     const [first] = kept
     if (first === undefined) return
     this.#held.push(...kept)
-    if (isSuspect || this.#held.length >= this.#max || memoryOfJobs(this.#held) >= HELD_BYTES_MAX) this.end()
+    if (isSuspect || first.expiresMs <= nowMs || this.#held.length >= this.#max || memoryOfJobs(this.#held) >= HELD_BYTES_MAX) this.end()
     else this.#holdTimer ??= this.#runtime.timers.after(Math.min(HOLD_MAX_MS, (first.expiresMs - nowMs) * HOLD_SHARE), () => this.end())
   }
 

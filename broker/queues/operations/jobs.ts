@@ -15,7 +15,7 @@ import type { DeliveredJob, JobResponse } from '../job-request.ts'
 import type { Settlement } from '../round.ts'
 import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job-search.ts'
 import type { QueueOperationDeps } from './queues.ts'
-import { type PartitionWorkRequest, work, workPermissions } from './queues.ts'
+import { countsEveryExpiry, type PartitionWorkRequest, work, workPermissions } from './queues.ts'
 
 export type JobsDeps = { readonly router: Router<RemoteJobs> } & Pick<NodeServices, 'catchUp' | 'readMemory' | 'responseMemory' | 'view'> &
   QueueOperationDeps
@@ -87,7 +87,7 @@ export async function receiveJobs(
   const all = await partitionsOf(context, broker, worker)
   const untilMs = runtime.clock.monotonic() + maxWaitMs
   const source = jobSource(context, broker, worker, wanted)
-  const search = new JobSearch(runtime, source, wanted.max)
+  const search = new JobSearch(runtime, source, wanted.max, countsEveryExpiry(view, worker))
   const end = (): void => search.end()
   signal.addEventListener('abort', end)
   if (signal.aborted) end()

@@ -17,6 +17,7 @@ import {
   START_INTERVAL_MIN_MS,
   type WorkerPolicy,
 } from '../../../protocol/queue-policy.ts'
+import { leaseRulesOf } from '../../../protocol/queue-rules.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { checkNotRouteGroup } from '../../groups/route-groups.ts'
@@ -25,6 +26,7 @@ import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { Caller } from '../../records/router.ts'
+import { UNLIMITED_ATTEMPTS } from '../attempts.ts'
 import { changesQueue, type JobRequest, type JobResponse } from '../job-request.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import { acknowledgesInTransaction } from '../pending-acks.ts'
@@ -198,6 +200,15 @@ export function workPermissions({ group, topic }: Pick<PartitionWorkRequest, 'gr
   ]
 }
 
+/** Whether the queue has plain lease expiry, as with `jobs.lease.expiry=count`. */
+export function countsEveryExpiry(
+  view: QueueOperationDeps['view'],
+  { group, topic }: Pick<PartitionWorkRequest, 'group' | 'topic'>,
+): boolean {
+  const config = view.image.topics.get(topic)?.config
+  return config !== undefined && leaseRulesOf(config, topic, group).countsEveryExpiry
+}
+
 /** Validates the request and applies the defaults. Throws `INVALID_REQUEST` for an invalid field. */
 function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: PartitionWorkRequest): Omit<JobRequest, 'check'> {
   const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow } = request
@@ -217,10 +228,12 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
   const resultBytes = resultBytesOf(request)
   const leaseMs = request.leaseMs || LEASE_DEFAULT_MS
   checkRange('max_jobs', maxJobs, 0, JOBS_MAX)
-  checkRange('lease_ms', leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
+  // A topic that this node does not know yet gets a retriable error later, which must not be preempted here.
+  const leaseMinMs = countsEveryExpiry(view, request) || !view.image.topics.has(topic) ? 1 : LEASE_MIN_MS
+  checkRange('lease_ms', leaseMs, leaseMinMs, LEASE_MAX_MS)
   const attemptsMax = request.attemptsMax || ATTEMPTS_DEFAULT
-  checkRange('attempts_max', attemptsMax, 1, ATTEMPTS_MAX)
-  const bounded = settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement) }))
+  if (attemptsMax !== UNLIMITED_ATTEMPTS) checkRange('attempts_max', attemptsMax, 1, ATTEMPTS_MAX)
+  const bounded = settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement, leaseMinMs) }))
   if (resultBytes > REQUEST_RESULT_BYTES_MAX)
     throw invalidRequest(
       `the results in one request have ${resultBytes} bytes, at most ${REQUEST_RESULT_BYTES_MAX} are allowed`,
@@ -252,7 +265,7 @@ function checkedPolicy(policy: WorkerPolicy, isOrdered: boolean): WorkerPolicy {
   return policy
 }
 
-function boundedOutcome({ attempt, outcome }: Settlement): SettlementOutcome {
+function boundedOutcome({ attempt, outcome }: Settlement, leaseMinMs: number): SettlementOutcome {
   if (outcome.kind === 'done-in-transaction') {
     // With attempt 0, a delayed request could acknowledge a later delivery of the job.
     if (attempt === 0) throw invalidRequest('an acknowledgement in a transaction needs the attempt number of the job')
@@ -266,7 +279,7 @@ function boundedOutcome({ attempt, outcome }: Settlement): SettlementOutcome {
   }
   if (outcome.kind === 'return' && outcome.pauseMs === 0) return { kind: 'return' }
   if (outcome.kind === 'gone') throw invalidRequest('record_gone can only be set by a node')
-  if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
+  if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, leaseMinMs, LEASE_MAX_MS)
   if (outcome.kind === 'return') checkRange('after_ms of a pause', outcome.pauseMs ?? 0, 0, PAUSE_MAX_MS)
   if (outcome.kind === 'retry') checkRange('after_ms of a retry', outcome.delayMs, 0, DELAY_MAX_MS)
   if (outcome.kind !== 'retry' && outcome.kind !== 'reject') return outcome

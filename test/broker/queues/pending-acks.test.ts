@@ -135,6 +135,6 @@ it('writes a record before it reports a lease as lost, so that a deposed coordin
   const queue = withPendingAck()
   const calls = [{ worker: 'b', settlements: [ack(0)], wanted: { ...queue.wanted, max: 0 } }]
   const request = { calls, scanned: { from: 1, upTo: 1, jobs: [] }, logStartOffset: 0 }
-  const { records } = decideRound(queue.state, request, { nowMs: queue.nowMs, ...queue.limits })
+  const { records } = decideRound(queue.state, request, { nowMs: queue.nowMs, rules: queue.rules, ...queue.limits })
   expect(records).toMatchObject([{ kind: 'progress', value: queue.state.progress }])
 })

@@ -1,4 +1,5 @@
 /** Drives the queue state of one partition as the partition leader would. Every state record is encoded and decoded again. */
+import { DEFAULT_LEASE_RULES } from '../../../broker/queues/attempts.ts'
 import { decideRound, type WorkerResult } from '../../../broker/queues/decide-round.ts'
 import { finishDead } from '../../../broker/queues/finish-jobs.ts'
 import { rescanOffset, type ScannedRange } from '../../../broker/queues/intake.ts'
@@ -16,6 +17,7 @@ export class Played {
   /** The number of records that the leader reads ahead. If undefined, the leader reads as many records as the worker requests. */
   scanCount: number | undefined
   readonly compacted = new Set<number>()
+  rules = DEFAULT_LEASE_RULES
   policy: RoundPolicy | undefined
   /** Whether a record matches the queue's filter. */
   matches: (offset: number) => boolean = () => true
@@ -67,7 +69,7 @@ export class Played {
       policy: this.policy?.ordering === 'latest' ? { ...this.policy, scanTarget: this.count } : this.policy,
       ...changes,
     }
-    const { records, results } = decideRound(this.state, request, { nowMs: this.nowMs, ...this.limits })
+    const { records, results } = decideRound(this.state, request, { nowMs: this.nowMs, rules: this.rules, ...this.limits })
     this.write(records)
     return results[0] as WorkerResult
   }

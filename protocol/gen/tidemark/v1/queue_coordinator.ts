@@ -200,7 +200,11 @@ export interface DecideJobsResponse {
     | boolean
     | undefined;
   /** Present if jobs are waiting for the concurrency limit: the time until the leader should try again, unless it is notified earlier. */
-  permitWaitMs?: number | undefined;
+  permitWaitMs?:
+    | number
+    | undefined;
+  /** Some jobs that were ready have been settled late or dead-lettered instead of being leased, so another round may find others. */
+  hasSkippedJobs?: boolean | undefined;
 }
 
 /** The result for one worker. */
@@ -1815,6 +1819,7 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     rescanOffset: undefined,
     isRechecking: undefined,
     permitWaitMs: undefined,
+    hasSkippedJobs: undefined,
   };
 }
 
@@ -1852,6 +1857,9 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.permitWaitMs !== undefined) {
       writer.uint32(88).uint32(message.permitWaitMs);
+    }
+    if (message.hasSkippedJobs !== undefined) {
+      writer.uint32(96).bool(message.hasSkippedJobs);
     }
     return writer;
   },
@@ -1957,6 +1965,14 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             message.permitWaitMs = reader.uint32();
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.hasSkippedJobs = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1985,6 +2001,7 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     message.rescanOffset = object.rescanOffset ?? undefined;
     message.isRechecking = object.isRechecking ?? undefined;
     message.permitWaitMs = object.permitWaitMs ?? undefined;
+    message.hasSkippedJobs = object.hasSkippedJobs ?? undefined;
     return message;
   },
 };

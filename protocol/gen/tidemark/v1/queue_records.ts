@@ -137,6 +137,10 @@ export interface QueueProgressValue {
   hasWorkers?:
     | boolean
     | undefined;
+  /** True if the last request for jobs was subject to a concurrency limit. */
+  hasConcurrencyLimit?:
+    | boolean
+    | undefined;
   /** Absent if the queue uses neither `latest` ordering nor a limit per key. */
   keying:
     | QueueKeying
@@ -267,12 +271,12 @@ export interface QueueBlockValue {
   timesMs: number[];
   /** Key hashes for ordering by key; 0 for a record without a key. Empty if jobs are not ordered by key. */
   keys: number[];
-  /** The lease holder, as a 1-based index into `workers`; 0 if the job is not leased. */
+  /** The lease holder, as a 1-based index into `workers`; 0 if there is none. A READY job keeps it for late settlement. */
   workerPlaces: number[];
   /** The number of failed attempts after which the job is dead-lettered. */
   attemptsMax: number[];
   workers: string[];
-  /** The failure reasons of dead jobs, by index into `offsets`. */
+  /** The failure reasons of dead jobs, and of READY jobs whose last attempt can still be settled late, by index into `offsets`. */
   reasons: { [key: number]: string };
   /** The duration of the lease (LEASED) or of the last backoff (READY; 0 in earlier versions). Empty if all are 0. */
   leasesMs: number[];
@@ -655,6 +659,7 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     fromEnd: undefined,
     isProvisional: undefined,
     hasWorkers: undefined,
+    hasConcurrencyLimit: undefined,
     keying: undefined,
     recheck: undefined,
     shared: undefined,
@@ -698,6 +703,9 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.hasWorkers !== undefined) {
       writer.uint32(120).bool(message.hasWorkers);
+    }
+    if (message.hasConcurrencyLimit !== undefined) {
+      writer.uint32(128).bool(message.hasConcurrencyLimit);
     }
     if (message.keying !== undefined) {
       QueueKeying.encode(message.keying, writer.uint32(90).fork()).join();
@@ -820,6 +828,14 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             message.hasWorkers = reader.bool();
             continue;
           }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.hasConcurrencyLimit = reader.bool();
+            continue;
+          }
           case 11: {
             if (tag !== 90) {
               break;
@@ -877,6 +893,7 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     message.fromEnd = object.fromEnd ?? undefined;
     message.isProvisional = object.isProvisional ?? undefined;
     message.hasWorkers = object.hasWorkers ?? undefined;
+    message.hasConcurrencyLimit = object.hasConcurrencyLimit ?? undefined;
     message.keying = (object.keying !== undefined && object.keying !== null)
       ? QueueKeying.fromPartial(object.keying)
       : undefined;
