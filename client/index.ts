@@ -211,4 +211,4 @@ export type {
   TlsOptions,
   TokenCallback,
 } from './types.ts'
-export type { TokenInfo, UserAdmin, UserInfo } from './admin/user-admin.ts'
+export type { AccessKey, TokenInfo, UserAdmin, UserInfo } from './admin/user-admin.ts'

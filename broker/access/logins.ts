@@ -11,11 +11,11 @@ import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import { type AccessChange, type AccessEntry, accessKey } from '../../controller/metadata/access.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { AccessToken } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, type ScramMechanism, saltPassword } from '../../protocol/scram.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { Login } from './access-control.ts'
+import { secretOfKey } from './access-keys.ts'
 import { isOutdatedToken, outdatedToken } from './outdated-token.ts'
 import { isWrongPassword, ScramExchange, type Secrets, secretsOf, verifyPassword, wrongPassword } from './scram-exchange.ts'
 import { parseSession, SESSION_PREFIX, type SessionKeys, signSession } from './session-token.ts'
@@ -40,6 +40,14 @@ const VERIFIED_MAX = 10_000
 const FAILURES_MAX = 20
 const FAILURE_INTERVAL_MS = 1000
 const ADDRESSES_MAX = 100_000
+
+type TokenEntry = Extract<AccessEntry, { $case: 'token' }>
+
+export interface StoredKey {
+  readonly name: string
+  readonly login: Login
+  readonly secret: string
+}
 
 export interface LoginsParts {
   readonly image: () => MetadataImage
@@ -68,8 +76,8 @@ export class Logins {
   readonly #builtin = new Map<ScramMechanism, Secrets>()
   readonly #checks = new Semaphore(1)
   #checkCount = 0
-  /** API tokens, keyed by digest. */
-  readonly #tokens = new Map<string, AccessToken>()
+  /** API tokens and access keys, keyed by digest. Logins share the image's entry, which makes the revocation check an identity comparison. */
+  readonly #tokens = new Map<string, TokenEntry>()
   /** Maps the digest of a verified user and password to the credential that it matched. */
   readonly #verified = new Map<string, Secrets>()
   /**
@@ -101,7 +109,7 @@ export class Logins {
   apply(changes: readonly AccessChange[]): void {
     for (const { before, after } of changes) {
       if (before?.$case === 'token') this.#tokens.delete(Buffer.from(before.value.digest).toString('base64'))
-      if (after?.$case === 'token') this.#tokens.set(Buffer.from(after.value.digest).toString('base64'), after.value)
+      if (after?.$case === 'token') this.#tokens.set(Buffer.from(after.value.digest).toString('base64'), after)
     }
   }
 
@@ -143,6 +151,18 @@ export class Logins {
     if (token.length > TOKEN_LENGTH_MAX) return undefined
     if (token.startsWith(SESSION_PREFIX)) return this.#checkSession(token)
     return token.startsWith(TOKEN_PREFIX) ? this.#checkStored(token) : undefined
+  }
+
+  /** Looks up an access key, which may have expired. The id alone proves nothing: the caller must verify a signature with `secret`. */
+  findAccessKey(accessKeyId: string): StoredKey | undefined {
+    const stored = this.#tokens.get(digestOfToken(accessKeyId).toString('base64'))
+    return (
+      stored?.value.keySalt && {
+        name: stored.value.name,
+        login: tokenLogin(stored),
+        secret: secretOfKey(accessKeyId, stored.value.keySalt),
+      }
+    )
   }
 
   /** Issues a session token for a login. Returns undefined if the user has no password. */
@@ -214,11 +234,12 @@ export class Logins {
   #checkStored(token: string): Login {
     const digest = digestOfToken(token)
     const stored = this.#tokens.get(digest.toString('base64'))
-    if (stored === undefined) throw new TidemarkError('UNAUTHENTICATED', 'unknown token: it was revoked, or another cluster issued it')
-    const { user, name, expiresMs } = stored
+    if (stored === undefined || stored.value.keySalt !== undefined)
+      throw new TidemarkError('UNAUTHENTICATED', 'unknown token: it was revoked, or another cluster issued it')
+    const { user, name, expiresMs } = stored.value
     if (expiresMs > 0 && expiresMs <= this.#parts.now())
       throw new TidemarkError('UNAUTHENTICATED', `the token ${name} of ${user} has expired`)
-    return { user, credential: { $case: 'token', value: stored }, expiresMs: expiresMs || undefined }
+    return tokenLogin(stored)
   }
 
   #credentialOf(user: string, mechanism: ScramMechanism): AccessEntry | undefined {
@@ -248,6 +269,10 @@ export class Logins {
 
 export function digestOfToken(token: string): Buffer {
   return createHash('sha256').update(token).digest()
+}
+
+function tokenLogin(credential: TokenEntry): Login {
+  return { user: credential.value.user, credential, expiresMs: credential.value.expiresMs || undefined }
 }
 
 function scramKey(user: string, mechanism: ScramMechanism): string {

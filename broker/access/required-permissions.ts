@@ -73,6 +73,7 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Access/AlterPasswords': [cluster('alter')],
   'Access/RemoveUsers': [cluster('alter')],
   'Access/CreateToken': [cluster('alter')],
+  'Access/CreateAccessKey': [cluster('alter')],
   'Access/RemoveToken': [cluster('alter')],
   'Access/ListRules': [cluster('describe')],
   'Access/AddRules': [cluster('alter')],

@@ -1,4 +1,4 @@
-/** `tidemark token …`: manages API tokens. */
+/** `tidemark token …`: manages API tokens and access keys. */
 import type { Command } from 'commander'
 import { durationOf } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -7,34 +7,40 @@ import { note, printOne, printRows, write } from '../terminal/output.ts'
 interface CreateFlags {
   readonly name?: string
   readonly expires?: string
+  readonly sqs?: boolean
 }
 
 export function addToken(program: Command): void {
-  const token = program.command('token').description('manage API tokens')
+  const token = program.command('token').description('manage API tokens and access keys')
   token
     .command('create <user>')
     .description('create a token for a user; the secret is printed only once')
     .option('--name <name>', 'name of the token (default: the creation time)')
     .option('--expires <duration>', 'lifetime, such as 90d (default: no expiry)')
+    .option('--sqs', 'create an access key for SQS clients instead of a bearer token')
     .action((user: string, flags: CreateFlags, command: Command) => create(user, flags, command.optsWithGlobals()))
   token
     .command('list [user]')
-    .description('list tokens; their secrets are not stored and cannot be shown')
+    .description('list tokens and access keys; their secrets are not stored and cannot be shown')
     .action((user: string | undefined, _flags: object, command: Command) => list(user, command.optsWithGlobals()))
   token
     .command('delete <user> <name>')
-    .description('revoke a token; clients that use it lose access')
+    .description('revoke a token or an access key; clients that use it lose access')
     .action((user: string, name: string, _flags: object, command: Command) => remove(user, name, command.optsWithGlobals()))
 }
 
-function create(user: string, { name = new Date().toISOString(), expires }: CreateFlags, options: GlobalOptions): Promise<void> {
+function create(user: string, { name = new Date().toISOString(), expires, sqs }: CreateFlags, options: GlobalOptions): Promise<void> {
   const expiresMs = expires === undefined ? undefined : Date.now() + durationOf(expires, '--expires')
   return withClient(options, async ({ admin }) => {
-    const token = await admin.users.createToken(user, name, expiresMs === undefined ? {} : { expires: expiresMs })
-    if (options.output === 'table') await write(`${token}\n`)
-    else await printOne({ user, name, token, expiresMs }, options.output)
+    const lifetime = expiresMs === undefined ? {} : { expires: expiresMs }
+    const created = sqs
+      ? await admin.users.createAccessKey(user, { name, ...lifetime })
+      : { token: await admin.users.createToken(user, name, lifetime) }
+    if (options.output !== 'table') await printOne({ user, name, ...created, expiresMs }, options.output)
+    else if ('token' in created) await write(`${created.token}\n`)
+    else await write(`AWS_ACCESS_KEY_ID=${created.accessKeyId}\nAWS_SECRET_ACCESS_KEY=${created.secretAccessKey}\n`)
     note(
-      `created token ${name} for ${user}${expiresMs === undefined ? '' : `, valid until ${timeOf(expiresMs)}`}; it cannot be shown again`,
+      `created ${sqs ? 'access key' : 'token'} ${name} for ${user}${expiresMs === undefined ? '' : `, valid until ${timeOf(expiresMs)}`}; it cannot be shown again`,
     )
   })
 }
@@ -45,10 +51,16 @@ function list(userFilter: string | undefined, options: GlobalOptions): Promise<v
     const isTable = options.output === 'table'
     await printRows(
       users.flatMap(({ user, tokens }) =>
-        tokens.map(({ name, createdMs, expiresMs }) =>
+        tokens.map(({ name, createdMs, expiresMs, isAccessKey = false }) =>
           isTable
-            ? { user, name, created: timeOf(createdMs), expires: expiresMs === undefined ? 'never' : timeOf(expiresMs) }
-            : { user, name, createdMs, expiresMs: expiresMs ?? null },
+            ? {
+                user,
+                name,
+                created: timeOf(createdMs),
+                expires: expiresMs === undefined ? 'never' : timeOf(expiresMs),
+                type: isAccessKey ? 'access key' : 'bearer',
+              }
+            : { user, name, createdMs, expiresMs: expiresMs ?? null, isAccessKey },
         ),
       ),
       options.output,

@@ -74,6 +74,7 @@ const ADMIN: Table<Admin> = {
     setPassword: ['name', 'name', CALL],
     delete: NAMED,
     createToken: ['name', 'name', { ...CALL, expires: true }],
+    createAccessKey: ['name', { ...CALL, name: true, expires: true }],
     deleteToken: ['name', 'name', CALL],
   },
   rules: {

@@ -16,6 +16,16 @@ export interface TokenInfo {
   readonly createdMs: number
   /** When the token expires, in milliseconds since the Unix epoch. Undefined if the token does not expire. */
   readonly expiresMs: number | undefined
+  /** Present if this is an access key instead of a bearer token. */
+  readonly isAccessKey?: true
+}
+
+/** A new access key. It can be passed to an AWS SDK as `credentials`. */
+export interface AccessKey {
+  /** The name under which the key is listed and revoked. */
+  readonly name: string
+  readonly accessKeyId: string
+  readonly secretAccessKey: string
 }
 
 /** A user, without any secret. */
@@ -42,7 +52,12 @@ export class UserAdmin {
     return users.map(({ user, passwords, tokens, ruleCount }) => ({
       user,
       passwords: passwords.map(({ mechanism }) => mechanism),
-      tokens: tokens.map(({ name, createdMs, expiresMs }) => ({ name, createdMs, expiresMs: expiresMs || undefined })),
+      tokens: tokens.map(({ name, createdMs, expiresMs, isAccessKey }) => ({
+        name,
+        createdMs,
+        expiresMs: expiresMs || undefined,
+        ...(isAccessKey && { isAccessKey }),
+      })),
       ruleCount,
     }))
   }
@@ -69,7 +84,18 @@ export class UserAdmin {
     return (await change(this.#client, 'createToken', { user, name, expiresMs }, { signal: options.signal })).token
   }
 
-  /** Revokes a token. Clients that use it lose access. Throws `UNKNOWN_USER` if the user has no token with that name. */
+  /**
+   * Creates an access key, with which SQS clients authenticate as the user. The key cannot be retrieved again. Without `expires`, it does
+   * not expire. The default `name` is random.
+   */
+  async createAccessKey(user: string, options: UserCall & { readonly name?: string; readonly expires?: Time } = {}): Promise<AccessKey> {
+    const { clock, random } = this.#client.runtime
+    const { name = `sqs-${Buffer.from(random.bytes(6)).toString('hex')}`, expires, signal } = options
+    const expiresMs = expires === undefined ? 0 : parseTime(expires, clock.now())
+    return { name, ...(await change(this.#client, 'createAccessKey', { user, name, expiresMs }, { signal })) }
+  }
+
+  /** Revokes a token or an access key. Clients that use it lose access. Throws `UNKNOWN_USER` if the user has no token with that name. */
   async deleteToken(user: string, name: string, options: UserCall = {}): Promise<void> {
     await change(this.#client, 'removeToken', { user, name }, { signal: options.signal, notFound: 'UNKNOWN_USER' })
   }

@@ -19,6 +19,7 @@ type Token = Json<TokenDescription>
 
 const TOKENS: readonly Column<Token>[] = [
   { title: 'Token', isWide: true, value: ({ name }) => name },
+  { title: 'Type', value: ({ isAccessKey }) => (isAccessKey ? 'access key' : 'bearer') },
   { title: 'Created', value: ({ createdMs }) => numberOf(createdMs), cell: ({ createdMs }) => time(createdMs) },
   {
     title: 'Expires',

@@ -17,7 +17,7 @@ import type { TransactionsService } from './tidemark/v1/transactions.ts'
 
 export const CLIENT_SERVICES = {
   Access: {
-    calls: ['authenticate', 'describeUsers', 'alterPasswords', 'removeUsers', 'createToken', 'removeToken', 'listRules', 'addRules', 'removeRules', 'checkAccess'],
+    calls: ['authenticate', 'describeUsers', 'alterPasswords', 'removeUsers', 'createToken', 'createAccessKey', 'removeToken', 'listRules', 'addRules', 'removeRules', 'checkAccess'],
     streams: [],
     load: async (): Promise<typeof AccessService> => (await import('./tidemark/v1/access.ts')).AccessService,
   },

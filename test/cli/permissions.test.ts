@@ -103,6 +103,16 @@ describe('tidemark token', () => {
     expect(await as(ADMIN, 'token delete ci deploy')).toMatchObject({ code: 0 })
     expect((await as(login, 'topic list')).stderr).toContain('unknown token')
   })
+
+  it('prints an access key as environment variables, and lists it without its id', async () => {
+    const { stdout } = await as(ADMIN, 'token create celery --sqs --name worker')
+    expect(stdout).toMatch(/^AWS_ACCESS_KEY_ID=[\da-f]{40}\nAWS_SECRET_ACCESS_KEY=[\da-f]{64}\n$/)
+    expect(JSON.parse((await as(ADMIN, 'token list celery -o json')).stdout)).toEqual([
+      { user: 'celery', name: 'worker', createdMs: expect.any(Number), expiresMs: null, isAccessKey: true },
+    ])
+    const created = JSON.parse((await as(ADMIN, 'token create celery --sqs --expires 1d -o json')).stdout) as object
+    expect(Object.keys(created)).toEqual(['user', 'name', 'accessKeyId', 'secretAccessKey', 'expiresMs'])
+  })
 })
 
 describe('tidemark acl', () => {

@@ -16,6 +16,7 @@ import { replicaTargets } from './targets/replicas.ts'
 import { requestTargets } from './targets/requests.ts'
 import { responseTargets } from './targets/responses.ts'
 import { scheduleTargets } from './targets/schedules.ts'
+import { signatureTargets } from './targets/signatures.ts'
 import { smallTextTargets } from './targets/small-texts.ts'
 import { textTargets } from './targets/texts.ts'
 
@@ -31,6 +32,7 @@ export const targets: readonly Target[] = [
   ...messageTargets,
   ...textTargets,
   ...smallTextTargets,
+  ...signatureTargets,
   ...replicaTargets,
   ...controllerTargets,
   ...quorumTargets,

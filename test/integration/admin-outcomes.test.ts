@@ -123,6 +123,11 @@ const METHODS: Table<Admin> = {
     delete: { rpc: 'removeUsers', ...after(createToken), run: (admin, name) => admin.users.delete(name) },
     // The node generates the token, so the token is lost with the response.
     createToken: { rpc: 'createToken', run: createToken, retryError: 'UNACCEPTABLE_CREDENTIAL' },
+    createAccessKey: {
+      rpc: 'createAccessKey',
+      run: (admin, name) => admin.users.createAccessKey(name),
+      retryError: 'UNACCEPTABLE_CREDENTIAL',
+    },
     deleteToken: { rpc: 'removeToken', ...after(createToken), run: (admin, name) => admin.users.deleteToken(name, 'token') },
   },
   rules: {

@@ -164,7 +164,12 @@ function changeOfAccess({ entry, removed }: AccessRecord): Change | undefined {
     case 'scram':
       return { action, type: 'user', name: entry.value.user, details: `password for ${entry.value.mechanism}` }
     case 'token':
-      return { action: removed ? 'delete' : 'create', type: 'token', name: entry.value.name, details: `of ${entry.value.user}` }
+      return {
+        action: removed ? 'delete' : 'create',
+        type: 'token',
+        name: entry.value.name,
+        details: `${entry.value.keySalt === undefined ? '' : 'access key '}of ${entry.value.user}`,
+      }
     case 'acl':
       return { action: removed ? 'delete' : 'create', type: 'rule', name: entry.value.principal, details: ruleOf(entry.value) }
     case 'quota': {

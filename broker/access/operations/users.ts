@@ -1,10 +1,12 @@
 /** The operations on users, passwords and tokens. The cluster stores only digests, which are not sufficient to authenticate. */
+import { enableFeature } from '../../../controller/enable-feature.ts'
 import type { AccessEntry, AccessRecord, AccessToken, ScramCredential } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ITERATIONS_MAX, ITERATIONS_MIN, isScramMechanism, type ScramMechanism } from '../../../protocol/scram.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { CLUSTER_NAME } from '../access.ts'
+import { newAccessKey, secretOfKey } from '../access-keys.ts'
 import { digestOfToken, TOKEN_PREFIX } from '../logins.ts'
 import type { RequestContext } from '../request-context.ts'
 import { secretsOf } from '../scram-exchange.ts'
@@ -32,6 +34,13 @@ export interface PasswordRemoval {
   readonly mechanism: string
 }
 
+export interface TokenRequest {
+  readonly user: string
+  readonly name: string
+  /** 0 means no expiry. */
+  readonly expiresMs: number
+}
+
 export interface UserResult {
   readonly user: string
   readonly error: TidemarkError | undefined
@@ -41,7 +50,7 @@ export interface UserDescription {
   readonly user: string
   readonly error: TidemarkError | undefined
   readonly passwords: readonly { readonly mechanism: ScramMechanism; readonly iterations: number }[]
-  readonly tokens: readonly Pick<AccessToken, 'name' | 'createdMs' | 'expiresMs'>[]
+  readonly tokens: readonly Pick<AccessToken, 'name' | 'createdMs' | 'expiresMs' | 'keySalt'>[]
   /** The number of ACLs for the user. */
   readonly ruleCount: number
 }
@@ -109,12 +118,30 @@ export async function describeUsers(
   return users.map((user) => known.get(user) ?? { user, error: unknownUser(user), passwords: [], tokens: [], ruleCount: 0 })
 }
 
-/** Creates a token and returns it. Only its digest is stored. An `expiresMs` of 0 means no expiry. */
-export async function createToken(
+/** Creates a token and returns it. Only its digest is stored. */
+export async function createToken(context: RequestContext, broker: UsersDeps, request: TokenRequest): Promise<string> {
+  const token = `${TOKEN_PREFIX}${Buffer.from(broker.runtime.random.bytes(TOKEN_BYTES)).toString('base64url')}`
+  await storeToken(context, broker, request, { digest: digestOfToken(token) })
+  return token
+}
+
+/** Creates an access key and returns it. It is stored as a token, with neither its id nor its secret. */
+export async function createAccessKey(
   context: RequestContext,
   broker: UsersDeps,
-  { user, name, expiresMs }: { readonly user: string; readonly name: string; readonly expiresMs: number },
-): Promise<string> {
+  request: TokenRequest,
+): Promise<{ accessKeyId: string; secretAccessKey: string }> {
+  const { accessKeyId, keySalt } = newAccessKey(broker.runtime.random)
+  await storeToken(context, broker, request, { digest: digestOfToken(accessKeyId), keySalt })
+  return { accessKeyId, secretAccessKey: secretOfKey(accessKeyId, keySalt) }
+}
+
+async function storeToken(
+  context: RequestContext,
+  broker: UsersDeps,
+  { user, name, expiresMs }: TokenRequest,
+  verifier: Pick<AccessToken, 'digest' | 'keySalt'>,
+): Promise<void> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   checkName('user', user)
@@ -126,17 +153,16 @@ export async function createToken(
   const entries = [...broker.view.image.access.values()]
   const isTaken = entries.some(({ $case, value }) => $case === 'token' && value.user === user && value.name === name)
   if (isTaken) throw unacceptable(`${user} already has a token named ${JSON.stringify(name)}: delete it first, or choose another name`)
-  const token = `${TOKEN_PREFIX}${Buffer.from(broker.runtime.random.bytes(TOKEN_BYTES)).toString('base64url')}`
-  const value = { user, name, digest: digestOfToken(token), createdMs: nowMs, expiresMs }
+  if (verifier.keySalt !== undefined) await enableFeature(broker, 'sqs', context.signal)
+  const value = { user, name, ...verifier, createdMs: nowMs, expiresMs }
   await broker.controller.send(
     'alterAccess',
     { records: [{ entry: { $case: 'token', value }, removed: false }], removedUsers: [] },
     context,
   )
-  return token
 }
 
-/** Revokes a user's API token. Rejects with `UNKNOWN_USER` if the user has no token with that name. */
+/** Revokes a user's API token or access key. Rejects with `UNKNOWN_USER` if the user has no token with that name. */
 export async function removeToken(
   context: RequestContext,
   broker: UsersDeps,

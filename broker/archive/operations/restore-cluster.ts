@@ -92,6 +92,9 @@ export async function restoreCluster(
   const topics = point?.topics() ?? (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   checkTarget(restore, image, topics)
   await enableFeature(broker, 'archive', context.signal)
+  // Older nodes would drop the salts of access keys.
+  if (archived.access.values().some(({ $case, value }) => $case === 'token' && value.keySalt !== undefined))
+    await enableFeature(broker, 'sqs', context.signal)
   if (image.topics.values().every(({ internal }) => internal)) await noteClusterPoint(services, catalog, point, context.signal)
   const { records } = imageToSnapshot(archived)
   const nextProducerId = Math.max(archived.nextProducerId, catalog.image.nextProducerId) + PRODUCER_ID_MARGIN

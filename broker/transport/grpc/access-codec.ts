@@ -55,7 +55,7 @@ export function encodeUsers(users: readonly UserDescription[]): DescribeUsersRes
       user,
       error: toErrorDetail(error),
       passwords: [...passwords],
-      tokens: tokens.map(({ name, createdMs, expiresMs }) => ({ name, createdMs, expiresMs })),
+      tokens: tokens.map(({ name, createdMs, expiresMs, keySalt }) => ({ name, createdMs, expiresMs, isAccessKey: keySalt !== undefined })),
       ruleCount,
     })),
   }

@@ -2,7 +2,7 @@
 import type { AccessServer } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { checkAccess, createAcls, describeAcls, removeAcls } from '../../access/operations/acls.ts'
 import { authenticate } from '../../access/operations/authenticate.ts'
-import { alterPasswords, createToken, describeUsers, removeToken, removeUsers } from '../../access/operations/users.ts'
+import { alterPasswords, createAccessKey, createToken, describeUsers, removeToken, removeUsers } from '../../access/operations/users.ts'
 import { PendingExchanges } from '../../access/pending-exchanges.ts'
 import type { Broker } from '../../broker.ts'
 import {
@@ -28,6 +28,7 @@ export function createAccessService(broker: Broker): AccessServer {
     alterPasswords: handle(same, alterPasswords, encodeUserResults),
     removeUsers: handle(({ users }) => users, removeUsers, encodeUserResults),
     createToken: handle(same, createToken, (token) => ({ token })),
+    createAccessKey: handle(same, createAccessKey, same),
     removeToken: handle(same, removeToken, () => ({})),
     listRules: handle(
       ({ filter }) => decodeFilter(filter),

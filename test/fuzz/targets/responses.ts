@@ -100,6 +100,7 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   alterQuotas: [({ admin }) => admin.quotas.set({ clientId: 'app' }, { produce: 1 })],
   describeUsers: [({ admin }) => admin.users.list()],
   removeUsers: [({ admin }) => admin.users.delete('app')],
+  createAccessKey: [({ admin }) => admin.users.createAccessKey('app')],
   createToken: [({ admin }) => admin.users.createToken('app', 'ci')],
   removeToken: [({ admin }) => admin.users.deleteToken('app', 'ci')],
   listRules: [({ admin }) => admin.rules.list()],

@@ -120,6 +120,7 @@ function grpcSteps(receiver: string): Step[] {
     ['Quotas/AlterQuotas', { quotas: [{ user: 'bob', set: { producer_byte_rate: 1000 } }] }, 'alter quota user bob'],
     ['Access/AlterPasswords', { set: [password] }, 'alter user bob'],
     ['Access/CreateToken', { user: 'bob', name: 'ci' }, 'create token ci'],
+    ['Access/CreateAccessKey', { user: 'bob', name: 'celery' }, 'create token celery'],
     ['Access/RemoveToken', { user: 'bob', name: 'ci' }, 'delete token ci'],
     ['Access/AddRules', { rules: [RULE] }, 'create rule User:bob'],
     ['Access/RemoveRules', { filters: [{ principal: 'User:bob' }] }, 'delete rule User:bob'],

@@ -93,6 +93,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     ChangeSchedule: { action: 1 },
     AlterQuorum: { action: 2, nodeId: 99 },
     CreateToken: { user: 'sweep' },
+    CreateAccessKey: { user: 'sweep' },
     CheckAccess: { principal: 'User:sweep', operation: 'read', resourceType: 'topic', resourceName: topic },
   }
   return { ...common, ...special[name] }

@@ -188,6 +188,7 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Access/DescribeUsers': { request: () => ({}) },
   'Access/AlterPasswords': { request: () => ({ removed: [{ user: 'nobody', mechanism: 'SCRAM-SHA-256' }] }) },
   'Access/RemoveUsers': { request: () => ({ users: ['nobody'] }) },
+  'Access/CreateAccessKey': { request: () => ({ user: 'somebody', name: 'key' }) },
   'Access/CreateToken': { request: () => ({ user: 'somebody', name: 'made' }) },
   'Access/RemoveToken': { request: () => ({ user: 'nobody', name: 'none' }) },
   'Access/ListRules': { request: () => ({}) },

@@ -114,6 +114,7 @@ async function useAdmin({ admin }: Tidemark, collect: Collect): Promise<void> {
   await groups.deleteOffsets('readers', [{ topic: 'orders' }])
   await quotas.set({ user: 'ann' }, { produce: '1MiB' })
   await users.createToken('ann', 'test')
+  await users.createAccessKey('ann')
   await rules.add([{ user: 'ann', operation: 'read', topic: 'orders' }])
   await schedules.create('yearly', { cron: '@yearly', to: 'declared', value: '1' })
   await Promise.all([

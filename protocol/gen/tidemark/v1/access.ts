@@ -110,6 +110,8 @@ export interface TokenDescription {
   createdMs: number;
   /** When the token expires, in milliseconds since the Unix epoch. 0 if it does not expire. */
   expiresMs: number;
+  /** True for an access key, false for a bearer token. */
+  isAccessKey: boolean;
 }
 
 /** Passwords to set and to remove. The changes for each user are applied atomically. */
@@ -170,6 +172,21 @@ export interface CreateTokenRequest {
 /** The new token. */
 export interface CreateTokenResponse {
   token: string;
+}
+
+/** The access key to create. */
+export interface CreateAccessKeyRequest {
+  user: string;
+  /** A descriptive name, unique among the user's tokens and access keys. */
+  name: string;
+  /** When the key expires, in milliseconds since the Unix epoch. 0 for no expiry. */
+  expiresMs: number;
+}
+
+/** The new access key. */
+export interface CreateAccessKeyResponse {
+  accessKeyId: string;
+  secretAccessKey: string;
 }
 
 /** The token to revoke. */
@@ -965,7 +982,7 @@ export const PasswordDescription: MessageFns<PasswordDescription> = {
 };
 
 function createBaseTokenDescription(): TokenDescription {
-  return { name: "", createdMs: 0, expiresMs: 0 };
+  return { name: "", createdMs: 0, expiresMs: 0, isAccessKey: false };
 }
 
 export const TokenDescription: MessageFns<TokenDescription> = {
@@ -978,6 +995,9 @@ export const TokenDescription: MessageFns<TokenDescription> = {
     }
     if (message.expiresMs !== 0) {
       writer.uint32(24).uint64(message.expiresMs);
+    }
+    if (message.isAccessKey !== false) {
+      writer.uint32(32).bool(message.isAccessKey);
     }
     return writer;
   },
@@ -1019,6 +1039,14 @@ export const TokenDescription: MessageFns<TokenDescription> = {
             message.expiresMs = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isAccessKey = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1039,6 +1067,7 @@ export const TokenDescription: MessageFns<TokenDescription> = {
     message.name = object.name ?? "";
     message.createdMs = object.createdMs ?? 0;
     message.expiresMs = object.expiresMs ?? 0;
+    message.isAccessKey = object.isAccessKey ?? false;
     return message;
   },
 };
@@ -1644,6 +1673,152 @@ export const CreateTokenResponse: MessageFns<CreateTokenResponse> = {
   fromPartial<I extends Exact<DeepPartial<CreateTokenResponse>, I>>(object: I): CreateTokenResponse {
     const message = createBaseCreateTokenResponse();
     message.token = object.token ?? "";
+    return message;
+  },
+};
+
+function createBaseCreateAccessKeyRequest(): CreateAccessKeyRequest {
+  return { user: "", name: "", expiresMs: 0 };
+}
+
+export const CreateAccessKeyRequest: MessageFns<CreateAccessKeyRequest> = {
+  encode(message: CreateAccessKeyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.user !== "") {
+      writer.uint32(10).string(message.user);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.expiresMs !== 0) {
+      writer.uint32(24).uint64(message.expiresMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CreateAccessKeyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCreateAccessKeyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.user = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.expiresMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CreateAccessKeyRequest>, I>>(base?: I): CreateAccessKeyRequest {
+    return CreateAccessKeyRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CreateAccessKeyRequest>, I>>(object: I): CreateAccessKeyRequest {
+    const message = createBaseCreateAccessKeyRequest();
+    message.user = object.user ?? "";
+    message.name = object.name ?? "";
+    message.expiresMs = object.expiresMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseCreateAccessKeyResponse(): CreateAccessKeyResponse {
+  return { accessKeyId: "", secretAccessKey: "" };
+}
+
+export const CreateAccessKeyResponse: MessageFns<CreateAccessKeyResponse> = {
+  encode(message: CreateAccessKeyResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.accessKeyId !== "") {
+      writer.uint32(10).string(message.accessKeyId);
+    }
+    if (message.secretAccessKey !== "") {
+      writer.uint32(18).string(message.secretAccessKey);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CreateAccessKeyResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCreateAccessKeyResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.accessKeyId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.secretAccessKey = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CreateAccessKeyResponse>, I>>(base?: I): CreateAccessKeyResponse {
+    return CreateAccessKeyResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CreateAccessKeyResponse>, I>>(object: I): CreateAccessKeyResponse {
+    const message = createBaseCreateAccessKeyResponse();
+    message.accessKeyId = object.accessKeyId ?? "";
+    message.secretAccessKey = object.secretAccessKey ?? "";
     return message;
   },
 };
@@ -2761,6 +2936,18 @@ export const AccessService = {
     responseSerialize: (value: CreateTokenResponse): Buffer => Buffer.from(CreateTokenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateTokenResponse => CreateTokenResponse.decode(value),
   },
+  /** Creates an access key, which signs requests to the SQS API. It cannot be retrieved again, and is listed and revoked as a token. */
+  createAccessKey: {
+    path: "/tidemark.v1.Access/CreateAccessKey" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CreateAccessKeyRequest): Buffer =>
+      Buffer.from(CreateAccessKeyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CreateAccessKeyRequest => CreateAccessKeyRequest.decode(value),
+    responseSerialize: (value: CreateAccessKeyResponse): Buffer =>
+      Buffer.from(CreateAccessKeyResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CreateAccessKeyResponse => CreateAccessKeyResponse.decode(value),
+  },
   /** Revokes a token. Clients that use it lose access. */
   removeToken: {
     path: "/tidemark.v1.Access/RemoveToken" as const,
@@ -2827,6 +3014,8 @@ export interface AccessServer extends UntypedServiceImplementation {
   removeUsers: handleUnaryCall<RemoveUsersRequest, RemoveUsersResponse>;
   /** Creates a token for a user. The token appears only in this response and cannot be retrieved again. */
   createToken: handleUnaryCall<CreateTokenRequest, CreateTokenResponse>;
+  /** Creates an access key, which signs requests to the SQS API. It cannot be retrieved again, and is listed and revoked as a token. */
+  createAccessKey: handleUnaryCall<CreateAccessKeyRequest, CreateAccessKeyResponse>;
   /** Revokes a token. Clients that use it lose access. */
   removeToken: handleUnaryCall<RemoveTokenRequest, RemoveTokenResponse>;
   /** Lists the ACLs that match a filter. */

@@ -401,6 +401,8 @@ export interface AccessToken {
   createdMs: number;
   /** When the token expires, in milliseconds since the Unix epoch. 0 if it never expires. */
   expiresMs: number;
+  /** Set only for an access key. `digest` is then the SHA-256 of the key id, and the secret is the HMAC of the id under this salt. */
+  keySalt?: Buffer | undefined;
 }
 
 /** An ACL that allows or denies an operation to a principal. Keyed by all of its fields. */
@@ -3766,7 +3768,7 @@ export const ScramCredential: MessageFns<ScramCredential> = {
 };
 
 function createBaseAccessToken(): AccessToken {
-  return { user: "", name: "", digest: Buffer.alloc(0), createdMs: 0, expiresMs: 0 };
+  return { user: "", name: "", digest: Buffer.alloc(0), createdMs: 0, expiresMs: 0, keySalt: undefined };
 }
 
 export const AccessToken: MessageFns<AccessToken> = {
@@ -3785,6 +3787,9 @@ export const AccessToken: MessageFns<AccessToken> = {
     }
     if (message.expiresMs !== 0) {
       writer.uint32(40).uint64(message.expiresMs);
+    }
+    if (message.keySalt !== undefined) {
+      writer.uint32(50).bytes(message.keySalt);
     }
     return writer;
   },
@@ -3842,6 +3847,14 @@ export const AccessToken: MessageFns<AccessToken> = {
             message.expiresMs = longToNumber(reader.uint64());
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.keySalt = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3864,6 +3877,7 @@ export const AccessToken: MessageFns<AccessToken> = {
     message.digest = object.digest ?? Buffer.alloc(0);
     message.createdMs = object.createdMs ?? 0;
     message.expiresMs = object.expiresMs ?? 0;
+    message.keySalt = object.keySalt ?? undefined;
     return message;
   },
 };

@@ -1,0 +1,105 @@
+/**
+ * Parses and verifies AWS Signature Version 4. Pure. Errors never quote the credential, because they are logged.
+ *
+ * `@smithy/signature-v4` can verify a request only by signing it again, which takes several times as long. The tests compare with it.
+ */
+import { createHmac, hash, timingSafeEqual } from 'node:crypto'
+import type http from 'node:http'
+import { SqsError } from './errors.ts'
+
+const ALGORITHM = 'AWS4-HMAC-SHA256'
+const AUTHORIZATION = /^AWS4-HMAC-SHA256 +Credential=([^ ,]+), *SignedHeaders=([^ ,]+), *Signature=([\da-f]{64})$/
+const CREDENTIAL = /^([^/]+)\/(\d{8}\/[^/]{0,64}\/sqs\/aws4_request)$/
+const TIMESTAMP = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/
+
+/** Without these, a captured signature would also be valid for another endpoint or another action. */
+const REQUIRED_HEADERS = ['host', 'x-amz-target']
+
+export type RequestHead = Pick<http.IncomingMessage, 'method' | 'url' | 'headersDistinct'>
+
+export interface Signature {
+  readonly accessKeyId: string
+  /** `DATE/REGION/sqs/aws4_request`. */
+  readonly scope: string
+  /** The `X-Amz-Date` header. */
+  readonly timestamp: string
+  readonly signedAtMs: number
+  /** The canonical request without its last line, which is the digest of the body. */
+  readonly canonicalHead: string
+  readonly value: Buffer
+}
+
+/** Whether an `Authorization` header has an AWS signature of any version. */
+export function isSignature(authorization: string | undefined): boolean {
+  return authorization?.startsWith('AWS') === true
+}
+
+/** Throws `IncompleteSignature` if the signature is malformed or does not cover the required headers. */
+export function parseSignature({ method, url = '/', headersDistinct: headers }: RequestHead): Signature {
+  const [, credential = '', names = '', hex] = AUTHORIZATION.exec(headers['authorization']?.[0] ?? '') ?? []
+  if (hex === undefined)
+    throw incomplete(`the Authorization header must have the form "${ALGORITHM} Credential=..., SignedHeaders=..., Signature=..."`)
+  const [, accessKeyId = '', scope] = CREDENTIAL.exec(credential) ?? []
+  if (scope === undefined) throw incomplete('the credential of the signature must have the form KEY_ID/YYYYMMDD/REGION/sqs/aws4_request')
+  const timestamp = headers['x-amz-date']?.[0] ?? ''
+  const signedAtMs = TIMESTAMP.test(timestamp) ? Date.parse(timestamp.replace(TIMESTAMP, '$1-$2-$3T$4:$5:$6Z')) : Number.NaN
+  if (Number.isNaN(signedAtMs)) throw incomplete('a signed request needs an X-Amz-Date header in the form YYYYMMDDTHHMMSSZ')
+  if (!scope.startsWith(timestamp.slice(0, 8))) throw incomplete('the date in the credential of the signature differs from X-Amz-Date')
+  const canonicalHead = `${method}\n${canonicalUrl(url)}\n${canonicalHeaders(names.split(';'), headers)}\n${names}\n`
+  return { accessKeyId, scope, timestamp, signedAtMs, canonicalHead, value: Buffer.from(hex, 'hex') }
+}
+
+export function signingKeyOf(secret: string, scope: string): Buffer {
+  return scope.split('/').reduce<Buffer>(hmac, Buffer.from(`AWS4${secret}`))
+}
+
+/** Compares in constant time. The body is always hashed here: `X-Amz-Content-Sha256` is only the client's claim. */
+export function verifySignature({ scope, timestamp, canonicalHead, value }: Signature, signingKey: Buffer, body: Buffer): boolean {
+  // Node.js decodes headers as Latin-1, so this encoding restores the bytes that were sent.
+  const digest = hash('sha256', Buffer.from(canonicalHead + hash('sha256', body), 'latin1'))
+  return timingSafeEqual(hmac(signingKey, `${ALGORITHM}\n${timestamp}\n${scope}\n${digest}`), value)
+}
+
+function canonicalHeaders(names: readonly string[], headers: RequestHead['headersDistinct']): string {
+  for (const name of REQUIRED_HEADERS) if (!names.includes(name)) throw incomplete(`SignedHeaders must include ${name}`)
+  let lines = ''
+  let previous = ''
+  for (const name of names) {
+    // Repeated names would let a small request produce a very large canonical request.
+    if (name <= previous) throw incomplete('SignedHeaders must be sorted and have no duplicates')
+    previous = name
+    const values = Object.hasOwn(headers, name) ? headers[name] : undefined
+    if (values === undefined)
+      throw incomplete(`the signed header ${JSON.stringify(name.slice(0, 32))} is missing; a proxy may have removed it`)
+    lines += `${name}:${values.join(',').replace(/[ \t]+/g, ' ')}\n`
+  }
+  return lines
+}
+
+/** The path and query lines of the canonical request. */
+function canonicalUrl(url: string): string {
+  if (url === '/') return '/\n'
+  const [path = ''] = url.split('?', 1)
+  const segments: string[] = []
+  for (const segment of path.split('/')) {
+    if (segment === '..') segments.pop()
+    // The specification encodes the path a second time.
+    else if (segment !== '' && segment !== '.') segments.push(percentEncode(segment))
+  }
+  if (path.endsWith('/')) segments.push('')
+  // A space sorts before all encoded characters, so this sorts by name and then by value.
+  const pairs = [...new URLSearchParams(url.slice(path.length))].map((pair) => pair.map(percentEncode).join(' ')).sort()
+  return `/${segments.join('/')}\n${pairs.join('&').replaceAll(' ', '=')}`
+}
+
+function percentEncode(text: string): string {
+  return encodeURIComponent(text).replace(/[!'()*]/g, (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`)
+}
+
+function hmac(key: Buffer, text: string): Buffer {
+  return createHmac('sha256', key).update(text, 'latin1').digest()
+}
+
+function incomplete(problem: string): SqsError {
+  return new SqsError('IncompleteSignature', problem)
+}
