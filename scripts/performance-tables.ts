@@ -1,6 +1,16 @@
 /** Generates the tables of docs/performance.md from the runs that `bench/publish.ts` stores in docs/benchmarks/. */
 import { median } from './bench/harness.ts'
-import { type Machine, markdown, PAGE_REPORTS, type PageReport, type Report, readPublished, show, textOfRange } from './bench/report.ts'
+import {
+  isPublished,
+  type Machine,
+  markdown,
+  PAGE_REPORTS,
+  type PageReport,
+  type Report,
+  readPublished,
+  show,
+  textOfRange,
+} from './bench/report.ts'
 import { type ClusterReport, clusterTable } from './cluster-tables.ts'
 
 /** The results of nodes.json that the page shows as features. */
@@ -19,13 +29,15 @@ export function performanceBlocks(): Record<string, string> {
   const minutes = (subject: 'kafka' | 'fsync'): number => (cluster.warmUpSeconds[subject] ?? 0) / 60
   const warmUp = `Apache Kafka ${cluster.kafkaVersion} was warmed up for ${minutes('kafka')} minutes, and tidemark for ${minutes('fsync')}.`
   return {
-    run: runOf(PAGE_REPORTS.map(readPublished)),
+    run: runOf(PAGE_REPORTS.filter(isPublished).map(readPublished)),
     cluster: `${clusterTable(cluster)}\n\n${warmUp}`,
     peers: peerTable(readPublished('peers') as PeerReport),
     queues: loadWarning('queues') + queueTable(readPublished('queues') as QueueReport),
     'job-results': loadWarning('job-results') + queueTable(readPublished('job-results') as QueueReport),
-    'single-jobs': loadWarning('single-jobs') + ratioTable('single-jobs'),
-    broadcast: loadWarning('broadcast') + ratioTable('broadcast'),
+    'single-jobs': ratioBlock('single-jobs'),
+    sqs: ratioBlock('sqs'),
+    celery: ratioBlock('celery'),
+    broadcast: ratioBlock('broadcast'),
     features: ratioTable('nodes', FEATURES),
     archive: ratioTable('nodes', [/^archive: durable/, /^archive: consume/, /^archive: restore/]),
   }
@@ -122,6 +134,10 @@ export function queueTable({ figures }: QueueReport, ranges?: 'with ranges'): st
     `${show(median(cpuMicros))} µs`,
   ])
   return markdown(['Server', 'fsync enabled by', 'Throughput (100 workers, 200 B jobs)', 'Server CPU time per job'], rows)
+}
+
+function ratioBlock(report: PageReport): string {
+  return isPublished(report) ? loadWarning(report) + ratioTable(report) : 'No results are published.'
 }
 
 function ratioTable(report: PageReport, patterns: readonly RegExp[] = [/./]): string {

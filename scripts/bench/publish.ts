@@ -11,12 +11,14 @@ import { findWeed, S3_SERVER_MISSING } from '../../test/support/s3-server.ts'
 import { codeThatRuns } from '../../test/support/figures.ts'
 import { flagsOf, refuse } from '../flags.ts'
 import { runTool } from '../tools.ts'
-import { PAGE_REPORTS, type PageReport, readPublished } from './report.ts'
+import { isPublished, PAGE_REPORTS, type PageReport, readPublished } from './report.ts'
 
 const COMMANDS: Readonly<Record<PageReport, readonly [script: string, ...flags: string[]]>> = {
   queues: ['peers/queues.ts', '--jobs', '20000'],
   'job-results': ['peers/queues.ts', '--jobs', '20000', '--results'],
   'single-jobs': ['peers/single-jobs.ts'],
+  sqs: ['peers/sqs.ts'],
+  celery: ['peers/celery.ts'],
   broadcast: ['peers/broadcast.ts', '--rounds', '10'],
   peers: ['peers/main.ts', '--seconds', '1'],
   nodes: ['main.ts'],
@@ -30,7 +32,7 @@ const code = codeThatRuns()
 if (!/^[\da-f]+$/.test(code)) refuse(`the results must name a commit, but the checkout is "${code}"; commit your changes first`)
 if (findWeed() === undefined) refuse(S3_SERVER_MISSING)
 for (const name of PAGE_REPORTS) {
-  if (values.resume === true && readPublished(name).code === code) continue
+  if (values.resume === true && isPublished(name) && readPublished(name).code === code) continue
   const [script, ...flags] = COMMANDS[name]
   // A report would take the previous benchmark's load average for other load on the machine.
   for (let left = SETTLE_SECONDS_MAX; left > 0 && (loadavg()[0] ?? 0) > 0.9 * availableParallelism(); left--) await sleep(1000)

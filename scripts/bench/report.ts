@@ -1,5 +1,5 @@
 /** Formats benchmark results as text and tables, and stores them in the JSON files that `compare.ts` reads. */
-import { readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism, type CpuInfo, cpus, loadavg, platform } from 'node:os'
 import { join } from 'node:path'
 import { codeThatRuns } from '../../test/support/figures.ts'
@@ -85,7 +85,7 @@ export function readReport(path: string): Report {
 }
 
 /** The reports that docs/performance.md shows, in the order in which `publish.ts` measures them. */
-export const PAGE_REPORTS = ['queues', 'job-results', 'single-jobs', 'broadcast', 'peers', 'nodes', 'cluster'] as const
+export const PAGE_REPORTS = ['queues', 'job-results', 'single-jobs', 'sqs', 'celery', 'broadcast', 'peers', 'nodes', 'cluster'] as const
 export type PageReport = (typeof PAGE_REPORTS)[number]
 
 /** Stores a complete run in docs/benchmarks/. */
@@ -93,6 +93,10 @@ export function publish(name: PageReport | 'scale', report: Machine): void {
   writeReport(publishedPath(name), report)
   // The file is committed, and lint checks its format.
   if (!runTool('biome', 'format', '--write', publishedPath(name))) process.exitCode = 1
+}
+
+export function isPublished(name: PageReport): boolean {
+  return existsSync(publishedPath(name))
 }
 
 export function readPublished(name: PageReport): Machine {

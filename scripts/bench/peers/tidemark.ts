@@ -1,5 +1,6 @@
 /** tidemark, run from the built package with default settings. */
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../../client/index.ts'
 import { VERSION } from '../../../protocol/version.ts'
 import { freePort } from '../../../test/support/node-process.ts'
@@ -8,6 +9,8 @@ import { fill } from '../workload.ts'
 import type { Library } from './node-client.ts'
 import { type Launch, type Peer, ServerProcess } from './peer.ts'
 
+const READY_TIMEOUT_MS = 60_000
+
 export const tidemark: Peer = {
   name: 'tidemark',
   version: () => VERSION,
@@ -15,6 +18,24 @@ export const tidemark: Peer = {
   async prepare(directory) {
     return launchOf(root, await freePort(), directory)
   },
+}
+
+/** tidemark, run from its sources. It writes a CPU profile to `profileDirectory` when it stops. */
+export function profiledTidemark(profileDirectory: string): Peer {
+  const program = ['--cpu-prof', `--cpu-prof-dir=${profileDirectory}`, join(root, 'cli/tidemark.mjs')]
+  return {
+    ...tidemark,
+    async prepare(directory) {
+      const port = await freePort()
+      return { port, start: () => new ServerProcess(process.execPath, ...program, ...serveArguments(port, directory)) }
+    },
+  }
+}
+
+/** Resolves when a node that already accepts connections is ready for requests. */
+export async function untilReady(port: number): Promise<void> {
+  const signal = AbortSignal.timeout(READY_TIMEOUT_MS)
+  while (!(await fetch(`http://127.0.0.1:${port}/readyz`, { signal })).ok) await sleep(10)
 }
 
 /** Prepares a cluster with default settings and one node in each of `directories`. `environment` has `NAME=value` entries. */
@@ -32,8 +53,11 @@ export async function tidemarkNodes(
 
 function launchOf(checkout: string, port: number, directory: string, ...environment: readonly string[]): Launch {
   const program = join(checkout, 'dist/cli/tidemark.mjs')
-  const args = ['serve', '--listen', `127.0.0.1:${port}`, '--data-dir', directory, '--log-level', 'warn']
-  return { port, start: () => new ServerProcess('env', ...environment, process.execPath, program, ...args) }
+  return { port, start: () => new ServerProcess('env', ...environment, process.execPath, program, ...serveArguments(port, directory)) }
+}
+
+function serveArguments(port: number, directory: string): string[] {
+  return ['serve', '--listen', `127.0.0.1:${port}`, '--data-dir', directory, '--log-level', 'warn']
 }
 
 /** The topic's `durability` setting. */
