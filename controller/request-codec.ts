@@ -148,7 +148,8 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
     decodeResponse: decodeTopicResults,
   },
   alterConfigs: {
-    encodeRequest: ({ resources, validateOnly, asOfVersion = 0 }) => ({
+    encodeRequest: ({ resources, validateOnly, asOfVersion = 0, owner }) => ({
+      owner,
       resources: resources.map(({ resource, set, reset }) => ({
         resource: resource && encodeResource(resource),
         set: same(set),

@@ -5,7 +5,7 @@
  * response. Responses list entries in request order.
  */
 import type { TidemarkError } from '../protocol/errors.ts'
-import type { FinalUploads } from '../protocol/gen/tidemark/v1/cluster.ts'
+import type { FinalUploads, SettingsOwner } from '../protocol/gen/tidemark/v1/cluster.ts'
 import type { ArchiveCommit, LogReport, RestoreMetadataRequest } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { AccessRecord, PartitionRecord, StoredRoute, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
 
@@ -247,7 +247,12 @@ export interface AlterRouteRequest {
 
 // Topics and their settings.
 
-export interface CreateTopicsRequest extends MayValidate, AsOf {
+interface SetsTargets {
+  /** The owner of each `jobs.dead.letter.topic` that the request sets. */
+  readonly owner?: SettingsOwner | undefined
+}
+
+export interface CreateTopicsRequest extends MayValidate, AsOf, SetsTargets {
   readonly topics: readonly CreateTopic[]
 }
 
@@ -307,7 +312,7 @@ export interface ConfigResource {
   readonly name: string
 }
 
-export interface AlterConfigsRequest extends MayValidate, AsOf {
+export interface AlterConfigsRequest extends MayValidate, AsOf, SetsTargets {
   readonly resources: readonly AlterConfig[]
 }
 

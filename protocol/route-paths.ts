@@ -2,7 +2,8 @@
 import { deadLetterSources } from './dead-letters.ts'
 
 export interface RouteEnds {
-  readonly name: string
+  /** Absent if the topics are linked by `jobs.dead.letter.topic`. */
+  readonly name?: string
   readonly source: string
   readonly target: string
 }
@@ -11,7 +12,7 @@ export interface RouteEnds {
 export interface Hop {
   readonly from: string
   readonly to: string
-  readonly route?: string
+  readonly route?: string | undefined
 }
 
 /** Indexes routes by their target topic, for `findPath`. */

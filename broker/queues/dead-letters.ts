@@ -12,18 +12,20 @@ import type { RecordView } from '../../protocol/batch-reader.ts'
 import { compressToFit } from '../../protocol/batch-rewrite.ts'
 import { deadHeaders, deadLetterTopicOptions, deadLetterTopics, verifiedHistory } from '../../protocol/dead-letters.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
-import type { NodeServices } from '../membership/services.ts'
+import { partitionForKey } from '../../protocol/partitioner.ts'
+import type { AccessServices } from '../access/services.ts'
 import type { AppendDeps } from '../records/append.ts'
 import { withNodeStamp, writeAsNode } from '../records/append.ts'
 import { recordPortions } from '../records/read-batches.ts'
+import { writableTarget } from '../topics/dead-letter-target.ts'
 import { batchAt } from './batch-at.ts'
 import { companionTopic } from './companion-topic.ts'
 import type { Job, QueueId } from './queue-state.ts'
 import { refusalOf } from './write-failures.ts'
 
-export type DeadLettersDeps = Pick<NodeServices, 'catchUp' | 'controller' | 'readMemory' | 'time'> & AppendDeps
+export type DeadLettersDeps = Pick<AccessServices, 'catchUp' | 'controller' | 'guard' | 'readMemory' | 'time'> & AppendDeps
 
-/** Maximum size of a batch that contains more than one dead letter. */
+/** Maximum total size of the open batches, unless they contain a single dead letter. */
 const BATCH_BYTES = 512 * 1024
 
 /** Maximum number of jobs of one queue that are copied together. */
@@ -68,7 +70,7 @@ export class DeadLetterWriter {
   /** Returns the offsets of the jobs that were refused in a batch with other jobs. */
   async #copyInBatches(dead: DeadJobs, batchBytes: number, results: CopyResults): Promise<ReadonlySet<number>> {
     const { group, topicId, partition } = dead.queueId
-    const { view, time } = this.#broker
+    const { view, time, guard } = this.#broker
     const source = topicById(view.image, topicId)
     const suspects = new Set<number>()
     // The topic was deleted together with its records.
@@ -76,34 +78,40 @@ export class DeadLetterWriter {
     const origin = { topic: source.name, topicId, partition, group }
     const jobs = new Map(dead.jobs.map((job) => [job.offset, job]))
     let topic: TopicMetadata | undefined
-    let batch = { builder: new BatchBuilder(), offsets: [] as number[] }
+    const batches = new Map<number, { readonly builder: BatchBuilder; readonly offsets: number[] }>()
+    const openBytes = (): number => batches.values().reduce((sum, { builder }) => sum + builder.sizeBytes, 0)
     const flush = async (destination: TopicMetadata): Promise<void> => {
-      const { builder, offsets } = batch
-      if (offsets.length === 0) return
-      batch = { builder: new BatchBuilder(), offsets: [] }
-      const result = await this.#write(destination, partition, builder).then(() => 'copied' as const, refusalOf)
-      for (const offset of offsets)
-        if (result === 'copied' || offsets.length === 1) results.set(offset, result)
-        else suspects.add(offset)
+      for (const [number, { builder, offsets }] of batches) {
+        const result = await this.#write(destination, number, builder).then(() => 'copied' as const, refusalOf)
+        for (const offset of offsets)
+          if (result === 'copied' || offsets.length === 1) results.set(offset, result)
+          else suspects.add(offset)
+      }
+      batches.clear()
     }
     for await (const record of this.#read(source, dead)) {
-      topic ??= await companionTopic(this.#broker, deadLetterTopics(source.name, group), deadLetterTopicOptions(source))
+      const target = writableTarget(guard, view.image, source)
+      topic ??= target ?? (await companionTopic(this.#broker, deadLetterTopics(source.name, group), deadLetterTopicOptions(source)))
       const { offset, key, value, timestampMs } = record
       const { attempts, reason } = jobs.get(offset) as DeadJob
       const headers = deadHeaders(record.headers, { ...origin, offset, attempts, reason, timestampMs }, verifiedHistory(record))
       const bytesMax = Math.min(batchBytes, topic.config.maxMessageBytes)
-      if (batch.builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) await flush(topic)
+      if (openBytes() + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) await flush(topic)
+      // The workers of a target may order its jobs by key, so a key has the same partition as it has for producers.
+      const count = topic.partitions.length
+      const number = target === undefined || key === null ? partition % count : partitionForKey(topic.config.partitioner, key, count)
+      const batch = batches.get(number) ?? { builder: new BatchBuilder(), offsets: [] }
+      batches.set(number, batch)
       batch.builder.append(key, value, time.atMost(), headers)
       batch.offsets.push(offset)
       // Write a large dead letter now, while its original record still counts against the read memory budget.
-      if (batch.builder.sizeBytes > bytesMax) await flush(topic)
+      if (openBytes() > bytesMax) await flush(topic)
     }
     if (topic !== undefined) await flush(topic)
     return suspects
   }
 
-  async #write({ name, topicId, config, partitions }: TopicMetadata, sourcePartition: number, builder: BatchBuilder): Promise<void> {
-    const partition = sourcePartition % partitions.length
+  async #write({ name, topicId, config }: TopicMetadata, partition: number, builder: BatchBuilder): Promise<void> {
     const plain = builder.buildSync()
     // If compression cannot make the batch fit, send it anyway: the leader rejects it with an error that names the limit.
     const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain

@@ -1,5 +1,6 @@
 /** Points out a group name that may be mistyped, because the group has no queue or no dead letters on the topic. */
 import type { QueueDescription, QueueName, Tidemark } from '../../client/index.ts'
+import { targetIn } from '../../protocol/dead-letter-targets.ts'
 import { deadLetterTopics } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { groupHint } from '../../protocol/group-hint.ts'
@@ -33,14 +34,17 @@ export async function describeExisting(admin: Admin, name: QueueName): Promise<Q
 
 /** Prints a note if the group has no dead-letter topic. It need not have a queue, because consumer groups have dead letters too. */
 export async function noteIfNoDeadLetterTopic(admin: Admin, { topic, group }: QueueName): Promise<void> {
-  const names = (await admin.listTopics()).map(({ name }) => name)
+  const topics = await admin.listTopics()
+  const names = topics.map(({ name }) => name)
   if (deadLetterTopics(topic, group).some((name) => names.includes(name))) return
   const withLetters = names.flatMap((name) =>
     name.startsWith(`${topic}.`) && name.endsWith('.dead') ? name.slice(topic.length + 1, -'.dead'.length) : [],
   )
   const withQueues = await groupsOf(admin, topic)
   const hint = withQueues.includes(group) ? '' : groupHint(group, [...withLetters, ...withQueues])
-  note(`group ${group} has no dead-letter topic for topic ${topic}${hint}`)
+  const hasTarget = topics.some(({ name, configs }) => name === topic && targetIn(configs) !== '')
+  if (!hasTarget) note(`group ${group} has no dead-letter topic for topic ${topic}${hint}`)
+  else if (!withQueues.includes(group)) note(`group ${group} has no queue on topic ${topic}${hint}`)
 }
 
 function noteWithoutWorkers(partitions: readonly QueueDescription[]): void {

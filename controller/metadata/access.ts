@@ -3,6 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { AccessRecord, type MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { AlterAccessRequest } from '../requests.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
+import { targetOwnerMarks } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { markOwners } from './owners.ts'
@@ -47,15 +48,17 @@ export function alterAccess(image: MetadataImage, { records, removedUsers }: Alt
   const grownBy = records.filter(({ entry, removed }) => !removed && entry !== undefined && !image.access.has(accessKey(entry))).length
   if (grownBy > 0 && image.access.size + grownBy > ACCESS_ENTRIES_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `the cluster stores at most ${ACCESS_ENTRIES_MAX} credentials, ACLs and quotas`)
-  const marks = image.pushes.size + image.routes.size === 0 ? [] : ownerMarks(image, deletedUsers(image, changes, deleted))
+  const hasOwners = image.pushes.size + image.routes.size > 0 || image.topics.values().some(({ deadLetters }) => deadLetters !== undefined)
+  const marks = hasOwners ? ownerMarks(image, deletedUsers(image, changes, deleted)) : []
   return { records: [...changes.map((value): MetadataRecord => ({ record: { $case: 'access', value } })), ...marks], response: {} }
 }
 
-/** Returns the records that mark the owners of webhooks and routes as deleted, or remove the mark. */
-function ownerMarks({ pushes, routes }: MetadataImage, isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
+/** Returns the records that mark the owners of webhooks, routes and dead-letter targets as deleted, or remove the mark. */
+function ownerMarks(image: MetadataImage, isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
   return [
-    ...markOwners(pushes.values(), isDeleted).map((webhook) => webhookRecord(webhook.name, webhook)),
-    ...markOwners(routes.values(), isDeleted).map((route) => routeRecord(route.name, route)),
+    ...markOwners(image.pushes.values(), isDeleted).map((webhook) => webhookRecord(webhook.name, webhook)),
+    ...markOwners(image.routes.values(), isDeleted).map((route) => routeRecord(route.name, route)),
+    ...targetOwnerMarks(image, isDeleted),
   ]
 }
 

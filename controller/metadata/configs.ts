@@ -1,4 +1,5 @@
 /** Validates and changes the settings of topics, groups and the cluster. Pure. */
+import { TARGET_KEY, targetIn } from '../../protocol/dead-letter-targets.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { parseGroupConfig } from '../../protocol/group-config.ts'
@@ -10,6 +11,7 @@ import type { AlterConfig, AlterConfigResult, AlterConfigsRequest, AlterConfigsR
 import { applyBatch } from './apply.ts'
 import { checkCompactable } from './archives.ts'
 import { checkSettingsSupported, configRecord, implicitMinIsrRecord, isConsumerSetting, withRequiredLevel } from './config-records.ts'
+import { deadLetterRecords, TargetChanges } from './dead-letter-targets.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import { checkAllNodesSupport } from './feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from './image.ts'
@@ -28,6 +30,7 @@ export const REPLICA_LIST_MAX_LENGTH = 32_767
 
 export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest): Decision<AlterConfigsResponse> {
   const records: MetadataRecord[] = []
+  const targets = new TargetChanges(image, request.owner)
   const checkerOf = (scope: string, noun: string): ((name: string) => void) =>
     repeatChecker(
       noun,
@@ -45,7 +48,7 @@ export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest)
     checkUnique[scope](name)
     const both = entry.reset.find((key) => Object.hasOwn(entry.set, key))
     if (both !== undefined) throw new TidemarkError('INVALID_REQUEST', `${both} is both set and reset`)
-    if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), entry)
+    if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), entry, targets)
     checkLengths(entry.set)
     return scope === 'group' ? alterGroupConfig(image, entry) : alterNodeConfig(image, name, entry, request.asOfVersion)
   }
@@ -93,7 +96,12 @@ export function setMinIsr(image: MetadataImage, topic: TopicMetadata, minIsr: nu
   return [configRecord(topic.topicId, MIN_ISR_KEY, String(minIsr)), ...followMinIsr(image, topic, after)]
 }
 
-function alterTopicConfig(image: MetadataImage, topic: TopicMetadata, { set, reset }: AlterConfig): MetadataRecord[] {
+function alterTopicConfig(
+  image: MetadataImage,
+  topic: TopicMetadata,
+  { set, reset }: AlterConfig,
+  targets: TargetChanges,
+): MetadataRecord[] {
   for (const key of [...Object.keys(set), ...reset]) {
     if (keptSetting(key) === undefined && topicSetting(key).fixed)
       throw new TidemarkError('INVALID_CONFIG', `${key} is fixed when a topic is created`)
@@ -102,12 +110,14 @@ function alterTopicConfig(image: MetadataImage, topic: TopicMetadata, { set, res
   checkCompactable(topic, set)
   checkMinIsrSupported(image, set, Math.min(...topic.partitions.map((state) => targetReplicas(state).length)))
   const { topicId } = topic
+  const changesTarget = Object.hasOwn(set, TARGET_KEY) || reset.includes(TARGET_KEY)
   const resetRecord = (key: string): MetadataRecord =>
     key === MIN_ISR_KEY && needsImplicitMinIsr(topic) ? implicitMinIsrRecord(topicId) : configRecord(topicId, key, undefined)
   return [
     // Record the reset even if the setting was not set. That advances the topic's version, so an older request to set it is rejected.
     ...[...new Set(reset)].map(resetRecord),
     ...Object.entries(set).map(([key, value]) => configRecord(topicId, key, value)),
+    ...(changesTarget ? deadLetterRecords(topicId, targets.set(topic.name, targetIn(set))) : []),
   ]
 }
 

@@ -4,7 +4,13 @@
  * The same records produce the same image on every node. Applying records creates a new image that shares its unchanged parts with the old
  * one.
  */
-import type { ArchiveState, PartitionRecord, StoredRoute, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type {
+  ArchiveState,
+  DeadLetterState,
+  PartitionRecord,
+  StoredRoute,
+  StoredSubscription,
+} from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { NOTHING_REMOVED, type RemovedTopics, type RestorableTopics } from './removed-topics.ts'
@@ -94,6 +100,8 @@ export interface TopicMetadata {
   readonly restoreId?: string | undefined
   /** True if partitions were added, which moves keys. Absent if that happened before a snapshot of an earlier version. */
   readonly hasGrown?: boolean | undefined
+  /** The owner and the former values of `jobs.dead.letter.topic`. Absent if the setting was never changed. */
+  readonly deadLetters?: DeadLetterState | undefined
 }
 
 export interface MetadataImage {

@@ -1,4 +1,4 @@
-/** The owners of webhooks and routes: the principals whose permissions they run with. Pure. */
+/** The owners of webhooks, routes and dead-letter targets: the principals whose permissions they run with. Pure. */
 
 export interface Owned {
   /** The owner's principal, with a prefix if the user has been deleted. */

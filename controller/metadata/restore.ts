@@ -7,6 +7,7 @@ import { DEFAULT_TOPIC_CONFIG } from '../../protocol/topic-config.ts'
 import { accessKey } from './access.ts'
 import { applyBatch } from './apply.ts'
 import { archiveRecord } from './archives.ts'
+import { deadLetterRecords } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
@@ -15,7 +16,7 @@ import { createTopics } from './topics.ts'
 export function restoreMetadata(image: MetadataImage, request: RestoreMetadataRequest): Decision<Record<string, never>> {
   const topics = request.topics.filter(({ topicId }) => !image.topicNamesById.has(topicId))
   const first = [
-    ...raiseFeatureLevel(image, levelOf('archive')).records,
+    ...raiseFeatureLevel(image, levelOf(topics.some(({ deadLetters }) => deadLetters !== undefined) ? 'sqs' : 'archive')).records,
     ...producerIdRecords(image, request.nextProducerId),
     ...request.records.flatMap((record) => missingRecords(image, record)),
     ...topics.flatMap(({ name }) => replacedTopicRecords(image, name)),
@@ -79,15 +80,18 @@ function topicRecords(image: MetadataImage, topics: readonly RestoredTopic[]): M
   }))
   let created = 0
   const context = { defaults: { partitions: 1, replicas: 1 }, newTopicId: () => (topics[created++] as RestoredTopic).topicId }
-  const { records, response } = createTopics(image, { topics: requested, validateOnly: false }, context)
+  const { records, response } = createTopics(image, { topics: requested, validateOnly: false }, { ...context, isRestore: true })
   const failed = response.topics.find(({ error }) => error !== undefined)
   if (failed?.error !== undefined)
     throw new TidemarkError(failed.error.code, `cannot restore ${failed.name}: ${failed.error.message}`, { outcome: 'failed' })
   const byId = new Map(topics.map((topic) => [topic.topicId, topic]))
   return records.flatMap(({ record }): MetadataRecord[] => {
     if (record?.$case === 'topic') {
-      const { restoreId, hasGrown } = byId.get(record.value.topicId) ?? {}
-      return [{ record: { ...record, value: { ...record.value, restoreId, hasGrown } } }]
+      const { restoreId, hasGrown, deadLetters } = byId.get(record.value.topicId) ?? {}
+      return [
+        { record: { ...record, value: { ...record.value, restoreId, hasGrown } } },
+        ...deadLetterRecords(record.value.topicId, deadLetters),
+      ]
     }
     if (record?.$case !== 'partition') return [{ record }]
     const { topicId, partition } = record.value

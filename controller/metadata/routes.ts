@@ -1,7 +1,8 @@
 /** Route definitions in the cluster metadata. Pure. */
 import { type MetadataRecord, StoredRoute } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { findPath, type Hop, routesByTarget } from '../../protocol/route-paths.ts'
+import { findPath, type Hop } from '../../protocol/route-paths.ts'
 import type { AlterRouteRequest } from '../requests.ts'
+import { linksByTarget } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
@@ -29,7 +30,7 @@ export function checkNewRoute(
   const { routes } = image
   checkResourceName(image, 'route', name)
   if (routes.size >= ROUTES_MAX) throw refusal('LIMIT_EXCEEDED', `the cluster has reached its limit of ${ROUTES_MAX} routes`)
-  const path = findPath(routesByTarget(routes.values()), target, source)
+  const path = findPath(linksByTarget(image), target, source)
   if (path === undefined) return
   const cycle = [describeHop({ from: source, to: target, route: name }), ...path.map(describe)]
   throw refusal('ROUTE_LOOP', `route ${name} would close a loop: ${cycle.join(', ')}`)

@@ -4,6 +4,7 @@ import { compareAccess } from './access.ts'
 import { applyBatch } from './apply.ts'
 import { archiveRecord } from './archives.ts'
 import { configRecord, implicitMinIsrRecord } from './config-records.ts'
+import { deadLetterRecords } from './dead-letter-targets.ts'
 import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage, type NodeMetadata, partitionRecord, type TopicMetadata } from './image.ts'
 import { nodeConfigRecords } from './node-configs.ts'
 import { routeRecords } from './routes.ts'
@@ -100,6 +101,7 @@ function topicRecords({
   archives,
   restoreId,
   hasGrown,
+  deadLetters,
 }: TopicMetadata): MetadataRecord[] {
   return [
     { record: { $case: 'topic', value: { name, topicId, internal, changedVersion, restoreId, hasGrown } } },
@@ -107,6 +109,7 @@ function topicRecords({
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([key, value]) => configRecord(topicId, key, value)),
     ...(hasImplicitMinIsr ? [implicitMinIsrRecord(topicId)] : []),
+    ...deadLetterRecords(topicId, deadLetters),
     ...partitions.map(
       (state, partition): MetadataRecord => ({ record: { $case: 'partition', value: partitionRecord(topicId, partition, state) } }),
     ),

@@ -1,5 +1,5 @@
 /** A copy-on-write draft of a topic. It copies the partitions and parses the settings at most once, regardless of the number of records. */
-import type { ArchiveRecord, ArchiveState, PartitionRecord, TopicRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { ArchiveRecord, ArchiveState, DeadLetterState, PartitionRecord, TopicRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { DEFAULT_TOPIC_CONFIG } from '../../protocol/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { PartitionMetadata, TopicMetadata } from './image.ts'
@@ -13,6 +13,7 @@ export class TopicDraft {
   #archives: Map<number, ArchiveState> | undefined
   #hasImplicitMinIsr: boolean
   #hasGrown = false
+  #deadLetters: DeadLetterState | undefined
   /** The version of the batch that has created the topic, if this draft has applied it. */
   readonly #createdVersion: number | undefined
   readonly changedPartitions = new Set<number>()
@@ -73,6 +74,10 @@ export class TopicDraft {
     if (key === MIN_ISR_KEY) this.#hasImplicitMinIsr = false
   }
 
+  setDeadLetters(state: DeadLetterState): void {
+    this.#deadLetters = state
+  }
+
   setImplicitMinIsr(version: number): void {
     this.setConfig(MIN_ISR_KEY, undefined, version)
     this.#hasImplicitMinIsr = true
@@ -89,6 +94,7 @@ export class TopicDraft {
       ...base,
       ...(archives !== undefined && archives.size > 0 && { archives }),
       ...(this.#hasGrown && { hasGrown: true }),
+      ...(this.#deadLetters && { deadLetters: this.#deadLetters }),
       configs: this.#configs === undefined ? this.#base.configs : Object.fromEntries(this.#configs),
       hasImplicitMinIsr: this.#hasImplicitMinIsr,
       changedVersion: this.#changedVersion,

@@ -1,5 +1,6 @@
 /** Creating and deleting topics, and adding partitions. Pure. */
 import { clusterNumber } from '../../protocol/cluster-config.ts'
+import { targetIn } from '../../protocol/dead-letter-targets.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'
@@ -18,6 +19,7 @@ import type {
 } from '../requests.ts'
 import { configRecord, implicitMinIsrRecord, withRequiredLevel } from './config-records.ts'
 import { checkMinIsrSupported, checkNewSettings } from './configs.ts'
+import { deadLetterRecords, TargetChanges } from './dead-letter-targets.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from './image.ts'
 import { checkUnchanged, existingTopic, hasRoom, isAvailable, replicaCount, undrainedBrokers } from './lookup.ts'
@@ -35,10 +37,13 @@ export interface CreateContext {
   readonly defaults: { readonly partitions: number; readonly replicas: number }
   /** Generates a new id in the format of `encodeUuid`. */
   readonly newTopicId: () => string
+  /** A restore adds topics in any order, so their dead-letter targets are not checked. */
+  readonly isRestore?: boolean
 }
 
 export function createTopics(image: MetadataImage, request: CreateTopicsRequest, context: CreateContext): Decision<CreateTopicsResponse> {
   const plan = new Plan(image)
+  const targets = context.isRestore ? undefined : new TargetChanges(image, request.owner)
   const checkUnique = repeatChecker(
     'topic',
     request.topics.map(({ name }) => name),
@@ -55,7 +60,7 @@ export function createTopics(image: MetadataImage, request: CreateTopicsRequest,
         checkName(image, requested.name, taken)
         checkUnchanged(`topic ${requested.name}`, removedVersion(image.removedTopics, requested.name), request.asOfVersion)
         checkNewSettings(image, requested.configs)
-        const result = createTopic(image, plan, requested, context)
+        const result = createTopic(image, plan, requested, context, targets)
         taken.set(topicCollisionKey(requested.name), requested.name)
         return result
       },
@@ -187,7 +192,13 @@ function checkName(image: MetadataImage, name: string, taken: ReadonlyMap<string
     throw new TidemarkError('INVALID_TOPIC_NAME', `topic name ${name} differs from ${other} only in dots and underscores`)
 }
 
-function createTopic(image: MetadataImage, plan: Plan, requested: CreateTopic, context: CreateContext): CreateTopicResult {
+function createTopic(
+  image: MetadataImage,
+  plan: Plan,
+  requested: CreateTopic,
+  context: CreateContext,
+  targets: TargetChanges | undefined,
+): CreateTopicResult {
   const { places } = requested
   if (places !== undefined && (requested.partitions !== undefined || requested.replicas !== undefined))
     throw new TidemarkError(
@@ -209,6 +220,7 @@ function createTopic(image: MetadataImage, plan: Plan, requested: CreateTopic, c
   const { partitioner } = cluster
   const configs = ownConfigs ?? { ...(partitioner !== undefined && { partitioner }), ...requested.configs }
   checkMinIsrSupported(image, configs, replicas)
+  const deadLetters = targetIn(configs) === '' ? undefined : targets?.set(requested.name, targetIn(configs))
   const topicId = context.newTopicId()
   plan.records.push({
     record: { $case: 'topic', value: { name: requested.name, topicId, internal: ownConfigs !== undefined, changedVersion: 0 } },
@@ -216,6 +228,7 @@ function createTopic(image: MetadataImage, plan: Plan, requested: CreateTopic, c
   plan.records.push(...Object.entries(configs).map(([key, value]) => configRecord(topicId, key, value)))
   if (replicas >= REPLICAS_USUAL && !Object.hasOwn(configs, MIN_ISR_KEY))
     plan.records.push(ownConfigs === undefined ? implicitMinIsrRecord(topicId) : configRecord(topicId, MIN_ISR_KEY, String(USUAL_MIN_ISR)))
+  plan.records.push(...deadLetterRecords(topicId, deadLetters))
   plan.addPartitions(topicId, 0, partitions, replicas, places)
   return { name: requested.name, error: undefined, topicId, partitions, replicas }
 }

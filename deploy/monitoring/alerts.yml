@@ -204,7 +204,7 @@ groups:
       # The queue on a dead-letter topic only tracks which dead letters are resolved, and has no workers.
       - alert: TidemarkQueueBacklog
         expr: |
-          max by (cluster, group, topic) (tidemark_queue_oldest_seconds{topic!~".+[.]dead"}) > 900
+          max by (cluster, group, topic) (tidemark_queue_oldest_seconds{topic!~".+[.]dead", group!~"dead[.].+"}) > 900
           unless on (cluster, group) tidemark_queue_paused == 1
         for: 5m
         labels:

@@ -188,8 +188,8 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
     const source = point === undefined ? stored : { ...stored, partitions: topic.partitions, hasGrown: topic.hasGrown }
     const { name, topicId } = source
     // The cluster's defaults are restored too, so a topic needs only its own settings.
-    const configs = { ...(topicById(archived, topicId)?.configs ?? source.configs) }
-    const target = { name, topicId, replicas: Math.min(source.replicas, replicasMax), configs }
+    const { configs = source.configs, deadLetters } = topicById(archived, topicId) ?? {}
+    const target = { name, topicId, replicas: Math.min(source.replicas, replicasMax), configs: { ...configs }, deadLetters }
     const correction = correctionFor(name, { image: services.node.view.image, point, nowMs: Math.floor(services.node.time.atMost()) })
     // The id of a delayed record contains its offset. The offsets of the other internal topics identify nothing.
     const skipsOffsets = !restore.reusesOffsets && (!isInternalTopic(name) || name === SCHEDULED_TOPIC)

@@ -2,15 +2,19 @@
 import { createHash } from 'node:crypto'
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
-import type { MetadataImage } from '../../../controller/metadata/image.ts'
+import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
+import { topicById } from '../../../controller/metadata/lookup.ts'
 import { pausedByRestore } from '../../../controller/metadata/restore.ts'
+import { targetIn } from '../../../protocol/dead-letter-targets.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { encodeUuid } from '../../../protocol/ids.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { ambiguityRefusal } from '../../../protocol/setting-spellings.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
 import { authorize } from '../../access/access.ts'
+import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { targetPermissions } from '../../topics/dead-letter-target.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { timeText } from '../restore/point-source.ts'
 import { type PreparedTopic, prepareTopic, type RestoredTopicInfo, restoredRange, type TopicRestore } from '../restore/prepare-topic.ts'
@@ -71,7 +75,10 @@ export async function restoreTopic(
   const { 'remote.storage.enable': _enabled, 'remote.log.delete.on.disable': _deleted, ...configs } = source.configs
   const relaxed = request.includeDeleted ? relaxedRetention({ ...broker.view.image.clusterConfigs, ...configs }, request.configs) : {}
   const ids = { topicId: restorable?.topicId ?? restoreId, restoreId }
-  const target = { name, ...ids, replicas: request.replicas || source.replicas, configs: { ...configs, ...relaxed, ...request.configs } }
+  const settings = { ...configs, ...relaxed, ...request.configs }
+  const deadLetters = deadLetterState(context, name === source.name ? topicById(catalog.image, source.topicId) : undefined, settings)
+  const target = { name, ...ids, replicas: request.replicas || source.replicas, configs: settings, deadLetters }
+  authorize(access, targetPermissions(name, settings))
   await enableFeature(broker, 'archive', signal)
   await checkCreatable(context, broker, { ...target, partitions: source.partitions })
   const { untilMs, includeDeleted } = request
@@ -94,6 +101,16 @@ export async function restoreTopic(
   if (restorable !== undefined && (broker.view.image.topics.get(name)?.restoreId ?? restoreId) !== restoreId)
     throw new TidemarkError('TOPIC_ALREADY_EXISTS', `another request has restored ${name}`, { outcome: 'failed' })
   return response
+}
+
+/** The caller becomes the owner of the restored topic's dead-letter target. */
+function deadLetterState(
+  context: RequestContext,
+  archived: TopicMetadata | undefined,
+  configs: TopicMetadata['configs'],
+): TopicMetadata['deadLetters'] {
+  const formerTopicIds = archived?.deadLetters?.formerTopicIds ?? []
+  return targetIn(configs) === '' && formerTopicIds.length === 0 ? undefined : { ...ownerOf(context), formerTopicIds }
 }
 
 /** Writes the manifests of the topic as it was at `untilMs`. `spareId` is for the records that an undeletion leaves out. */

@@ -4,6 +4,9 @@
  * A dead letter is *resolved* once it has been redriven or dropped. This is tracked by treating the dead-letter partition as a queue of the
  * same group, in which a resolved letter is a finished job. Older clients lease and acknowledge dead letters through that same queue state,
  * so they see the same result. The state's `intent` field stores the `RedriveJournal`.
+ *
+ * In a dead-letter target (`jobs.dead.letter.topic`), the queue is that of the target's group. It may have workers, and it also tracks the
+ * letters of other sources and the target's own records.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
@@ -17,12 +20,14 @@ import type { NodeServices } from '../../membership/services.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../../records/read-batches.ts'
 import type { Target } from '../../records/router.ts'
-import { finishJobs } from '../finish-jobs.ts'
+import { hashOf } from '../job-reader.ts'
+import { refreshLeader, type SharedCallDeps } from '../policies/shared-calls.ts'
 import type { QueueId, QueueState } from '../queue-state.ts'
 import type { Queues } from '../queues.ts'
 import { type Letter, sizeOf } from './page.ts'
+import { isInProgress, isUnresolved, resolveLetters } from './resolution.ts'
 
-export type LetterQueueDeps = Pick<NodeServices, 'readMemory'> & LogPositionsDeps & { readonly queues: Queues }
+export type LetterQueueDeps = Pick<NodeServices, 'readMemory'> & LogPositionsDeps & SharedCallDeps & { readonly queues: Queues }
 
 /** A scan ends after this many offsets, or once it has decoded this many bytes. */
 const SCANNED_OFFSETS_MAX = 10_000
@@ -36,6 +41,8 @@ export interface LetterQueueName {
   readonly topic: string
   readonly group: string
   readonly deadTopic: TopicMetadata
+  /** Set if `deadTopic` is a dead-letter target and not the queue's companion topic. */
+  readonly targetGroup?: string | undefined
   readonly partition: number
 }
 
@@ -45,6 +52,7 @@ export interface ScanRequest {
   readonly maxLetters: number
   /** Maximum total size of the returned dead letters. The first one is returned even if it is larger. */
   readonly maxBytes: number
+  /** Also receives the letters of other queues that share the dead-letter topic. */
   readonly isWanted: (letter: Letter) => boolean
 }
 
@@ -68,6 +76,8 @@ export class LetterQueue {
   readonly name: LetterQueueName
   readonly log: LogRange
   readonly #broker: LetterQueueDeps
+  /** The key hashes of the scanned dead letters, by offset. */
+  readonly #keys = new Map<number, number>()
   #state: QueueState
 
   private constructor(broker: LetterQueueDeps, name: LetterQueueName, log: LogRange, state: QueueState) {
@@ -95,7 +105,11 @@ export class LetterQueue {
 
   /** Whether a worker on the dead-letter topic, such as an older client, is handling the letter. */
   isLeased({ record }: Letter): boolean {
-    return this.#state.job(record.offset)?.state === 'leased'
+    return isInProgress(this.#state, record.offset)
+  }
+
+  isOwn({ origin }: Letter): boolean {
+    return origin.topic === this.name.topic && origin.group === this.name.group
   }
 
   async scan({ isWanted, maxLetters, maxBytes, ...range }: ScanRequest): Promise<Scan> {
@@ -114,11 +128,10 @@ export class LetterQueue {
           if (scannedBytes >= SCANNED_BYTES_MAX && record.offset > from) return { letters, own, from, upTo: record.offset }
           const bytes = sizeOf(record)
           scannedBytes += bytes
-          if (!this.#state.isUnfinished(record.offset)) continue
-          const origin = originOf(record.headers)
-          if (origin?.group !== this.name.group) continue
-          if (this.#canOwn(origin.topic)) own.add(record.offset)
-          if (origin.topic !== this.name.topic || !isWanted({ record, origin })) continue
+          const origin = this.#unresolvedOrigin(record)
+          if (origin === undefined) continue
+          if (origin.group === this.name.group && this.#canOwn(origin.topic)) own.add(record.offset)
+          if (!isWanted({ record, origin })) continue
           letterBytes += bytes
           if (letters.length >= maxLetters || (letters.length > 0 && letterBytes > maxBytes))
             return { letters, own, from, upTo: record.offset }
@@ -132,15 +145,21 @@ export class LetterQueue {
 
   /**
    * Marks offsets as finished and replaces the redrive journal, in one atomic change. `decide` receives the current journal, and may throw
-   * to abort.
+   * to abort. Throws `BUSY` if one of the `claimed` letters was resolved or leased after the scan.
    */
-  async commit(decide: (journal: RedriveJournal, isUnresolved: (offset: number) => boolean) => Resolution): Promise<void> {
+  async commit(decide: (journal: RedriveJournal) => Resolution, claimed: readonly number[] = []): Promise<void> {
     const { logStartOffset, gaps } = this.log
     this.#state = await this.#broker.queues.coordinator.change(this.name.deadTopic.name, queueIdOf(this.name), (state) => {
-      const { offsets, journal } = decide(journalOf(state), (offset) => state.isUnfinished(offset))
+      if (claimed.some((offset) => !isUnresolved(state, offset, this.#keys) || isInProgress(state, offset)))
+        throw new TidemarkError('BUSY', 'another request has resolved or leased some of these dead letters', { retryAfterMs: 10 })
+      const { offsets, journal } = decide(journalOf(state))
       const intent = asBuffer(RedriveJournal.encode(journal).finish())
-      return { records: finishJobs(state, { logStartOffset, gaps, offsets, intent }), respond: () => state }
+      return { records: resolveLetters(state, { logStartOffset, gaps, offsets, intent }, this.#keys), respond: () => state }
     })
+    // A resolved letter may have blocked its key for the target's workers.
+    const { targetGroup: group, deadTopic, partition } = this.name
+    if (group !== undefined)
+      void refreshLeader(this.#broker, { group, topic: deadTopic.name, topicId: deadTopic.topicId }, partition, { keepsPosition: true })
   }
 
   /**
@@ -151,6 +170,8 @@ export class LetterQueue {
    * later scan, because marking them now would only enlarge the state.
    */
   strayOffsets({ own, from, upTo }: Scan, resolved: readonly number[]): number[] {
+    // In a target, those offsets are the jobs of its own queue.
+    if (this.name.targetGroup !== undefined) return []
     const state = this.#state
     const { logStartOffset, gaps } = this.log
     const nextOffset = skipGap(gaps, Math.max(state.progress?.nextOffset ?? 0, logStartOffset))
@@ -163,6 +184,14 @@ export class LetterQueue {
       else if (offset >= nextOffset) break
     }
     return strays
+  }
+
+  /** Returns undefined unless the record is an unresolved dead letter. */
+  #unresolvedOrigin({ offset, key, headers, isFromNode }: RecordView): Letter['origin'] | undefined {
+    // Only nodes write dead letters to a target. A producer's record belongs to the target, whatever headers it has.
+    if (this.name.targetGroup !== undefined && isFromNode !== true) return undefined
+    this.#keys.set(offset, hashOf(key))
+    return isUnresolved(this.#state, offset, this.#keys) ? originOf(headers) : undefined
   }
 
   async *#recordsOf(batch: Buffer, from: number, upTo: number): AsyncGenerator<RecordView> {
@@ -189,8 +218,8 @@ export function withReceipt(journal: RedriveJournal, requestId: string, count: n
   return { ...journal, receipts: [...others, { requestId, count: resolvedBy(journal, requestId) + count }].slice(-RECEIPTS_MAX) }
 }
 
-export function queueIdOf({ group, deadTopic, partition }: LetterQueueName): QueueId {
-  return { group, topicId: deadTopic.topicId, partition }
+export function queueIdOf({ group, targetGroup, deadTopic, partition }: LetterQueueName): QueueId {
+  return { group: targetGroup ?? group, topicId: deadTopic.topicId, partition }
 }
 
 function targetOf({ deadTopic, partition }: LetterQueueName): Target {

@@ -100,7 +100,7 @@ export class DeadLetterPages {
       upTo: Math.min(endOffset, cursor.stopOffset ?? endOffset),
       maxLetters: Math.max(limit, LOOKAHEAD_MIN),
       maxBytes: detail === 'full' ? Math.min(PAGE_BYTES, quotas.readableBytes(context)) : PAGE_BYTES,
-      isWanted: (letter) => matches(request.filter, letter),
+      isWanted: (letter) => queue.isOwn(letter) && matches(request.filter, letter),
     })
     const source = this.broker.view.image.topics.get(name.topic)
     const selection = { letters: scan.letters, limit, isLeased: (letter: Letter) => action !== 'list' && queue.isLeased(letter) }
@@ -133,7 +133,8 @@ export class DeadLetterPages {
       }
       const dropped = action === 'drop' ? plan.accepted.map(({ record }) => record.offset) : []
       const offsets = [...dropped, ...queue.strayOffsets(scan, dropped)]
-      if (offsets.length > 0) await queue.commit((journal) => ({ offsets, journal: withReceipt(journal, requestId, dropped.length) }))
+      if (offsets.length > 0)
+        await queue.commit((journal) => ({ offsets, journal: withReceipt(journal, requestId, dropped.length) }), dropped)
     } catch (error) {
       if (!hasChanged) throw error
       // Some batches were already written, so report an indeterminate outcome. A forwarding node would take the original error as proof

@@ -21,6 +21,7 @@ import { nodeContext } from '../../records/node-context.ts'
 import { logRangeOf, readBatches } from '../../records/read-batches.ts'
 import { type LetterQueue, withReceipt } from './letter-queue.ts'
 import { APPEND_TIMEOUT_MS, type AppendRequest } from './originals.ts'
+import type { Letter } from './page.ts'
 import { type PlannedBatch, type PlanParts, planRedrive } from './plan.ts'
 
 /** How long one request searches the destination log for the batch of an interrupted redrive. The next request continues the search. */
@@ -78,21 +79,31 @@ export class Redrive {
     const source = await this.#destinationOf(pending)
     const writtenCount = source === undefined ? 0 : await this.#search(source, pending)
     if (writtenCount === undefined) return false
-    const count = writtenCount > 0 || source === undefined ? writtenCount : await this.#resend(source, pending)
+    // The batch may belong to another source of a dead-letter target. Resolving its letters requires the keys that the scan reads.
+    const { offsets } = pending
+    const wanted = new Set(offsets)
+    const { letters } = await this.#queue.scan({
+      from: offsets[0] ?? 0,
+      upTo: (offsets.at(-1) ?? 0) + 1,
+      maxLetters: offsets.length,
+      maxBytes: Number.POSITIVE_INFINITY,
+      isWanted: ({ record }) => wanted.has(record.offset),
+    })
+    const count = writtenCount > 0 || source === undefined ? writtenCount : await this.#resend(source, pending, letters)
     if (count !== undefined) await this.#resolve(pending, count)
     return count !== undefined
   }
 
   /**
-   * Stores the batch in the journal as pending. Throws `BUSY` if another batch is pending, or if another coordinator has resolved any of
-   * its dead letters since it was planned.
+   * Stores the batch in the journal as pending. Throws `BUSY` if another batch is pending, or if any of its dead letters was resolved
+   * or leased since it was planned.
    */
   #begin(pending: PendingRedrive): Promise<void> {
-    return this.#queue.commit((journal, isUnresolved) => {
-      if (journal.pending !== undefined || !pending.offsets.every(isUnresolved))
-        throw new TidemarkError('BUSY', 'another request has resolved some of these dead letters', { retryAfterMs: 10 })
+    return this.#queue.commit((journal) => {
+      if (journal.pending !== undefined)
+        throw new TidemarkError('BUSY', 'another request is redriving dead letters of this partition', { retryAfterMs: 10 })
       return { offsets: [], journal: { ...journal, pending } }
-    })
+    }, pending.offsets)
   }
 
   /**
@@ -178,17 +189,9 @@ export class Redrive {
    *
    * Uses the node's own permissions, because the batch was authorized before it was stored in the journal.
    */
-  async #resend(source: TopicMetadata, pending: PendingRedrive): Promise<number | undefined> {
+  async #resend(source: TopicMetadata, pending: PendingRedrive, letters: readonly Letter[]): Promise<number | undefined> {
     const { offsets } = pending
-    const wanted = new Set(offsets)
-    const scan = await this.#queue.scan({
-      from: offsets[0] ?? 0,
-      upTo: (offsets.at(-1) ?? 0) + 1,
-      maxLetters: offsets.length,
-      maxBytes: Number.POSITIVE_INFINITY,
-      isWanted: ({ record }) => wanted.has(record.offset),
-    })
-    const plan = await planRedrive(this.#parts, source, { letters: scan.letters, limit: offsets.length, isLeased: () => false })
+    const plan = await planRedrive(this.#parts, source, { letters, limit: offsets.length, isLeased: () => false })
     if (plan.cutOffset === offsets[0]) return undefined
     const [planned] = plan.batches
     if (planned === undefined || planned.letters.some(({ record }, at) => record.offset !== offsets[at])) return 0

@@ -1,15 +1,18 @@
 /** Lists, redrives and drops dead letters, one page per request. Each page runs on the coordinator of its dead-letter partition. */
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
-import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import type { MetadataImage, TopicMetadata } from '../../../controller/metadata/image.ts'
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import { targetGroupOf } from '../../../protocol/dead-letter-targets.ts'
 import { deadLetterTopic, deadLetterTopics } from '../../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
-import { authorize, type Permission } from '../../access/access.ts'
+import { type Access, authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkIndirect } from '../../access/topic-visibility.ts'
 import { checkLength, invalidRequest } from '../../limits/request-checks.ts'
 import type { Router } from '../../records/router.ts'
-import { queueIdOf } from '../dead-letters/letter-queue.ts'
+import { type LetterQueueName, queueIdOf } from '../dead-letters/letter-queue.ts'
 import { type Cursor, decodeCursor, EMPTY_PAGE, encodeCursor, type Page, type PageRequest } from '../dead-letters/page.ts'
 import type { PagesDeps } from '../dead-letters/pages.ts'
 import { DeadLetterPages } from '../dead-letters/pages.ts'
@@ -20,6 +23,8 @@ export type DeadLetterOperationDeps = { readonly router: Router<RemoteDeadLetter
 export interface RemoteDeadLetters {
   deadLetterPage(request: PageRequest): Promise<Page>
 }
+
+type DeadTopic = TopicMetadata & Pick<LetterQueueName, 'targetGroup'>
 
 /** Timeout of one attempt on another node. */
 const TIMEOUT_MS = 20_000
@@ -34,9 +39,7 @@ export async function deadLetterPage(context: RequestContext, broker: DeadLetter
   validate(given)
   const start = given.pageToken === '' ? undefined : decodeCursor(given.pageToken)
   const deadTopics = await findDeadTopics(broker, given, start)
-  const names = deadTopics.length === 0 ? [deadLetterTopic(topic, group)] : deadTopics.map(({ name }) => name)
-  const permissions = [...onQueue, ...names.map((name): Permission => ['read', 'topic', name])]
-  authorize(context.access, permissions)
+  const permissions = [...onQueue, ...authorizeDeadTopics(context.access, given, deadTopics)]
   checkAllNodesSupport(broker.view.image, 'dead-letter-pages')
   const deadTopic = start === undefined ? deadTopics[0] : deadTopics.find(({ topicId }) => topicId === start.topicId)
   if (start !== undefined && deadTopic?.partitions[start.partition] === undefined)
@@ -46,7 +49,7 @@ export async function deadLetterPage(context: RequestContext, broker: DeadLetter
     throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
   }
   const cursor = start ?? { topicId: deadTopic.topicId, partition: 0, offset: 0 }
-  const name = { topic, group, deadTopic, partition: cursor.partition }
+  const name = { topic, group, deadTopic, targetGroup: deadTopic.targetGroup, partition: cursor.partition }
   // Generate an idempotency key if the client sent none, because the router may retry the request too.
   const requestId = given.requestId || broker.runtime.random.bytes(12).toString('base64url')
   const request = { ...given, pageToken: encodeCursor(cursor), requestId }
@@ -71,6 +74,22 @@ function queuePermissions({ action, topic, group, isDryRun }: PageRequest): Perm
   return action === 'redrive' && !isDryRun ? [onGroup, ['write', 'topic', topic]] : [onGroup]
 }
 
+/** Checks and returns the permissions on all of the queue's dead-letter topics. Omitting a topic instead would hide its letters. */
+function authorizeDeadTopics(access: Access, { action, topic, group }: PageRequest, deadTopics: readonly DeadTopic[]): Permission[] {
+  // The error must not reveal that a hidden topic exists.
+  const isHidden = !access.allows('describe', 'topic', topic) && deadTopics.every(({ targetGroup }) => targetGroup !== undefined)
+  const permissions: Permission[] = deadTopics.length === 0 || isHidden ? [['read', 'topic', deadLetterTopic(topic, group)]] : []
+  authorize(access, permissions)
+  for (const { name, targetGroup } of deadTopics) {
+    permissions.push(['read', 'topic', name])
+    if (targetGroup === undefined) continue
+    checkIndirect(access, 'read', name, `a current or former dead-letter target of topic ${topic}`)
+    permissions.push([action === 'list' ? 'describe' : 'read', 'group', targetGroup])
+  }
+  authorize(access, permissions)
+  return permissions
+}
+
 function validate({ topic, group, requestId, isDryRun, detail }: PageRequest): void {
   validateTopicName(topic)
   validateGroupId(group)
@@ -87,13 +106,24 @@ async function findDeadTopics(
   { view, catchUp }: DeadLetterOperationDeps,
   { topic, group }: PageRequest,
   start: Cursor | undefined,
-): Promise<TopicMetadata[]> {
-  const find = (): TopicMetadata[] => deadLetterTopics(topic, group).flatMap((name) => view.image.topics.get(name) ?? [])
+): Promise<DeadTopic[]> {
+  const find = (): DeadTopic[] => [
+    ...deadLetterTopics(topic, group).flatMap((name) => view.image.topics.get(name) ?? []),
+    ...targetsOf(view.image, topic),
+  ]
   const isKnown = find().some(({ topicId, partitions }) => topicId === start?.topicId && start.partition < partitions.length)
   if (isKnown || (await catchUp.sync()) || (start === undefined && find().length > 0)) return find()
   throw new TidemarkError('UNAVAILABLE', `cannot determine whether topic ${topic} has dead letters: no controller is reachable`, {
     outcome: 'failed',
   })
+}
+
+/** The former and current dead-letter targets of a topic that still exist. */
+function targetsOf(image: MetadataImage, topic: string): DeadTopic[] {
+  const { config, deadLetters } = image.topics.get(topic) ?? {}
+  const former = deadLetters?.formerTopicIds.map((topicId) => topicById(image, topicId)) ?? []
+  const targets = new Set([...former, image.topics.get(config?.deadLetterTopic ?? '')])
+  return [...targets].flatMap((target) => (target === undefined ? [] : { ...target, targetGroup: targetGroupOf(target) }))
 }
 
 function nextPartition(deadTopics: readonly TopicMetadata[], { topicId, partition }: Cursor): Cursor | undefined {

@@ -20,10 +20,12 @@ import { ambiguityRefusal } from '../../../protocol/setting-spellings.ts'
 import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/topic-config.ts'
 import { type Access, type AclOperation, CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
+import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ConfigSourceEntry } from '../../config/config.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import { settingsOwner, targetRefusal } from '../dead-letter-target.ts'
 import { defaultReplicas } from './topics.ts'
 
 export type ConfigsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'configEntries' | 'controller' | 'view'>
@@ -71,14 +73,16 @@ export async function alterConfigs(
   request: AlterConfigsRequest,
 ): Promise<AlterConfigsResponse> {
   broker.checkServing()
+  const owner = settingsOwner(context, request)
   const resources = await onlyAllowed(
     request.resources.map(withClusterKeys),
     (requested) =>
       refusalOf(context.access, 'alter-configs', requested.resource) ??
+      deadLetterRefusal(context.access, requested) ??
       // A forwarded request was checked where it entered.
       (context.isForwarded ? undefined : spellingRefusal(broker.view.image, requested)) ??
       upgradeRefusal(broker.view.image, requested),
-    async (allowed) => (await broker.controller.send('alterConfigs', { ...request, resources: allowed }, context)).resources,
+    async (allowed) => (await broker.controller.send('alterConfigs', { ...request, owner, resources: allowed }, context)).resources,
     ({ resource }, error): AlterConfigResult => ({ resource, error }),
   )
   return { resources }
@@ -104,6 +108,10 @@ function upgradeRefusal(image: MetadataImage, { resource, set }: AlterConfig): T
   } catch (error) {
     return TidemarkError.from(error)
   }
+}
+
+function deadLetterRefusal(access: Access, { resource, set }: AlterConfig): TidemarkError | undefined {
+  return resource?.scope === 'topic' ? targetRefusal(access, resource.name, set) : undefined
 }
 
 function spellingRefusal(image: MetadataImage, { resource, set }: AlterConfig): TidemarkError | undefined {
@@ -140,11 +148,11 @@ export async function changeConfigs(
     const planned = requested.map((one) => {
       const error = refusalOf(context.access, 'alter-configs', one.resource)
       const plan = error === undefined ? planOf(image, one) : { resource: one.resource, error }
-      const ambiguity = 'error' in plan ? undefined : spellingRefusal(image, plan)
-      return ambiguity === undefined ? plan : { resource: one.resource, error: ambiguity }
+      const refusal = 'error' in plan ? undefined : (deadLetterRefusal(context.access, plan) ?? spellingRefusal(image, plan))
+      return refusal === undefined ? plan : { resource: one.resource, error: refusal }
     })
     const valid = planned.flatMap((one) => ('error' in one ? [] : [one]))
-    const request = { resources: valid, validateOnly, asOfVersion: image.version }
+    const request = { resources: valid, validateOnly, asOfVersion: image.version, owner: ownerOf(context) }
     const results = (valid.length === 0 ? [] : (await broker.controller.send('alterConfigs', request, context)).resources).values()
     return planned.map((one) => ('error' in one ? one : (results.next().value as AlterConfigResult)))
   })

@@ -23,6 +23,7 @@ import { isWildcard } from '../../config/setting-values.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import { settingsOwner, targetRefusal } from '../dead-letter-target.ts'
 
 export type TopicsDeps = Pick<
   PartitionServices,
@@ -131,13 +132,15 @@ export async function createTopics(
   request: CreateTopicsRequest,
 ): Promise<CreateTopicsResponse> {
   broker.checkServing()
+  const owner = settingsOwner(context, request)
   const topics = await onlyAllowed(
     request.topics,
     ({ name, configs }) =>
       creationRefusal(context.access, name) ??
+      targetRefusal(context.access, name, configs) ??
       // A forwarded request was checked where it entered, or copies stored settings, as for a restore or a dead-letter topic.
       (context.isForwarded ? undefined : ambiguityRefusal(configs, broker.view.image.topics.get(name)?.configs)),
-    async (allowed) => (await createAndOpen(broker, { ...request, topics: allowed }, context)).topics,
+    async (allowed) => (await createAndOpen(broker, { ...request, owner, topics: allowed }, context)).topics,
     ({ name }, error): CreateTopicResult => ({ name, error }),
   )
   return { topics: topics.map((result) => withoutHiddenCollision(result, context.access, broker.view.image)) }

@@ -9,6 +9,7 @@ import { affectsRetention, needsArchive, retentionWarnings } from '../retention-
 import { alterTopicConfigs, createTopic, growTopic } from '../topic-changes.ts'
 import { inRequests } from '../../transport/transport.ts'
 import { BATCH_SIZE, difference, type Planner, type Stage, type Step } from './planner.ts'
+import { targetDepths, withoutNewTarget } from './target-order.ts'
 import { type Alteration, normalized, planAlterations, withoutAmbiguities } from './topic-settings.ts'
 import type { DesiredTopic } from './topic-specs.ts'
 import { archiveEnabled, currentDefaults, currentTopics } from './topic-state.ts'
@@ -35,15 +36,23 @@ export async function planTopics(planner: Planner, listed: readonly DesiredTopic
   const defaults = missing.some(({ settings }) => settings.keys().some(affectsRetention)) ? await currentDefaults(client, call) : {}
   const alterations = await planAlterations(planner, desired, current, hasArchive)
   const growths = desired.flatMap((topic) => growthOf(planner, topic, current.get(topic.name)) ?? [])
-  for (const batch of inRequests(missing, BATCH_SIZE)) await validateCreations(planner, batch)
-  for (const batch of inRequests(alterations, BATCH_SIZE)) await validateAlterations(planner, batch)
+  const depths = targetDepths(current, [...missing.map((topic) => ({ topic, set: configsOf(topic), reset: [] })), ...alterations])
+  const depthOf = (topic: DesiredTopic): number => depths.get(topic) ?? 0
+  const created = new Set(missing.map(({ name }) => name))
+  alterations.sort((a, b) => depthOf(a.topic) - depthOf(b.topic))
+  for (const batch of inRequests(missing, BATCH_SIZE)) await validateCreations(planner, batch, created)
+  for (const batch of inRequests(alterations, BATCH_SIZE)) await validateAlterations(planner, batch, created)
   for (const batch of inRequests(growths, BATCH_SIZE)) await validateGrowths(planner, batch)
   const alter = ({ topic, set, reset, change }: Alteration): Step => ({
     changes: [change],
     run: () => alterTopicConfigs(client, topic.name, { set, reset }, call),
   })
   const create = (topic: DesiredTopic): Step => creationStep(planner, topic, retentionWarnings(configsOf(topic), defaults, hasArchive))
-  return [missing.map(create), alterations.map(alter), growths.map((one) => growthStep(planner, one))]
+  const stagesAt = (depth: number): Stage[] => [
+    missing.filter((topic) => depthOf(topic) === depth).map(create),
+    alterations.filter(({ topic }) => depthOf(topic) === depth).map(alter),
+  ]
+  return [...[...new Set(depths.values())].sort((a, b) => a - b).flatMap(stagesAt), growths.map((one) => growthStep(planner, one))]
 }
 
 function configsOf({ settings }: DesiredTopic): Record<string, string> {
@@ -74,9 +83,10 @@ function reject(planner: Planner, { field }: DesiredTopic, error: ErrorDetail | 
   else field.get(key).fail(cause.message)
 }
 
-async function validateCreations(planner: Planner, batch: readonly DesiredTopic[]): Promise<void> {
+async function validateCreations(planner: Planner, batch: readonly DesiredTopic[], created: ReadonlySet<string>): Promise<void> {
   const topics = batch.map((topic) => {
-    return { name: topic.name, partitions: topic.partitions ?? 0, replicas: topic.replicas ?? 0, configs: configsOf(topic), places: [] }
+    const configs = withoutNewTarget(configsOf(topic), created)
+    return { name: topic.name, partitions: topic.partitions ?? 0, replicas: topic.replicas ?? 0, configs, places: [] }
   })
   const { topics: results } = await planner.client.call('createTopics', { topics, validateOnly: true }, planner.call)
   for (const [at, topic] of batch.entries()) {
@@ -93,8 +103,12 @@ async function validateCreations(planner: Planner, batch: readonly DesiredTopic[
   }
 }
 
-async function validateAlterations(planner: Planner, batch: readonly Alteration[]): Promise<void> {
-  const resources = batch.map(({ topic, set, reset }) => ({ resource: { scope: ConfigScope.TOPIC, name: topic.name }, set, reset }))
+async function validateAlterations(planner: Planner, batch: readonly Alteration[], created: ReadonlySet<string>): Promise<void> {
+  const resources = batch.map(({ topic, set, reset }) => ({
+    resource: { scope: ConfigScope.TOPIC, name: topic.name },
+    set: withoutNewTarget(set, created),
+    reset,
+  }))
   const { resources: results } = await planner.client.call('alterConfigs', { resources, validateOnly: true, asOfVersion: 0 }, planner.call)
   for (const [at, { topic }] of batch.entries()) reject(planner, topic, results[at]?.error)
 }

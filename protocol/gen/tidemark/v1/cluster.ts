@@ -217,7 +217,17 @@ export interface CreateTopicsRequest {
   /** Validate the request without creating anything. */
   validateOnly: boolean;
   /** Guards against a delayed request: a topic that was deleted after this metadata version is not recreated. */
-  asOfVersion?: number | undefined;
+  asOfVersion?:
+    | number
+    | undefined;
+  /** Set by a node that forwards the request. Ignored in a client's request. */
+  owner?: SettingsOwner | undefined;
+}
+
+/** The caller of a forwarded request, who becomes the owner of each `jobs.dead.letter.topic` that it sets. */
+export interface SettingsOwner {
+  owner: string;
+  ownerHost: string;
 }
 
 /** One topic to create. */
@@ -378,6 +388,8 @@ export interface AlterConfigsRequest {
    * this metadata version. It is not checked for groups, or for a node's overrides.
    */
   asOfVersion: number;
+  /** Set by a node that forwards the request. Ignored in a client's request. */
+  owner?: SettingsOwner | undefined;
 }
 
 /** The changes to one resource, applied atomically. */
@@ -1652,7 +1664,7 @@ export const PartitionDescription: MessageFns<PartitionDescription> = {
 };
 
 function createBaseCreateTopicsRequest(): CreateTopicsRequest {
-  return { topics: [], validateOnly: false, asOfVersion: undefined };
+  return { topics: [], validateOnly: false, asOfVersion: undefined, owner: undefined };
 }
 
 export const CreateTopicsRequest: MessageFns<CreateTopicsRequest> = {
@@ -1665,6 +1677,9 @@ export const CreateTopicsRequest: MessageFns<CreateTopicsRequest> = {
     }
     if (message.asOfVersion !== undefined) {
       writer.uint32(24).uint64(message.asOfVersion);
+    }
+    if (message.owner !== undefined) {
+      SettingsOwner.encode(message.owner, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -1706,6 +1721,14 @@ export const CreateTopicsRequest: MessageFns<CreateTopicsRequest> = {
             message.asOfVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.owner = SettingsOwner.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1726,6 +1749,76 @@ export const CreateTopicsRequest: MessageFns<CreateTopicsRequest> = {
     message.topics = object.topics?.map((e) => CreateTopic.fromPartial(e)) || [];
     message.validateOnly = object.validateOnly ?? false;
     message.asOfVersion = object.asOfVersion ?? undefined;
+    message.owner = (object.owner !== undefined && object.owner !== null)
+      ? SettingsOwner.fromPartial(object.owner)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseSettingsOwner(): SettingsOwner {
+  return { owner: "", ownerHost: "" };
+}
+
+export const SettingsOwner: MessageFns<SettingsOwner> = {
+  encode(message: SettingsOwner, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.owner !== "") {
+      writer.uint32(10).string(message.owner);
+    }
+    if (message.ownerHost !== "") {
+      writer.uint32(18).string(message.ownerHost);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SettingsOwner {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSettingsOwner();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.owner = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.ownerHost = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<SettingsOwner>, I>>(base?: I): SettingsOwner {
+    return SettingsOwner.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<SettingsOwner>, I>>(object: I): SettingsOwner {
+    const message = createBaseSettingsOwner();
+    message.owner = object.owner ?? "";
+    message.ownerHost = object.ownerHost ?? "";
     return message;
   },
 };
@@ -3094,7 +3187,7 @@ export const ConfigEntry: MessageFns<ConfigEntry> = {
 };
 
 function createBaseAlterConfigsRequest(): AlterConfigsRequest {
-  return { resources: [], validateOnly: false, asOfVersion: 0 };
+  return { resources: [], validateOnly: false, asOfVersion: 0, owner: undefined };
 }
 
 export const AlterConfigsRequest: MessageFns<AlterConfigsRequest> = {
@@ -3107,6 +3200,9 @@ export const AlterConfigsRequest: MessageFns<AlterConfigsRequest> = {
     }
     if (message.asOfVersion !== 0) {
       writer.uint32(24).uint64(message.asOfVersion);
+    }
+    if (message.owner !== undefined) {
+      SettingsOwner.encode(message.owner, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -3148,6 +3244,14 @@ export const AlterConfigsRequest: MessageFns<AlterConfigsRequest> = {
             message.asOfVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.owner = SettingsOwner.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3168,6 +3272,9 @@ export const AlterConfigsRequest: MessageFns<AlterConfigsRequest> = {
     message.resources = object.resources?.map((e) => AlterConfig.fromPartial(e)) || [];
     message.validateOnly = object.validateOnly ?? false;
     message.asOfVersion = object.asOfVersion ?? 0;
+    message.owner = (object.owner !== undefined && object.owner !== null)
+      ? SettingsOwner.fromPartial(object.owner)
+      : undefined;
     return message;
   },
 };

@@ -8,6 +8,7 @@ import { ErrorDetail } from "./errors.ts";
 import {
   AccessRecord,
   ArchiveState,
+  DeadLetterState,
   MetadataBatch,
   MetadataRecord,
   MetadataSnapshot,
@@ -384,6 +385,7 @@ export interface RestoredTopic {
     | undefined;
   /** See TopicRecord.has_grown. */
   hasGrown?: boolean | undefined;
+  deadLetters?: DeadLetterState | undefined;
 }
 
 export interface RestoredTopic_ConfigsEntry {
@@ -3370,7 +3372,16 @@ export const RestoreMetadataRequest: MessageFns<RestoreMetadataRequest> = {
 };
 
 function createBaseRestoredTopic(): RestoredTopic {
-  return { name: "", topicId: "", replicas: 0, configs: {}, partitions: [], restoreId: undefined, hasGrown: undefined };
+  return {
+    name: "",
+    topicId: "",
+    replicas: 0,
+    configs: {},
+    partitions: [],
+    restoreId: undefined,
+    hasGrown: undefined,
+    deadLetters: undefined,
+  };
 }
 
 export const RestoredTopic: MessageFns<RestoredTopic> = {
@@ -3395,6 +3406,9 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
     }
     if (message.hasGrown !== undefined) {
       writer.uint32(56).bool(message.hasGrown);
+    }
+    if (message.deadLetters !== undefined) {
+      DeadLetterState.encode(message.deadLetters, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -3471,6 +3485,14 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
             message.hasGrown = reader.bool();
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.deadLetters = DeadLetterState.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3503,6 +3525,9 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
     message.partitions = object.partitions?.map((e) => RestoredPartition.fromPartial(e)) || [];
     message.restoreId = object.restoreId ?? undefined;
     message.hasGrown = object.hasGrown ?? undefined;
+    message.deadLetters = (object.deadLetters !== undefined && object.deadLetters !== null)
+      ? DeadLetterState.fromPartial(object.deadLetters)
+      : undefined;
     return message;
   },
 };

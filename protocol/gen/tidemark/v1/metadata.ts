@@ -239,7 +239,20 @@ export interface TopicConfigRecord {
    * True if the value is a min.insync.replicas default that the controller chose, and not one that a user set. Older nodes treat it as set
    * by a user.
    */
-  implicit?: boolean | undefined;
+  implicit?:
+    | boolean
+    | undefined;
+  /** If set, the record replaces this state instead of changing a setting. Requires feature level 7. */
+  deadLetters?: DeadLetterState | undefined;
+}
+
+/** The state that accompanies the topic setting `jobs.dead.letter.topic`. */
+export interface DeadLetterState {
+  /** The principal that set the target, and the IP address that it connected from. Empty without a target. */
+  owner: string;
+  ownerHost: string;
+  /** The earlier targets, which may still hold dead letters of the topic. */
+  formerTopicIds: string[];
 }
 
 /** A cluster setting, or its override for one node. Requires feature level 3. */
@@ -2137,6 +2150,7 @@ function createBaseTopicConfigRecord(): TopicConfigRecord {
     exactKey: undefined,
     exactValue: undefined,
     implicit: undefined,
+    deadLetters: undefined,
   };
 }
 
@@ -2171,6 +2185,9 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
     }
     if (message.implicit !== undefined) {
       writer.uint32(80).bool(message.implicit);
+    }
+    if (message.deadLetters !== undefined) {
+      DeadLetterState.encode(message.deadLetters, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -2268,6 +2285,14 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
             message.implicit = reader.bool();
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.deadLetters = DeadLetterState.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2295,6 +2320,88 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
     message.exactKey = object.exactKey ?? undefined;
     message.exactValue = object.exactValue ?? undefined;
     message.implicit = object.implicit ?? undefined;
+    message.deadLetters = (object.deadLetters !== undefined && object.deadLetters !== null)
+      ? DeadLetterState.fromPartial(object.deadLetters)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseDeadLetterState(): DeadLetterState {
+  return { owner: "", ownerHost: "", formerTopicIds: [] };
+}
+
+export const DeadLetterState: MessageFns<DeadLetterState> = {
+  encode(message: DeadLetterState, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.owner !== "") {
+      writer.uint32(10).string(message.owner);
+    }
+    if (message.ownerHost !== "") {
+      writer.uint32(18).string(message.ownerHost);
+    }
+    for (const v of message.formerTopicIds) {
+      writer.uint32(26).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeadLetterState {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeadLetterState();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.owner = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.ownerHost = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.formerTopicIds.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<DeadLetterState>, I>>(base?: I): DeadLetterState {
+    return DeadLetterState.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<DeadLetterState>, I>>(object: I): DeadLetterState {
+    const message = createBaseDeadLetterState();
+    message.owner = object.owner ?? "";
+    message.ownerHost = object.ownerHost ?? "";
+    message.formerTopicIds = object.formerTopicIds?.map((e) => e) || [];
     return message;
   },
 };
