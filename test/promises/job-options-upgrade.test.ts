@@ -1,4 +1,4 @@
-/** Job ids and options fail clearly while a cluster has a node of an earlier version. */
+/** Job ids, job options and access keys fail clearly while a cluster has a node of an earlier version. */
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { usePlace } from '../faults/support.ts'
@@ -6,7 +6,7 @@ import { extractVersion } from './history.ts'
 
 const place = usePlace()
 
-it('adds no job, cancels no other job and stores no setting through either node', async (context) => {
+it('adds no job, cancels no other job and stores no setting or access key through either node', async (context) => {
   const directory = await place.directory()
   const old = await place.node(join(directory, 'old'), ['--node-id', '1'])
   old.sources = extractVersion(context, 'version-0.2.0')
@@ -24,6 +24,10 @@ it('adds no job, cancels no other job and stores no setting through either node'
     await expect(queue.result(id)).rejects.toMatchObject({ code: 'UPGRADE_REQUIRED' })
     await expect(queue.cancel(id)).rejects.toMatchObject({ code: expect.stringMatching(/UPGRADE_REQUIRED|UNKNOWN_JOB/) })
     await expect(tm.admin.alterConfigs(topic, { set: { 'jobs.overdue': 'drop' } })).rejects.toThrow()
+    await expect(tm.admin.users.createAccessKey('app')).rejects.toMatchObject({
+      code: expect.stringMatching(/UPGRADE_REQUIRED|UNSUPPORTED/),
+    })
+    expect(await tm.admin.users.list()).toEqual([])
     expect(await queue.status(receipt)).toMatchObject({ state: 'waiting' })
     expect(await tm.admin.offsets(topic)).toMatchObject([{ highWatermark: 1n }])
   }

@@ -1,4 +1,5 @@
 /** Authenticates SQS requests: by signature, or else like any other HTTP request. Errors never contain a key id, because they are logged. */
+import type { KeyObject } from 'node:crypto'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Access, hostOf } from '../../access/access.ts'
 import { isAccessKeyId } from '../../access/access-keys.ts'
@@ -35,7 +36,7 @@ interface Signer {
   readonly key: StoredKey
   readonly access: Access
   readonly scope: string
-  readonly signingKey: Buffer
+  readonly signingKey: KeyObject
 }
 
 /** The signers of each node, keyed by IP address and key id. Only a valid signature adds an entry. */

@@ -3,7 +3,7 @@
  *
  * `@smithy/signature-v4` can verify a request only by signing it again, which takes several times as long. The tests compare with it.
  */
-import { createHmac, hash, timingSafeEqual } from 'node:crypto'
+import { createHmac, createSecretKey, hash, type KeyObject, timingSafeEqual } from 'node:crypto'
 import type http from 'node:http'
 import { SqsError } from './errors.ts'
 
@@ -42,19 +42,21 @@ export function parseSignature({ method, url = '/', headersDistinct: headers }: 
   const [, accessKeyId = '', scope] = CREDENTIAL.exec(credential) ?? []
   if (scope === undefined) throw incomplete('the credential of the signature must have the form KEY_ID/YYYYMMDD/REGION/sqs/aws4_request')
   const timestamp = headers['x-amz-date']?.[0] ?? ''
-  const signedAtMs = TIMESTAMP.test(timestamp) ? Date.parse(timestamp.replace(TIMESTAMP, '$1-$2-$3T$4:$5:$6Z')) : Number.NaN
+  const [, year, month, day, hour, minute, second] = TIMESTAMP.exec(timestamp) ?? []
+  const signedAtMs = year === undefined ? Number.NaN : Date.parse(`${year}-${month}-${day}T${hour}:${minute}:${second}Z`)
   if (Number.isNaN(signedAtMs)) throw incomplete('a signed request needs an X-Amz-Date header in the form YYYYMMDDTHHMMSSZ')
   if (!scope.startsWith(timestamp.slice(0, 8))) throw incomplete('the date in the credential of the signature differs from X-Amz-Date')
   const canonicalHead = `${method}\n${canonicalUrl(url)}\n${canonicalHeaders(names.split(';'), headers)}\n${names}\n`
   return { accessKeyId, scope, timestamp, signedAtMs, canonicalHead, value: Buffer.from(hex, 'hex') }
 }
 
-export function signingKeyOf(secret: string, scope: string): Buffer {
-  return scope.split('/').reduce<Buffer>(hmac, Buffer.from(`AWS4${secret}`))
+/** Returns a `KeyObject`, because `createHmac` of Node.js 24 takes several times as long with a buffer. */
+export function signingKeyOf(secret: string, scope: string): KeyObject {
+  return scope.split('/').reduce((key, part) => createSecretKey(hmac(key, part)), createSecretKey(`AWS4${secret}`, 'utf8'))
 }
 
 /** Compares in constant time. The body is always hashed here: `X-Amz-Content-Sha256` is only the client's claim. */
-export function verifySignature({ scope, timestamp, canonicalHead, value }: Signature, signingKey: Buffer, body: Buffer): boolean {
+export function verifySignature({ scope, timestamp, canonicalHead, value }: Signature, signingKey: KeyObject, body: Buffer): boolean {
   // Node.js decodes headers as Latin-1, so this encoding restores the bytes that were sent.
   const digest = hash('sha256', Buffer.from(canonicalHead + hash('sha256', body), 'latin1'))
   return timingSafeEqual(hmac(signingKey, `${ALGORITHM}\n${timestamp}\n${scope}\n${digest}`), value)
@@ -71,9 +73,14 @@ function canonicalHeaders(names: readonly string[], headers: RequestHead['header
     const values = Object.hasOwn(headers, name) ? headers[name] : undefined
     if (values === undefined)
       throw incomplete(`the signed header ${JSON.stringify(name.slice(0, 32))} is missing; a proxy may have removed it`)
-    lines += `${name}:${values.join(',').replace(/[ \t]+/g, ' ')}\n`
+    lines += `${name}:${canonicalValue(values)}\n`
   }
   return lines
+}
+
+function canonicalValue(values: readonly string[]): string {
+  const value = values.length === 1 ? (values[0] as string) : values.join(',')
+  return value.includes('  ') || value.includes('\t') ? value.replace(/[ \t]+/g, ' ') : value
 }
 
 /** The path and query lines of the canonical request. */
@@ -96,7 +103,7 @@ function percentEncode(text: string): string {
   return encodeURIComponent(text).replace(/[!'()*]/g, (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`)
 }
 
-function hmac(key: Buffer, text: string): Buffer {
+function hmac(key: KeyObject, text: string): Buffer {
   return createHmac('sha256', key).update(text, 'latin1').digest()
 }
 

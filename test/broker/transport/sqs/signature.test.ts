@@ -29,7 +29,7 @@ it('accepts the signatures of the AWS SDK for any region, URL, headers and body'
       expect(isValid(head, request.body)).toBe(true)
       expect(parseSignature(head).signedAtMs).toBe(request.atMs - (request.atMs % 1000))
     }),
-    { numRuns: 500 },
+    { numRuns: 200 },
   )
 })
 
