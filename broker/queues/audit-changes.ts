@@ -2,7 +2,7 @@
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
 import type { Page, PageRequest } from './dead-letters/page.ts'
-import type { PurgeResult } from './operations/describe-queues.ts'
+import type { PurgeResult } from './operations/purge-queues.ts'
 import type { PartitionOutcome, QueueName, ResetQueueRequest, SetFilterRequest, TopicPositions } from './operations/reset-queues.ts'
 import type { CancelJobRequest } from './results/job-queries.ts'
 import type { JobStatus } from './results/job-status.ts'
@@ -16,6 +16,17 @@ export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly top
     const change =
       purged.length === 0 ? undefined : { ...requested, details: `${count} jobs ${requested.details}, partitions ${partitions}` }
     return uncertain(change ?? requested, results) ?? change
+  },
+}
+
+export const COMPLETE_PURGE: ChangeDescriber<
+  QueueName,
+  { readonly partitions: readonly PurgeResult[]; readonly delayedCancelled: number }
+> = {
+  requested: ({ group, topic }) => ({ action: 'purge', type: 'group', name: group, details: `of ${topic}, including leased jobs` }),
+  applied(requested, { partitions, delayedCancelled }) {
+    const count = partitions.reduce((sum, { purged }) => sum + purged, 0)
+    return { ...requested, details: `${count} jobs and ${delayedCancelled} delayed records ${requested.details}` }
   },
 }
 

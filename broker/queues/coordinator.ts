@@ -27,8 +27,9 @@ import type { Marker } from '../transactions/markers.ts'
 import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts } from './dead-letter-mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
-import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart } from './finish-jobs.ts'
+import { type DeadJobResult, deleteState, expireJobs, expireOldJobs, finishDead, type PurgedRange, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
+import type { JobCutoff } from './job-retention.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
 import { DEDUPE_FULL_WARNING_MS } from './options/option-warnings.ts'
@@ -100,6 +101,8 @@ export interface RetentionReport {
    * created.
    */
   readonly createAtOffset?: number | undefined
+  /** If set, the report only applies `jobs.retention.ms`, and `createAtOffset` is the only other field that is used. */
+  readonly jobCutoff?: JobCutoff | undefined
 }
 
 /** An unfinished job. */
@@ -220,7 +223,10 @@ export class QueueCoordinator {
       const policy = isMixed ? { ...request.policy, ordering: 'key' as const } : request.policy
       const permitCount = request.concurrency === undefined ? limits.leasesMax : this.#permits.open(shard, queueId).usableCount
       const leasesMax = isArchiveBehind(queue.state) ? 0 : Math.min(limits.leasesMax, permitCount)
-      const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, leasesMax, partitionCount, nowMs })
+      const { jobCutoff } = queue
+      const cutoffOffset =
+        jobCutoff && jobCutoff.leaderEpoch === request.leader?.epoch && this.#isCurrent(queueId, jobCutoff) ? jobCutoff.offset : 0
+      const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, leasesMax, partitionCount, nowMs, cutoffOffset })
       const respond = () => {
         queue.watch.report(calls, result.results)
         return { live: queue, results: result.results, hasSkippedJobs: result.hasSkippedJobs }
@@ -280,7 +286,7 @@ export class QueueCoordinator {
         }
         const hasBacklogs = backlogs.length > 0
         const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
-        const warnings = warningsOf(queue, view.image.topicNamesById.get(queueId.topicId) ?? '', settings, this.#nowMs(shard))
+        const warnings = warningsOf(queue, topicById(view.image, queueId.topicId), settings, this.#nowMs(shard))
         return [
           {
             ...queueId,
@@ -342,8 +348,8 @@ export class QueueCoordinator {
     return this.shards().flatMap((shard) => Array.from(shard.entities.values(), ({ state }) => ({ state, nowMs: this.#nowMs(shard) })))
   }
 
-  /** Discards the waiting jobs of a queue, and resolves with their number. */
-  purge(topic: string, queueId: QueueId, range: { readonly from: number; readonly upTo: number }): Promise<number> {
+  /** Discards the jobs of a queue, and resolves with their number. */
+  purge(topic: string, queueId: QueueId, range: PurgedRange): Promise<number> {
     return this.change(topic, queueId, (state, nowMs) => {
       const { records, purged } = purge(state, range, nowMs, this.#gapsOf(queueId))
       return { records, respond: () => purged }
@@ -369,9 +375,19 @@ export class QueueCoordinator {
     })
   }
 
-  async reportRetention(queueId: QueueId, { logStartOffset, atRiskOffset, validMs, createAtOffset }: RetentionReport): Promise<void> {
+  async reportRetention(
+    queueId: QueueId,
+    { logStartOffset, atRiskOffset, validMs, createAtOffset, jobCutoff }: RetentionReport,
+  ): Promise<void> {
     const key = queueKey(queueId)
     await this.#change(await this.#shards.shardOf(key), key, (queue, nowMs) => {
+      if (jobCutoff !== undefined) {
+        queue.jobCutoff = jobCutoff
+        const records = this.#isCurrent(queueId, jobCutoff)
+          ? expireOldJobs(queue.state, jobCutoff, createAtOffset, nowMs, this.#gapsOf(queueId))
+          : []
+        return { records, respond: () => undefined }
+      }
       queue.retentionRisk = { offset: atRiskOffset, untilMs: nowMs + validMs }
       return { records: expireJobs(queue.state, logStartOffset, createAtOffset, nowMs, this.#gapsOf(queueId)), respond: () => undefined }
     })
@@ -406,6 +422,11 @@ export class QueueCoordinator {
 
   #gapsOf({ topicId, partition }: QueueId): Gaps {
     return gapsOf(topicById(this.#parts.view.image, topicId), partition)
+  }
+
+  /** Whether `jobs.retention.ms` is unchanged since the leader found the cutoff. */
+  #isCurrent({ topicId }: QueueId, { retentionMs }: JobCutoff): boolean {
+    return topicById(this.#parts.view.image, topicId)?.config.jobRetentionMs === retentionMs
   }
 
   #rulesOf({ topicId, group }: QueueId): LeaseRules {

@@ -20,6 +20,8 @@ import { isWebhookWorker } from './webhook-queues.ts'
 export interface RoundContext extends IntakeLimits, LeaseContext {
   /** The number of partitions of the topic. */
   readonly partitionCount: number
+  /** The jobs below this offset are older than `jobs.retention.ms`. */
+  readonly cutoffOffset?: number
 }
 
 export interface WorkerResult {
@@ -80,7 +82,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
 
 /** Updates the jobs from the records that the leader has scanned. */
 function takeIn(draft: Draft, { scanned, rescanned, logStartOffset }: RoundRequest, context: RoundContext): void {
-  expire(draft, logStartOffset, context.nowMs, context.gaps)
+  expire(draft, Math.max(logStartOffset, context.cutoffOffset ?? 0), context.nowMs, context.gaps)
   if (draft.recheck !== undefined) {
     if (rescanned !== undefined) recheck(draft, rescanned, logStartOffset)
     return

@@ -2,6 +2,7 @@
 import { countOffsets, type Gaps, skipGap } from '../../protocol/offset-gaps.ts'
 import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
+import type { JobCutoff } from './job-retention.ts'
 import { FINISHED_JOB, type Job, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
 
 export interface FinishRequest {
@@ -75,10 +76,33 @@ export function expireJobs(
   return draft.records()
 }
 
-/** Discards all waiting jobs, including the unscanned records below `upTo`. `from` is the start of the log. */
+/** Like `expireJobs`, for `jobs.retention.ms`. Ignores a deposed leader, whose offsets may belong to younger records by now. */
+export function expireOldJobs(
+  state: QueueState,
+  { offset, leaderEpoch }: JobCutoff,
+  createAtOffset: number | undefined,
+  nowMs: number,
+  gaps?: Gaps,
+): readonly QueueRecord[] {
+  const { progress } = state
+  if (progress === undefined ? createAtOffset === undefined : (progress.leaderEpoch ?? 0) > leaderEpoch) return []
+  const draft = new Draft(state, { offset: progress?.startOffset ?? createAtOffset ?? 0 }, leaderEpoch)
+  expire(draft, offset, nowMs, gaps)
+  return draft.records()
+}
+
+/** The offsets of a partition that a purge covers. `from` is the start of the log. */
+export interface PurgedRange {
+  readonly from: number
+  readonly upTo: number
+  /** Also discards leased jobs, except those that are acknowledged in an open transaction. */
+  readonly includesLeased?: boolean | undefined
+}
+
+/** Discards all waiting jobs, including the unscanned records below `upTo`. */
 export function purge(
   state: QueueState,
-  { from, upTo }: { readonly from: number; readonly upTo: number },
+  { from, upTo, includesLeased = false }: PurgedRange,
   nowMs: number,
   gaps?: Gaps,
 ): { readonly records: readonly QueueRecord[]; readonly purged: number } {
@@ -86,6 +110,12 @@ export function purge(
   expire(draft, from, nowMs, gaps)
   let purged = countOffsets(gaps, draft.nextOffset, upTo)
   for (const [offset, job] of draft.jobs()) {
+    if (includesLeased && job.state === 'leased' && job.transaction === undefined && offset < upTo) {
+      draft.set(offset, undefined)
+      if (draft.isLost(offset)) continue
+      if (job.isCancelled === true) draft.totals.cancelled++
+      else purged++
+    }
     const isPassed = job.state === 'finished' && offset < upTo
     if (job.state !== 'ready' && !isPassed) continue
     draft.set(offset, undefined)

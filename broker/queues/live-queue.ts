@@ -1,5 +1,6 @@
 /** A queue as an entity of a shard: its replicated state, and the coordinator's in-memory status for it. */
 import type { Entity, EntityKind } from '../coordinator/shard.ts'
+import type { JobCutoff } from './job-retention.ts'
 import { decodeRecord, encodeRecord, parseQueueKey, queueKey } from './queue-records.ts'
 import { type QueueRecord, QueueState } from './queue-state.ts'
 import { JobWatch } from './results/job-watch.ts'
@@ -17,6 +18,8 @@ export class LiveQueue implements Entity<QueueRecord> {
    * shard's clock.
    */
   retentionRisk = { offset: 0, untilMs: 0 }
+  /** The partition leader's latest report for `jobs.retention.ms`. Rounds apply it to the jobs that were leased when it arrived. */
+  jobCutoff: JobCutoff | undefined
   /** Until this time, the queue shows a warning that its workers disagree on ordering by key. */
   mixedOrderingUntilMs = 0
   readonly deadLetterFailures = new WriteFailures()

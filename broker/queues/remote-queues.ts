@@ -1,14 +1,9 @@
 /** The queue coordinator operations of another node. */
 import type { PeekResult, QueueListing, RetentionReport } from './coordinator.ts'
+import type { PurgedRange } from './finish-jobs.ts'
 import type { SharedId, SharedRequest, SharedResponse } from './policies/shared-state.ts'
 import type { QueueId } from './queue-state.ts'
 import type { RoundRequest, RoundResponse } from './round.ts'
-
-/** The offsets of a partition that a purge covers. */
-export interface PurgedRange {
-  readonly from: number
-  readonly upTo: number
-}
 
 export interface RemoteQueues {
   decideJobs(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse>

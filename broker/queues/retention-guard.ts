@@ -4,22 +4,19 @@
  * jobs are reported to the coordinator.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
 import { gapAt } from '../../protocol/offset-gaps.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { RetentionReport } from './coordinator.ts'
-import type { ListQueuesDeps } from './list-queues.ts'
+import { JobCutoffs } from './job-retention.ts'
 import { listQueues } from './list-queues.ts'
 import type { ResultHolds } from './options/result-holds.ts'
-import type { QueueId } from './queue-state.ts'
+import type { SharedCallDeps } from './policies/shared-calls.ts'
 import { type PartitionSummary, unstartedPartitions } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
 
-export interface RetentionGuardDeps extends ListQueuesDeps, Pick<NodeServices, 'config' | 'runtime' | 'view'> {
-  readonly queues: ListQueuesDeps['queues'] & { coordinatorOf(queueId: QueueId): Promise<TopicPartition> }
-}
+export type RetentionGuardDeps = SharedCallDeps & Pick<NodeServices, 'config' | 'time'>
 
 /** A job counts as at risk of deletion once its record has reached this fraction of the topic's time or size retention limit. */
 const RISK_SHARE = 0.75
@@ -38,6 +35,7 @@ type QueuesByPartition = ReadonlyMap<string, readonly PartitionSummary[]> | unde
 export class RetentionGuard {
   readonly #broker: RetentionGuardDeps
   readonly #holds: ResultHolds
+  readonly #cutoffs = new JobCutoffs()
   /** The log start offset that was last reported to the coordinators. */
   readonly #reportedStart = new WeakMap<Partition, number>()
   /** When (monotonic) each condition was logged. */
@@ -58,6 +56,38 @@ export class RetentionGuard {
 
   /** Applies retention to one partition, taking its unfinished jobs into account. Returns how many segments were deleted. */
   async applyRetention(partition: Partition): Promise<number> {
+    const deletedCount = await this.#deleteSegments(partition)
+    if (Number.isFinite(partition.config.jobRetentionMs)) await this.#expireOldJobs(partition)
+    return deletedCount
+  }
+
+  /** Applies `jobs.retention.ms`. The next pass can then delete the segments that these jobs have held. */
+  async #expireOldJobs(partition: Partition): Promise<void> {
+    const nowMs = this.#broker.time.atLeast()
+    if (nowMs === undefined || !partition.isLeader) return
+    const jobCutoff = await this.#cutoffs.find(partition, nowMs)
+    const { logStartOffset } = partition.records
+    if (jobCutoff.offset <= logStartOffset) return
+    this.#listed ??= this.#list()
+    const queues = (await this.#listed)?.get(partitionKey(partition)) ?? []
+    if (partition.leaderEpoch !== jobCutoff.leaderEpoch) return
+    const origins = { added: 0, earliest: logStartOffset, unknown: undefined }
+    const reports = queues.map(async (queue) => {
+      // The first worker of a provisional queue has yet to choose which records are jobs.
+      if (queue.startOffset >= jobCutoff.offset || queue.isProvisional === true || queue.unstarted === 'unknown') return
+      await this.#report(queue, {
+        logStartOffset,
+        atRiskOffset: 0,
+        validMs: 0,
+        jobCutoff,
+        createAtOffset: queue.unstarted && origins[queue.unstarted],
+      })
+      if (partition.isLeader) this.#broker.queues.refresh(partition.topic, queue, false)
+    })
+    await Promise.all(reports)
+  }
+
+  async #deleteSegments(partition: Partition): Promise<number> {
     const { log, records, highWatermark } = partition
     const expiringOffset = await records.retentionOffset(highWatermark, RISK_SHARE)
     const isUnchanged = records.logStartOffset === (this.#reportedStart.get(partition) ?? 0)

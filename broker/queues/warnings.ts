@@ -1,6 +1,7 @@
 /**
  * Warnings about queue conditions that need an operator's attention. They appear in the health report, in stats and in the console. Pure.
  */
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { isoOf } from '../../protocol/times.ts'
 import type { QueueSettings } from '../config/node-config.ts'
 import type { LiveQueue } from './live-queue.ts'
@@ -42,21 +43,23 @@ export function rateLimitedWarning(group: string, topic: string, untilMs: number
 
 export function warningsOf(
   live: LiveQueue,
-  topic: string,
+  topic: Pick<TopicMetadata, 'name' | 'config'> | undefined,
   { unfinished, leases }: Pick<QueueSettings, 'unfinished' | 'leases'>,
   nowMs: number,
 ): QueueWarning[] {
   const { state, retentionRisk, mixedOrderingUntilMs, deadLetterFailures, resultFailures } = live
   const { queueId, progress } = state
   if (progress === undefined) return []
-  const label = { group: queueId.group, partition: `${topic}-${queueId.partition}` }
+  const label = { group: queueId.group, partition: `${topic?.name ?? ''}-${queueId.partition}` }
   const queue = `group ${label.group} in ${label.partition}`
   const { expired, lastExpiredMs } = progress.totals
   const warnings: QueueWarning[] = []
   if (nowMs < retentionRisk.untilMs && progress.startOffset < retentionRisk.offset)
     warnings.push({ code: 'QUEUE_RETENTION_RISK', message: retentionRiskMessage(label, progress.startOffset) })
   if (expired > 0 && nowMs - lastExpiredMs < EXPIRED_WARNING_MS) {
-    const message = `${expired} unfinished jobs of ${queue} were deleted from the log, most recently at ${isoOf(lastExpiredMs)}; retention.hold.unfinished=true on the topic keeps retention from doing so`
+    const message = Number.isFinite(topic?.config.jobRetentionMs)
+      ? `${expired} unfinished jobs of ${queue} exceeded jobs.retention.ms or were deleted from the log, most recently at ${isoOf(lastExpiredMs)}; add workers or raise the topic's retention settings`
+      : `${expired} unfinished jobs of ${queue} were deleted from the log, most recently at ${isoOf(lastExpiredMs)}; retention.hold.unfinished=true on the topic keeps retention from doing so`
     warnings.push({ code: 'QUEUE_JOBS_EXPIRED', message })
   }
   if (state.trackedCount >= unfinished) {

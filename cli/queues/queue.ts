@@ -45,8 +45,9 @@ export function addQueue(program: Command): void {
     .action((topic: string, { group }: { group: string }, command: Command) => retry(topic, group, command.optsWithGlobals()))
   queue
     .command('purge <topic>')
-    .description('discard all waiting jobs; leased jobs are not affected')
+    .description('discard all waiting jobs; leased jobs are not affected without --complete')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
+    .option('--complete', "also discard leased jobs, and cancel the topic's delayed records")
     .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
   addQueueAdd(queue)
   addQueueJob(queue)
@@ -191,11 +192,21 @@ function retry(topic: string, group: string, options: GlobalOptions): Promise<vo
   })
 }
 
-async function purge(topic: string, group: string, options: GlobalOptions): Promise<void> {
-  await confirm(`Discard all waiting jobs of group ${group} on topic ${topic}`, options)
+async function purge(topic: string, group: string, options: GlobalOptions & { readonly complete?: boolean }): Promise<void> {
+  const jobs = `jobs of group ${group} on topic ${topic}`
+  await confirm(
+    options.complete
+      ? `Discard all waiting and leased ${jobs}, and cancel its delayed records for all consumers`
+      : `Discard all waiting ${jobs}`,
+    options,
+  )
   await withClient(options, async ({ admin }) => {
     // Report a mistyped name instead of creating a queue for it.
     await describeExisting(admin, { topic, group })
-    note(`${plural(await admin.queues.purge({ topic, group }), 'job')} purged`)
+    if (options.complete !== true) return note(`${plural(await admin.queues.purge({ topic, group }), 'job')} purged`)
+    const { purged, delayedCancelled, delayedKept } = await admin.queues.purgeCompletely({ topic, group })
+    note(`${plural(purged, 'job')} purged, ${plural(delayedCancelled, 'delayed record')} cancelled`)
+    if (delayedKept > 0)
+      note(`${plural(delayedKept, 'delayed record')} kept, because the topic has other readers; see: tidemark delayed cancel --help`)
   })
 }

@@ -89,6 +89,7 @@ const ADMIN: Table<Admin> = {
     peek: ['queue', 'number', { ...CALL, max: true }],
     retryNow: ['queue', CALL],
     purge: ['queue', PARTITIONS],
+    purgeCompletely: ['queue', { signal: true }],
     reset: ['queue', 'own', 'options'],
     setFilter: ['queue', 'own', CALL],
     delete: ['queue', CALL],

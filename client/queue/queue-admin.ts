@@ -182,6 +182,23 @@ export class QueueAdmin {
   }
 
   /**
+   * Discards all waiting and leased jobs, and cancels the topic's delayed records, which consumers then do not receive either. If another
+   * queue, a webhook, a route or a group in `backlog.groups` reads the topic, the delayed records are kept instead.
+   */
+  async purgeCompletely(
+    { topic, group }: QueueName,
+    options: { readonly signal?: AbortSignal } = {},
+  ): Promise<Readonly<Record<'purged' | 'delayedCancelled' | 'delayedKept', number>>> {
+    const request = { topic, group, partitions: [], complete: true }
+    const { partitions, delayedCancelled, delayedKept = 0 } = await change(this.#client, 'purgeQueues', request, options)
+    if (delayedCancelled === undefined)
+      throw new TidemarkError('UPGRADE_REQUIRED', 'the node runs an earlier version, which purges only waiting jobs', {
+        outcome: 'indeterminate',
+      })
+    return { purged: partitions.reduce((sum, { purged }) => sum + purged, 0), delayedCancelled, delayedKept }
+  }
+
+  /**
    * Restarts the queue: every record from `target` on is a new job, and earlier records count as finished. Attempt counts and totals are
    * reset to 0. Returns the new start offset of each partition. Rejects with `NON_EMPTY_GROUP` while jobs are leased.
    */

@@ -120,6 +120,9 @@ describe('queue', () => {
     })
     expect(await cli(['queue', 'purge', topic, '-g', 'lookers', '--yes'])).toMatchObject({ code: 0, stderr: '2 jobs purged\n' })
     expect(await json('queue', 'stats', topic, '-g', 'lookers')).toMatchObject([{ partition: 0, ready: 0, leased: 0 }])
+    await (await node().connect()).producer().send(topic, { value: 'later', delay: '1h' })
+    const stderr = '0 jobs purged, 1 delayed record cancelled\n'
+    expect(await cli(['queue', 'purge', topic, '-g', 'lookers', '--complete', '--yes'])).toMatchObject({ code: 0, stderr })
   })
 
   it('shows the warnings of a queue in its stats and in cluster health', async () => {

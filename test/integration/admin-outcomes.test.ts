@@ -153,6 +153,12 @@ const METHODS: Table<Admin> = {
     retryNow: { rpc: 'work', given: delayJob, run: (admin, name) => admin.queues.retryNow(queueOf(name)) },
     // The count omits the job that the first attempt purged.
     purge: { rpc: 'purgeQueues', given: delayJob, run: (admin, name) => admin.queues.purge(queueOf(name)), retryResult: 0 },
+    purgeCompletely: {
+      rpc: 'purgeQueues',
+      given: delayJob,
+      run: async (admin, name) => (await admin.queues.purgeCompletely(queueOf(name))).purged,
+      retryResult: 0,
+    },
     reset: { rpc: 'resetQueue', run: createQueue },
     setFilter: { rpc: 'resetQueue', run: (admin, name) => admin.queues.setFilter(queueOf(name), 'key=a') },
     delete: { rpc: 'deleteQueue', ...after(createQueue), run: (admin, name) => admin.queues.delete(queueOf(name)) },

@@ -1,5 +1,5 @@
 /**
- * Describes, peeks at and purges queues, combining the state from the coordinators with the offsets and records from the partition leaders.
+ * Describes and peeks at queues, combining the state from the coordinators with the offsets and records from the partition leaders.
  */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -209,51 +209,6 @@ async function readJobs(reader: RecordReader, jobs: readonly TrackedJob[], unsca
   const ahead = await unscanned(max - jobs.length, known.length === 0)
   const fresh = ahead.map((record): PeekedJob => ({ offset: record.offset, attempts: 0, state: 'ready', worker: '', reason: '', record }))
   return [...known, ...fresh]
-}
-
-export interface PurgeResult {
-  readonly partition: number
-  readonly error: TidemarkError | undefined
-  readonly purged: number
-}
-
-export async function purgeQueues(
-  { access }: RequestContext,
-  broker: DescribeQueuesDeps,
-  { group, topic, partitions }: { readonly group: string; readonly topic: string; readonly partitions: readonly number[] },
-): Promise<PurgeResult[]> {
-  broker.checkServing()
-  access.check('delete', 'group', group)
-  access.check('read', 'topic', topic)
-  await broker.catchUp.ensureTopics([topic])
-  const metadata = broker.view.image.topics.get(topic)
-  if (metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-  const wanted = partitions.length === 0 ? [...metadata.partitions.keys()] : [...new Set(partitions)]
-  const positions = await lookUpPositions(
-    broker,
-    wanted.map((partition) => ({ topic, partition, target: { kind: 'latest' } })),
-  )
-  return Promise.all(
-    wanted.map(async (partition, at): Promise<PurgeResult> => {
-      const position = positions[at] as (typeof positions)[number]
-      try {
-        if (TidemarkError.is(position)) throw position
-        const queueId = { group, topicId: metadata.topicId, partition }
-        const range = { from: position.logStartOffset, upTo: position.stableOffset }
-        const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
-          kind: 'idempotent',
-          permissions: [['delete', 'group', group]],
-          timeoutMs: TIMEOUT_MS,
-          retryMs: TIMEOUT_MS,
-          local: () => broker.queues.coordinator.purge(topic, queueId, range),
-          remote: (node) => node.purgeQueue(topic, queueId, range),
-        })
-        return { partition, error: undefined, purged }
-      } catch (error) {
-        return { partition, error: TidemarkError.from(error), purged: 0 }
-      }
-    }),
-  )
 }
 
 function compare(a: string, b: string): number {

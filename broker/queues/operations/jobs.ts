@@ -71,7 +71,7 @@ export interface SettleResult {
   readonly isIndeterminate: boolean
 }
 
-const NO_JOBS: ReceiveRequest = { max: 0, leaseMs: 0, attemptsMax: 0, isOrdered: false, fromEnd: false }
+export const NO_JOBS: ReceiveRequest = { max: 0, leaseMs: 0, attemptsMax: 0, isOrdered: false, fromEnd: false }
 
 /** Leases at most `wanted.max` jobs, waiting up to `maxWaitMs` if there are none. Returns no jobs if the caller's signal aborts. */
 export async function receiveJobs(
@@ -213,7 +213,7 @@ async function partitionsOf({ access }: RequestContext, broker: JobsDeps, worker
   return Array.from({ length: count }, (_, index) => (first + index) % count)
 }
 
-function requestOf(worker: Worker, partition: number, wanted: ReceiveRequest, maxWaitMs: number): PartitionWorkRequest {
+export function requestOf(worker: Worker, partition: number, wanted: ReceiveRequest, maxWaitMs: number): PartitionWorkRequest {
   const { max, leaseMs, attemptsMax, isOrdered, policy, fromEnd, retryNow = false, reportsResults = false } = wanted
   const order = { isOrdered, policy, fromEnd, retryNow, reportsResults }
   return { ...worker, partition, leaseMs, attemptsMax, ...order, maxJobs: max, maxBytes: 0, maxWaitMs, settlements: [] }

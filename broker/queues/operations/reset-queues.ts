@@ -175,7 +175,7 @@ export async function removeQueue(context: RequestContext, broker: ResetQueuesDe
   await changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
 }
 
-function permissionsOf({ group, topic }: QueueName): readonly Permission[] {
+export function permissionsOf({ group, topic }: QueueName): readonly Permission[] {
   return [
     ['delete', 'group', group],
     ['read', 'topic', topic],

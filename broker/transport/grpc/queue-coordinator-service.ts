@@ -38,8 +38,8 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     purge: handle(
       same,
-      (_, { queues }, { topic, upTo, logStartOffset: from, ...place }: PurgeQueueStateRequest) =>
-        queues.coordinator.purge(topic, place, { from, upTo }),
+      (_, { queues }, { topic, upTo, logStartOffset: from, includesLeased, ...place }: PurgeQueueStateRequest) =>
+        queues.coordinator.purge(topic, place, { from, upTo, includesLeased }),
       (purged) => ({ purged }),
     ),
     reset: handle(

@@ -1,14 +1,23 @@
 /** The `Queues` service. The unary `Work` call and the worker streams share one handler. */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import type {
+  PurgeQueuesRequest,
+  PurgeQueuesResponse,
+  QueuesServer,
+  WorkRequest,
+  WorkResponse,
+} from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { audited } from '../../access/audit/audited.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { ReadLease } from '../../limits/read-memory.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'
-import { QUEUE_DELETION, QUEUE_FILTER_CHANGE, QUEUE_PURGE, QUEUE_RESET } from '../../queues/audit-changes.ts'
-import { describeQueues, peekJobs, purgeQueues } from '../../queues/operations/describe-queues.ts'
+import { COMPLETE_PURGE, QUEUE_DELETION, QUEUE_FILTER_CHANGE, QUEUE_PURGE, QUEUE_RESET } from '../../queues/audit-changes.ts'
+import { describeQueues, peekJobs } from '../../queues/operations/describe-queues.ts'
 import { memoryOfJobs } from '../../queues/operations/job-search.ts'
+import { purgeQueues } from '../../queues/operations/purge-queues.ts'
 import { work } from '../../queues/operations/queues.ts'
 import { deleteQueue, resetQueue, setQueueFilter } from '../../queues/operations/reset-queues.ts'
 import type { StreamCall } from '../stream-call.ts'
@@ -71,6 +80,14 @@ function holdUntilSent(
   call.once('cancelled', () => lease.resize(0))
 }
 
+async function purge(context: RequestContext, broker: Broker, request: PurgeQueuesRequest): Promise<PurgeQueuesResponse> {
+  if (request.complete !== true) return encodePurgeResults(await audited(purgeQueues, QUEUE_PURGE)(context, broker, request))
+  if (request.partitions.length > 0) throw invalidRequest('a complete purge applies to all partitions, so partitions must be empty')
+  const { purgeCompletely } = await import('../../schedules/operations/complete-purge.ts')
+  const result = await audited(purgeCompletely, COMPLETE_PURGE)(context, broker, request)
+  return { ...result, ...encodePurgeResults(result.partitions) }
+}
+
 export function createQueueStreams(broker: Broker) {
   return {
     workStream: (call: StreamCall<WorkRequest, WorkResponse>): void => new LongPollStream(broker, call, handleStreamedWork).start(),
@@ -88,7 +105,7 @@ export function createQueuesService(
       if (!TidemarkError.is(jobs)) holdUntilSent(broker, call, memoryOfJobs(jobs))
       return encodePeekedJobs(jobs)
     }),
-    purgeQueues: handle(same, audited(purgeQueues, QUEUE_PURGE), encodePurgeResults),
+    purgeQueues: handle(same, purge, same),
     resetQueue: handle(
       decodeResetRequest,
       (context, _, request) =>

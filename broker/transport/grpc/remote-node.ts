@@ -133,8 +133,8 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
       const { jobs, nextOffset, initialPartitionCount } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
       return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }
     },
-    async purgeQueue(topic, queueId, { from, upTo }) {
-      return (await call('QueueCoordinator', 'purge', { ...queueId, topic, upTo, logStartOffset: from })).purged
+    async purgeQueue(topic, queueId, { from, ...range }) {
+      return (await call('QueueCoordinator', 'purge', { ...queueId, topic, ...range, logStartOffset: from })).purged
     },
   }
 }

@@ -34,7 +34,11 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
   total('failed_attempts', 'failed', 'Attempts that failed: retries, rejections and expired leases'),
   total('cancelled', 'cancelled', 'Jobs that were cancelled'),
   total('dead_lettered', 'deadLettered', 'Jobs that were copied to the dead-letter topic'),
-  total('expired', 'expired', 'Unfinished jobs that retention, or a request to delete records, removed from the log'),
+  total(
+    'expired',
+    'expired',
+    'Unfinished jobs that retention, or a request to delete records, removed from the log, or that exceeded jobs.retention.ms',
+  ),
   {
     name: 'tidemark_queue_last_expired_timestamp_seconds',
     help: 'Unix time at which an unfinished job was last removed from the log by retention or deletion; 0 if none was',

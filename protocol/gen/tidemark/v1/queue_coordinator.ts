@@ -336,6 +336,8 @@ export interface PurgeQueueStateRequest {
   /** Waiting jobs below this offset are discarded. The caller sets it to the end of the log. */
   upTo: number;
   logStartOffset: number;
+  /** Also discard leased jobs, except those that are acknowledged in an open transaction. */
+  includesLeased?: boolean | undefined;
 }
 
 /** The number of discarded jobs. */
@@ -371,7 +373,18 @@ export interface ReportRetentionRequest {
    * If the partition has no queue state yet because no worker has requested jobs from it, the coordinator creates the state at this offset.
    * If absent, no state is created.
    */
-  createAtOffset?: number | undefined;
+  createAtOffset?:
+    | number
+    | undefined;
+  /** If present, the report only applies `jobs.retention.ms`. */
+  jobCutoff?: JobCutoff | undefined;
+}
+
+/** In the log of `leader_epoch`, all records below `offset` are older than `retention_ms`. */
+export interface JobCutoff {
+  offset: number;
+  leaderEpoch: number;
+  retentionMs: number;
 }
 
 /** An empty response, sent once the unfinished jobs below `log_start_offset` have been counted as expired. */
@@ -3091,7 +3104,7 @@ export const KeptJob: MessageFns<KeptJob> = {
 };
 
 function createBasePurgeQueueStateRequest(): PurgeQueueStateRequest {
-  return { group: "", topic: "", topicId: "", partition: 0, upTo: 0, logStartOffset: 0 };
+  return { group: "", topic: "", topicId: "", partition: 0, upTo: 0, logStartOffset: 0, includesLeased: undefined };
 }
 
 export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
@@ -3113,6 +3126,9 @@ export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
     }
     if (message.logStartOffset !== 0) {
       writer.uint32(48).uint64(message.logStartOffset);
+    }
+    if (message.includesLeased !== undefined) {
+      writer.uint32(56).bool(message.includesLeased);
     }
     return writer;
   },
@@ -3178,6 +3194,14 @@ export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
             message.logStartOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.includesLeased = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3201,6 +3225,7 @@ export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
     message.partition = object.partition ?? 0;
     message.upTo = object.upTo ?? 0;
     message.logStartOffset = object.logStartOffset ?? 0;
+    message.includesLeased = object.includesLeased ?? undefined;
     return message;
   },
 };
@@ -3415,6 +3440,7 @@ function createBaseReportRetentionRequest(): ReportRetentionRequest {
     atRiskOffset: 0,
     validMs: 0,
     createAtOffset: undefined,
+    jobCutoff: undefined,
   };
 }
 
@@ -3440,6 +3466,9 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
     }
     if (message.createAtOffset !== undefined) {
       writer.uint32(56).uint64(message.createAtOffset);
+    }
+    if (message.jobCutoff !== undefined) {
+      JobCutoff.encode(message.jobCutoff, writer.uint32(66).fork()).join();
     }
     return writer;
   },
@@ -3513,6 +3542,14 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
             message.createAtOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.jobCutoff = JobCutoff.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3537,6 +3574,88 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
     message.atRiskOffset = object.atRiskOffset ?? 0;
     message.validMs = object.validMs ?? 0;
     message.createAtOffset = object.createAtOffset ?? undefined;
+    message.jobCutoff = (object.jobCutoff !== undefined && object.jobCutoff !== null)
+      ? JobCutoff.fromPartial(object.jobCutoff)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseJobCutoff(): JobCutoff {
+  return { offset: 0, leaderEpoch: 0, retentionMs: 0 };
+}
+
+export const JobCutoff: MessageFns<JobCutoff> = {
+  encode(message: JobCutoff, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.offset !== 0) {
+      writer.uint32(8).uint64(message.offset);
+    }
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(16).uint32(message.leaderEpoch);
+    }
+    if (message.retentionMs !== 0) {
+      writer.uint32(24).uint64(message.retentionMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobCutoff {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobCutoff();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.leaderEpoch = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.retentionMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<JobCutoff>, I>>(base?: I): JobCutoff {
+    return JobCutoff.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<JobCutoff>, I>>(object: I): JobCutoff {
+    const message = createBaseJobCutoff();
+    message.offset = object.offset ?? 0;
+    message.leaderEpoch = object.leaderEpoch ?? 0;
+    message.retentionMs = object.retentionMs ?? 0;
     return message;
   },
 };

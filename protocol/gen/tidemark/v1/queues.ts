@@ -352,11 +352,19 @@ export interface PurgeQueuesRequest {
   topic: string;
   /** Empty means all partitions. */
   partitions: number[];
+  /** Also discard leased jobs, and cancel the topic's delayed records unless it has other readers. Requires empty `partitions`. */
+  complete?: boolean | undefined;
 }
 
 /** One result per partition. */
 export interface PurgeQueuesResponse {
   partitions: PurgeResult[];
+  /** The number of cancelled delayed records. Present only after a complete purge; earlier versions ignore `complete`. */
+  delayedCancelled?:
+    | number
+    | undefined;
+  /** The number of delayed records that a complete purge has kept for the topic's other readers. */
+  delayedKept?: number | undefined;
 }
 
 /** The result for one partition. */
@@ -2527,7 +2535,7 @@ export const PeekedJob: MessageFns<PeekedJob> = {
 };
 
 function createBasePurgeQueuesRequest(): PurgeQueuesRequest {
-  return { group: "", topic: "", partitions: [] };
+  return { group: "", topic: "", partitions: [], complete: undefined };
 }
 
 export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
@@ -2544,6 +2552,9 @@ export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
         writer.int32(v);
       }
       writer.join();
+    }
+    if (message.complete !== undefined) {
+      writer.uint32(32).bool(message.complete);
     }
     return writer;
   },
@@ -2595,6 +2606,14 @@ export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
 
             break;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.complete = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2615,18 +2634,25 @@ export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
     message.group = object.group ?? "";
     message.topic = object.topic ?? "";
     message.partitions = object.partitions?.map((e) => e) || [];
+    message.complete = object.complete ?? undefined;
     return message;
   },
 };
 
 function createBasePurgeQueuesResponse(): PurgeQueuesResponse {
-  return { partitions: [] };
+  return { partitions: [], delayedCancelled: undefined, delayedKept: undefined };
 }
 
 export const PurgeQueuesResponse: MessageFns<PurgeQueuesResponse> = {
   encode(message: PurgeQueuesResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.partitions) {
       PurgeResult.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.delayedCancelled !== undefined) {
+      writer.uint32(16).uint64(message.delayedCancelled);
+    }
+    if (message.delayedKept !== undefined) {
+      writer.uint32(24).uint64(message.delayedKept);
     }
     return writer;
   },
@@ -2652,6 +2678,22 @@ export const PurgeQueuesResponse: MessageFns<PurgeQueuesResponse> = {
             message.partitions.push(PurgeResult.decode(reader, reader.uint32()));
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.delayedCancelled = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.delayedKept = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2670,6 +2712,8 @@ export const PurgeQueuesResponse: MessageFns<PurgeQueuesResponse> = {
   fromPartial<I extends Exact<DeepPartial<PurgeQueuesResponse>, I>>(object: I): PurgeQueuesResponse {
     const message = createBasePurgeQueuesResponse();
     message.partitions = object.partitions?.map((e) => PurgeResult.fromPartial(e)) || [];
+    message.delayedCancelled = object.delayedCancelled ?? undefined;
+    message.delayedKept = object.delayedKept ?? undefined;
     return message;
   },
 };

@@ -1,0 +1,63 @@
+/** Discards the jobs of a queue. Any node handles the request, and calls the partition leaders and the coordinators. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { type LogPositionsDeps, lookUpPositions } from '../../records/log-positions.ts'
+import { refreshLeader, type SharedCallDeps } from '../policies/shared-calls.ts'
+import type { QueueName } from './reset-queues.ts'
+
+export type PurgeQueuesDeps = SharedCallDeps & LogPositionsDeps
+
+/** How long to wait for another node. */
+const TIMEOUT_MS = 5000
+
+export interface PurgeRequest extends QueueName {
+  /** An empty list selects all partitions. */
+  readonly partitions: readonly number[]
+  readonly includesLeased?: boolean
+}
+
+export interface PurgeResult {
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+  readonly purged: number
+}
+
+export async function purgeQueues(
+  { access }: RequestContext,
+  broker: PurgeQueuesDeps,
+  { group, topic, partitions, includesLeased }: PurgeRequest,
+): Promise<PurgeResult[]> {
+  broker.checkServing()
+  access.check('delete', 'group', group)
+  access.check('read', 'topic', topic)
+  await broker.catchUp.ensureTopics([topic])
+  const metadata = broker.view.image.topics.get(topic)
+  if (metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+  const wanted = partitions.length === 0 ? [...metadata.partitions.keys()] : [...new Set(partitions)]
+  const positions = await lookUpPositions(
+    broker,
+    wanted.map((partition) => ({ topic, partition, target: { kind: 'latest' } })),
+  )
+  return Promise.all(
+    wanted.map(async (partition, at): Promise<PurgeResult> => {
+      const position = positions[at] as (typeof positions)[number]
+      try {
+        if (TidemarkError.is(position)) throw position
+        const queueId = { group, topicId: metadata.topicId, partition }
+        const range = { from: position.logStartOffset, upTo: position.stableOffset, includesLeased }
+        const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
+          kind: 'idempotent',
+          permissions: [['delete', 'group', group]],
+          timeoutMs: TIMEOUT_MS,
+          retryMs: TIMEOUT_MS,
+          local: () => broker.queues.coordinator.purge(topic, queueId, range),
+          remote: (node) => node.purgeQueue(topic, queueId, range),
+        })
+        await refreshLeader(broker, { ...queueId, topic }, partition, { keepsPosition: false })
+        return { partition, error: undefined, purged }
+      } catch (error) {
+        return { partition, error: TidemarkError.from(error), purged: 0 }
+      }
+    }),
+  )
+}

@@ -1,0 +1,71 @@
+/** The complete purge of a queue: discards its waiting and leased jobs, and cancels the delayed records that would become its jobs. */
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { listQueues } from '../../queues/list-queues.ts'
+import { type PurgeQueuesDeps, type PurgeResult, purgeQueues } from '../../queues/operations/purge-queues.ts'
+import { findQueue, permissionsOf, type QueueName, type ResetQueuesDeps } from '../../queues/operations/reset-queues.ts'
+import { cancelDelayedRecords, countDelayedRecords, type DelayedAdminDeps } from './delayed-admin.ts'
+
+export type CompletePurgeDeps = DelayedAdminDeps & PurgeQueuesDeps & ResetQueuesDeps
+
+export interface CompletePurge {
+  readonly partitions: readonly PurgeResult[]
+  readonly delayedCancelled: number
+  /** The number of delayed records that were not cancelled, because the topic has other readers. */
+  readonly delayedKept: number
+}
+
+/** Creates the queue if it does not exist. Rejects unless every partition was purged; the request can then be repeated. */
+export async function purgeCompletely(
+  context: RequestContext,
+  broker: CompletePurgeDeps,
+  { topic, group }: QueueName,
+): Promise<CompletePurge> {
+  const { router, view } = broker
+  const { topicId } = await findQueue(context, broker, { topic, group }, permissionsOf({ topic, group }))
+  checkAllNodesSupport(view.image, 'sqs')
+  await broker.lazySchedules.load()
+  const { waiting = 0, due = 0 } = (await countDelayedRecords(context, broker, { topic })).topics[0] ?? {}
+  const cancelsDelayed = waiting + due > 0 && !(await hasOtherReaders(broker, { topic, group }, topicId))
+  if (cancelsDelayed) context.access.check('delete', 'topic', topic)
+  const total = { partitions: [] as PurgeResult[], delayedCancelled: 0, delayedKept: cancelsDelayed ? 0 : waiting + due }
+  const attempt = async (): Promise<void> => {
+    // Cancel first, so that a record that becomes due in between is purged as a job.
+    const { cancelled, delivering } = cancelsDelayed ? await cancelAll(context, broker, topic) : { cancelled: 0, delivering: 0 }
+    total.delayedCancelled += cancelled
+    const results = await purgeQueues(context, broker, { topic, group, partitions: [], includesLeased: true })
+    total.partitions = results.map((result, at) => ({ ...result, purged: result.purged + (total.partitions[at]?.purged ?? 0) }))
+    for (const { error } of results) if (error !== undefined) throw error
+    if (delivering > 0)
+      throw new TidemarkError('BUSY', `${delivering} delayed records are being written to ${topic}; repeat the purge`, { retryAfterMs: 50 })
+  }
+  await router.retry(context, router.failoverMs, attempt).catch((error: unknown) => {
+    throw withOutcome(TidemarkError.from(error), 'indeterminate')
+  })
+  return total
+}
+
+/** Whether another queue, a webhook, a route, or a consumer group in `backlog.groups` reads the topic. */
+async function hasOtherReaders(broker: CompletePurgeDeps, { topic, group }: QueueName, topicId: string): Promise<boolean> {
+  const queues = await listQueues(broker, { topicId }, broker.router.failoverMs)
+  const { routes, topics } = broker.view.image
+  const groups = [...queues.map((queue) => queue.group), ...(topics.get(topic)?.config.backlogGroups.split(',') ?? [])]
+  return groups.some((other) => other !== group && other !== '') || [...routes.values()].some((route) => route.source === topic)
+}
+
+async function cancelAll(
+  context: RequestContext,
+  broker: DelayedAdminDeps,
+  topic: string,
+): Promise<Record<'cancelled' | 'delivering', number>> {
+  const total = { cancelled: 0, delivering: 0 }
+  let cursor = ''
+  do {
+    const step = await cancelDelayedRecords(context, broker, { topic, cursor, all: true, ids: [], filter: undefined, dryRun: false })
+    total.cancelled += step.cancelled
+    total.delivering += step.delivering
+    cursor = step.nextCursor
+  } while (cursor !== '')
+  return total
+}
