@@ -6,7 +6,24 @@ import fs from 'node:fs'
 
 const SOURCE = '/dev/urandom'
 
+/** Small requests share one read, which takes four system calls. */
+const POOL_BYTES = 4096
+
+let pool: Buffer = Buffer.alloc(0)
+let usedBytes = 0
+
 export function randomBytes(count: number): Buffer {
+  if (count > POOL_BYTES) return generate(count)
+  if (usedBytes + count > pool.length) [pool, usedBytes] = [generate(POOL_BYTES), 0]
+  const bytes = Buffer.alloc(count)
+  for (let at = 0; at < count; at++, usedBytes++) {
+    bytes[at] = pool[usedBytes] as number
+    pool[usedBytes] = 0
+  }
+  return bytes
+}
+
+function generate(count: number): Buffer {
   return readSource(count) ?? process.getBuiltinModule('node:crypto').randomBytes(count)
 }
 

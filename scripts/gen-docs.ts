@@ -4,7 +4,13 @@
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { GRPC_PERMISSIONS, HTTP_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission } from '../broker/access/required-permissions.ts'
+import {
+  GRPC_PERMISSIONS,
+  HTTP_PERMISSIONS,
+  KAFKA_PERMISSIONS,
+  type RequiredPermission,
+  SQS_PERMISSIONS,
+} from '../broker/access/required-permissions.ts'
 import { environmentName } from '../broker/config/config.ts'
 import { NODE_SETTINGS } from '../broker/config/node-settings.ts'
 import { APIS } from '../broker/transport/kafka/apis.ts'
@@ -68,11 +74,11 @@ function permissionsTable(): string {
           .join(permissions.some(({ or }) => or !== undefined) ? ' or ' : ' and ')
   const callsOf = (table: Readonly<Record<string, readonly RequiredPermission[]>>) =>
     Map.groupBy(Object.keys(table), (call) => textOf(table[call] as readonly RequiredPermission[]))
-  const columns = [GRPC_PERMISSIONS, KAFKA_PERMISSIONS, HTTP_PERMISSIONS].map(callsOf)
+  const columns = [GRPC_PERMISSIONS, KAFKA_PERMISSIONS, HTTP_PERMISSIONS, SQS_PERMISSIONS].map(callsOf)
   const rows = [...new Set(columns.flatMap((column) => [...column.keys()]))]
     .sort()
     .map((permissions) => `| ${permissions} | ${columns.map((column) => column.get(permissions)?.join(', ') ?? '').join(' | ')} |`)
-  return ['| permission | gRPC | Kafka | HTTP |', '|---|---|---|---|', ...rows].join('\n')
+  return ['| permission | gRPC | Kafka | HTTP | SQS |', '|---|---|---|---|---|', ...rows].join('\n')
 }
 
 function clientList(): string {

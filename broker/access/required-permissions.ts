@@ -215,3 +215,25 @@ export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'GET /queues/{topic}/status': [group('describe'), topic('read')],
   'GET /queues/{topic}/result': [group('describe'), topic('read')],
 }
+
+/** The permissions for each SQS action. They refer to the topic `NAME` and the group `sqs.NAME` of the queue. */
+export const SQS_PERMISSIONS = {
+  ChangeMessageVisibility: WORK,
+  ChangeMessageVisibilityBatch: WORK,
+  CreateQueue: CREATE,
+  DeleteMessage: WORK,
+  DeleteMessageBatch: WORK,
+  DeleteQueue: [topic('delete')],
+  GetQueueAttributes: [topic('describe')],
+  GetQueueUrl: [topic('describe')],
+  ListDeadLetterSourceQueues: [topic('describe')],
+  ListQueues: [topic('describe')],
+  ListQueueTags: DESCRIBE_CONFIGS,
+  PurgeQueue: [group('delete'), topic('read')],
+  ReceiveMessage: WORK,
+  SendMessage: [topic('write')],
+  SendMessageBatch: [topic('write')],
+  SetQueueAttributes: ALTER_CONFIGS,
+  TagQueue: ALTER_CONFIGS,
+  UntagQueue: ALTER_CONFIGS,
+} satisfies Record<string, readonly RequiredPermission[]>

@@ -29,12 +29,15 @@ export class CompactionCounters {
   totalMs = 0
 }
 
-/** Request statistics of one Kafka API. */
-export class KafkaApiCounters {
+/** Statistics of one type of request. */
+export class RequestCounters {
   failedCount = 0
+  readonly latency: LatencyHistogram = new LatencyHistogram()
+}
+
+export class KafkaApiCounters extends RequestCounters {
   receivedBytes = 0
   sentBytes = 0
-  readonly latency: LatencyHistogram = new LatencyHistogram()
 }
 
 export class Counters {
@@ -53,4 +56,7 @@ export class Counters {
   readonly produceLatency: LatencyHistogram = new LatencyHistogram()
   /** Request statistics of the Kafka protocol, keyed by API name. */
   readonly kafka: Map<string, KafkaApiCounters> = new Map()
+  /** Request statistics of the SQS API, keyed by action. */
+  readonly sqs: Map<string, RequestCounters> = new Map()
+  sqsStaleReceiptCount = 0
 }

@@ -241,6 +241,11 @@ function growTopic(plan: Plan, topic: TopicMetadata, requested: GrowTopic): void
       'INVALID_PARTITIONS',
       `topic ${topic.name} has ${currentCount} partitions and can only grow, but ${requested.partitions} were requested`,
     )
+  if (topic.config.sqsQueue === 'fifo')
+    throw new TidemarkError(
+      'INVALID_PARTITIONS',
+      `topic ${topic.name} is a FIFO queue, and more partitions would reorder its messages; empty it and unset sqs.queue first`,
+    )
   const replicas = replicaCount(topic)
   plan.checkPartitions(requested.partitions, added)
   const { places } = requested

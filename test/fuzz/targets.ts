@@ -18,6 +18,7 @@ import { responseTargets } from './targets/responses.ts'
 import { scheduleTargets } from './targets/schedules.ts'
 import { signatureTargets } from './targets/signatures.ts'
 import { smallTextTargets } from './targets/small-texts.ts'
+import { sqsTargets } from './targets/sqs.ts'
 import { textTargets } from './targets/texts.ts'
 
 export const targets: readonly Target[] = [
@@ -33,6 +34,7 @@ export const targets: readonly Target[] = [
   ...textTargets,
   ...smallTextTargets,
   ...signatureTargets,
+  ...sqsTargets,
   ...replicaTargets,
   ...controllerTargets,
   ...quorumTargets,

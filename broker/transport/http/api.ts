@@ -6,6 +6,7 @@
  */
 import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { Lazy } from '../../../runtime/lazy.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
@@ -21,7 +22,7 @@ import { handleOrigin } from './origins.ts'
 import { receive, settle } from './queue-jobs.ts'
 import { readRecords } from './record-reads.ts'
 import { writeRecords } from './record-writes.ts'
-import { type BodyExchange, BodyMemory, RequestBody } from './request-body.ts'
+import { type BodyExchange, BodyMemory, contentType, RequestBody } from './request-body.ts'
 
 interface Route {
   readonly method: string
@@ -61,6 +62,8 @@ const NODE_PREFIX = /^\/nodes\/(\d{1,10})(\/(?!nodes\/).*)$/
 export class Api {
   readonly #node: HttpNode
   readonly #descriptors = new ApiDescriptors()
+  readonly #sqs = new Lazy(() => import('../sqs/api.ts'))
+  readonly #bodyMemoryOf = ({ config, runtime }: Broker): BodyMemory => (this.#bodyMemory ??= new BodyMemory(config.limits, runtime))
   #bodyMemory: BodyMemory | undefined
   #calls: ConnectCalls | undefined
   #console: Console | undefined
@@ -90,6 +93,7 @@ export class Api {
 
   async #route(exchange: Exchange): Promise<void> {
     const broker = this.#node.broker()
+    if (isAwsRequest(exchange.request)) return (await this.#sqs.load()).handleSqs(exchange, broker, this.#bodyMemoryOf)
     if (broker === undefined) throw stillStarting()
     if (await handleOrigin(exchange, broker)) return
     const { request } = exchange
@@ -105,8 +109,7 @@ export class Api {
       await this.#gateway.forward(exchange, Number(nodeId), forwardedPath)
       return
     }
-    this.#bodyMemory ??= new BodyMemory(broker.config.limits, broker.runtime)
-    const body = new RequestBody(request, this.#bodyMemory)
+    const body = new RequestBody(request, this.#bodyMemoryOf(broker))
     try {
       await this.#handleLocally({ ...exchange, body }, broker, path)
     } finally {
@@ -133,6 +136,14 @@ export class Api {
     this.#console ??= new Console(broker, console)
     return this.#console.handle(exchange)
   }
+}
+
+/** Whether the request uses the JSON protocol of the AWS SDKs, or their older Query protocol. */
+function isAwsRequest(request: Exchange['request']): boolean {
+  const { method, headers, url = '' } = request
+  if (headers['x-amz-target'] !== undefined) return method === 'POST'
+  if (!/^\/(\d{12}\/|\?|$)/.test(url)) return false
+  return /[?&]Action=/.test(url) || (method === 'POST' && contentType(request) === 'application/x-www-form-urlencoded')
 }
 
 /** Finds the route of a request, and the topic name in its path. Throws `UNSUPPORTED` if no route matches. */

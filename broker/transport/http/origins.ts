@@ -29,12 +29,12 @@ const PREFLIGHT_MAX_AGE_SECONDS = 600
  */
 export async function handleOrigin(exchange: Exchange, broker: Broker): Promise<boolean> {
   const { request } = exchange
-  const { host, authorization } = request.headers
+  const { authorization } = request.headers
   const { guard } = broker
   if (isHostTrusted(request, broker)) return handleCors(exchange, broker)
   const requiresLogin = guard?.control.allowsAnonymous === false
   if (!requiresLogin && (guard === undefined || authorization === undefined)) {
-    replyForbidden(exchange, `the host ${host} is not a known name of this node: add it to \`advertise\` or \`http.cors_origins\``)
+    replyForbidden(exchange, unknownHostProblem(request))
     return true
   }
   if (handleCors(exchange, broker)) return true
@@ -71,8 +71,12 @@ function replyForbidden(exchange: Exchange, problem: string): void {
 }
 
 /** Whether the request cannot be the result of DNS rebinding. With TLS, the node's certificate would not match the attacker's host name. */
-function isHostTrusted({ headers: { host }, socket }: http.IncomingMessage, broker: Broker): boolean {
+export function isHostTrusted({ headers: { host }, socket }: http.IncomingMessage, broker: Broker): boolean {
   return host === undefined || 'encrypted' in socket || isOwnName(hostnameOf(host), broker)
+}
+
+export function unknownHostProblem({ headers: { host } }: http.IncomingMessage): string {
+  return `the host ${host} is not a known name of this node: add it to \`advertise\` or \`http.cors_origins\``
 }
 
 function hostnameOf(host: string): string {

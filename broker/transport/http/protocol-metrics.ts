@@ -2,6 +2,7 @@
 import type { Broker } from '../../broker.ts'
 import type { KafkaApiCounters } from '../../limits/counters.ts'
 import { histogramLines } from './histogram.ts'
+import { sqsLines } from './sqs-metrics.ts'
 import { throttleLines } from './throttle-metrics.ts'
 
 interface Family {
@@ -54,7 +55,7 @@ export function renderProtocolMetrics({ status, counters, partitions }: Broker):
     )
     lines.push(...gauge('tidemark_node_tls_connections', 'Open connections that use TLS', String(status.portStats().tlsCount)))
   }
-  lines.push(...throttleLines(partitions.throttles))
+  lines.push(...throttleLines(partitions.throttles), ...sqsLines(counters))
   const apis = [...counters.kafka]
   if (apis.length === 0) return `${lines.join('\n')}\n`
   for (const { name, help, read } of FAMILIES) {

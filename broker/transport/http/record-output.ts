@@ -72,9 +72,14 @@ export interface RecordList<Item> {
 }
 
 /** Responds with status 200 and JSON that contains a list of records. Resolves when the records are no longer needed. */
-export async function replyRecords<Item>(exchange: Exchange, lease: ReadLease, list: RecordList<Item>): Promise<void> {
+export async function replyRecords<Item>(
+  exchange: Exchange,
+  lease: ReadLease,
+  list: RecordList<Item>,
+  contentType = 'application/json',
+): Promise<void> {
   const { response } = exchange
-  response.setHeader('content-type', 'application/json').setHeader('cache-control', 'no-store')
+  response.setHeader('content-type', contentType).setHeader('cache-control', 'no-store')
   const output = new RecordOutput(response, lease, signalOf(response))
   try {
     await output.write(textsOf(list))
@@ -85,7 +90,7 @@ export async function replyRecords<Item>(exchange: Exchange, lease: ReadLease, l
     throw error
   }
   if (response.headersSent) response.end(output.takeRest())
-  else reply(exchange, 200, 'application/json', output.takeRest())
+  else reply(exchange, 200, contentType, output.takeRest())
 }
 
 function* textsOf<Item>({ before, after, items, textOf }: RecordList<Item>): Generator<Text> {

@@ -45,6 +45,7 @@ const NATIVE: Partial<Record<ErrorCode, SqsErrorType>> = {
   INTERNAL: 'InternalFailure',
   INVALID_CONFIG: 'InvalidAttributeValue',
   INVALID_PARTITIONS: 'OverLimit',
+  INVALID_UPDATE_VERSION: 'RequestThrottled',
   UNAUTHENTICATED: 'InvalidClientTokenId',
   UNKNOWN_TOPIC: 'QueueDoesNotExist',
   UNKNOWN_TOPIC_ID: 'QueueDoesNotExist',
@@ -77,10 +78,9 @@ export class SqsError extends Error {
 }
 
 function typeOf({ code, retriable, outcome }: TidemarkError): SqsErrorType {
-  if (outcome === 'indeterminate' && code !== 'INTERNAL') return 'ServiceUnavailable'
   const [, status] = connectStatusOf(ERRORS[code].grpc)
   if (status === 403) return 'AccessDenied'
-  return NATIVE[code] ?? (retriable || status >= 499 ? 'ServiceUnavailable' : 'InvalidParameterValueException')
+  return NATIVE[code] ?? (retriable || status >= 499 || outcome === 'indeterminate' ? 'ServiceUnavailable' : 'InvalidParameterValueException')
 }
 
 export function invalidParameter(message: string): SqsError {

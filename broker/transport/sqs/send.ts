@@ -1,0 +1,55 @@
+/** `SendMessage` and `SendMessageBatch`. */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
+import { openWriter } from '../http/record-writes.ts'
+import { batchResponse, type EntryResult, entriesOf, runEntries, singleResponse } from './batches.ts'
+import { type Action, type Call, isFifo, queueOf } from './call.ts'
+import { invalidParameter, SqsError } from './errors.ts'
+import type { Fields } from './fields.ts'
+import { MESSAGE_FIELDS, parseMessage, type SentMessage, sequenceNumberOf, uuidOf } from './sent-message.ts'
+
+const BATCH_BYTES_MAX = 1024 * 1024
+
+export const sendMessage: Action = {
+  parameters: ['QueueUrl', ...MESSAGE_FIELDS],
+  run: async (call) => singleResponse(await send(call, await queueOf(call), [call.fields])),
+}
+
+export const sendMessageBatch: Action = {
+  parameters: ['QueueUrl', 'Entries'],
+  async run(call) {
+    const queue = await queueOf(call)
+    const entries = entriesOf(call.fields, MESSAGE_FIELDS)
+    if (isFifo(queue))
+      for (const name of ['MessageGroupId', ...(queue.config.sqsDedupesContent ? [] : ['MessageDeduplicationId'])])
+        if (entries.some((entry) => entry.text(name) === undefined))
+          throw invalidParameter(`every entry for this FIFO queue needs a ${name}`)
+    return batchResponse(entries, await send(call, queue, entries))
+  },
+}
+
+async function send({ exchange, broker, context }: Call, queue: TopicMetadata, entries: readonly Fields[]): Promise<EntryResult[]> {
+  const { clock, random } = broker.runtime
+  const writer = await openWriter(context, broker, queue.name)
+  const nowMs = clock.now()
+  const trace = exchange.request.headers['x-amzn-trace-id']?.toString()
+  const parse = (entry: Fields): SentMessage => {
+    const message = parseMessage(entry, queue, { id: uuidOf(random.bytes(16).toString('hex')), nowMs, trace })
+    const { record } = message
+    const refusal = writer.refusalOf(record.due === undefined ? record : { ...record, headers: headersWhenMoved(record) })
+    if (refusal !== undefined) throw refusal
+    return message
+  }
+  return runEntries(entries, parse, async (messages) => {
+    const bytes = messages.reduce((sum, message) => sum + message.bytes, 0)
+    if (bytes > BATCH_BYTES_MAX)
+      throw new SqsError('BatchRequestTooLong', `the messages have ${bytes} bytes together, at most ${BATCH_BYTES_MAX} are allowed`)
+    const records = messages.map(({ record }) => record)
+    const written = await writer.write(records, { retryMs: broker.router.failoverMs })
+    return written.map(({ error, offset = 0 }, at) => {
+      if (error !== undefined) return SqsError.from(error)
+      const { response } = messages[at] as SentMessage
+      return isFifo(queue) ? { ...response, SequenceNumber: sequenceNumberOf(offset) } : response
+    })
+  })
+}

@@ -1,0 +1,84 @@
+/** `DeleteMessage`, `ChangeMessageVisibility` and their batch forms. */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { type SettleResult, settleJobs } from '../../queues/operations/jobs.ts'
+import { blockedJobsError } from '../../queues/operations/receipts.ts'
+import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
+import { batchResponse, type EntryResult, entriesOf, runEntries, singleResponse } from './batches.ts'
+import { type Action, type Call, isFifo, queueOf } from './call.ts'
+import { invalidParameter, SqsError } from './errors.ts'
+import { type Fields, missing } from './fields.ts'
+import { decodeHandle, type Handle } from './receipt-handles.ts'
+
+interface Change {
+  readonly parameters: readonly string[]
+  outcomeOf(entry: Fields): SettlementOutcome
+}
+
+interface Entry {
+  readonly handle: Handle
+  readonly settlement: Settlement
+}
+
+export const DELETION: Change = { parameters: ['ReceiptHandle'], outcomeOf: () => ({ kind: 'done' }) }
+
+export const VISIBILITY_CHANGE: Change = {
+  parameters: ['ReceiptHandle', 'VisibilityTimeout'],
+  outcomeOf(entry) {
+    const leaseMs = entry.durationMs('VisibilityTimeout') ?? missing('VisibilityTimeout')
+    // A release would undo the receive count.
+    return leaseMs > 0 ? { kind: 'extend', leaseMs } : { kind: 'retry', delayMs: 0, reason: 'the visibility timeout was set to 0' }
+  },
+}
+
+export function settleOne(change: Change): Action {
+  return {
+    parameters: ['QueueUrl', ...change.parameters],
+    run: async (call) => singleResponse(await settle(call, change, [call.fields])),
+  }
+}
+
+export function settleBatch(change: Change): Action {
+  return {
+    parameters: ['QueueUrl', 'Entries'],
+    async run(call) {
+      const entries = entriesOf(call.fields, change.parameters)
+      return batchResponse(entries, await settle(call, change, entries))
+    },
+  }
+}
+
+async function settle(call: Call, change: Change, entries: readonly Fields[]): Promise<EntryResult[]> {
+  const { broker, context } = call
+  const queue = await queueOf(call)
+  await broker.lazyQueues.load()
+  const parse = (entry: Fields): Entry => {
+    const handle = decodeHandle(entry.requiredText('ReceiptHandle'))
+    if (handle.topicId !== queue.topicId) throw new SqsError('ReceiptHandleIsInvalid', 'the ReceiptHandle belongs to another queue')
+    return { handle, settlement: { offset: handle.offset, attempt: handle.attempt, outcome: change.outcomeOf(entry) } }
+  }
+  return runEntries(entries, parse, async (valid) => {
+    const results = new Map<Entry, EntryResult>()
+    const send = async (own: Entry[]): Promise<void> => {
+      const { worker, partition } = (own[0] as Entry).handle
+      const holder = { topic: queue.name, group: sqsGroupOf(queue.name), worker }
+      const settlements = own.map(({ settlement }) => settlement)
+      const result = await settleJobs(context, broker, holder, partition, settlements).catch((error: unknown) => SqsError.from(error))
+      for (const entry of own) results.set(entry, result instanceof SqsError ? result : resultOf(call, queue, entry.settlement, result))
+    }
+    await Promise.all(Array.from(Map.groupBy(valid, ({ handle }) => `${handle.partition} ${handle.worker}`).values(), send))
+    return valid.map((entry) => results.get(entry) as EntryResult)
+  })
+}
+
+function resultOf({ broker }: Call, queue: TopicMetadata, { offset, attempt, outcome }: Settlement, result: SettleResult): EntryResult {
+  const isIn = (list: readonly Settlement[]): boolean => list.some((one) => one.offset === offset && one.attempt === attempt)
+  if (isIn(result.blocked)) return SqsError.from(blockedJobsError())
+  if (!isIn(result.lost)) return {}
+  // Such a request ends the lease itself: it finishes a cancelled job, and its first attempt may have succeeded before a failover.
+  if (outcome.kind !== 'extend' && (isIn(result.cancelled) || result.isIndeterminate)) return {}
+  broker.counters.sqsStaleReceiptCount++
+  if (outcome.kind === 'done' && !isFifo(queue)) return {}
+  const cause = isFifo(queue) ? 'its visibility timeout has ended' : 'it was received again'
+  return invalidParameter(`The receipt handle has expired: the message is no longer in the queue, or ${cause}`)
+}
