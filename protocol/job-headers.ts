@@ -82,6 +82,15 @@ export function parseJobHeaders(headers: readonly HeaderEntry[], topic: string):
   return { token: owned?.token, dedupe, expiresMs: expires === undefined ? undefined : Number(expires), after, runsAfterFailure }
 }
 
+/** Like `parseJobHeaders`, but ignores malformed options. The queue dead-letters such a job, unless its leader runs an earlier version. */
+export function validJobHeaders(headers: readonly HeaderEntry[], topic: string): JobHeaders | undefined {
+  try {
+    return parseJobHeaders(headers, topic)
+  } catch {
+    return undefined
+  }
+}
+
 /** The token of a record in `topic`, without parsing its other options. Undefined unless the record was written by adding a job. */
 export function tokenOf(headers: readonly HeaderEntry[], topic: string): string | undefined {
   const id = headers.find(([name]) => name === JOB_HEADERS.id)?.[1]

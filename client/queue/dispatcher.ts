@@ -1,5 +1,5 @@
 /** Decides when the leased jobs of a work session start. The default is in this file; `batches.ts` and `priorities.ts` have the others. */
-import { HandlerPool } from '../group/handler-pool.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Lease } from './lease.ts'
 import type { Worker } from './worker.ts'
 
@@ -25,14 +25,27 @@ export interface DispatchedSession {
   readonly confirmed: () => Promise<void>
 }
 
-/** Starts jobs in order of arrival. */
+/** Starts jobs in order of arrival. Jobs need no ordering keys here, which makes this cheaper than a `HandlerPool`. */
 export function inOrder({ worker, handle }: DispatchedSession, concurrency: number): Dispatcher {
-  const pool = new HandlerPool(concurrency, () => worker.schedule())
+  const waiting: Lease[] = []
+  let activeCount = 0
+  let drained: Deferred<void> | undefined
+  const runSlot = async (first: Lease): Promise<void> => {
+    activeCount++
+    for (let lease: Lease | undefined = first; lease !== undefined; lease = waiting.shift()) {
+      await handle([lease])
+      worker.schedule()
+    }
+    if (--activeCount > 0) return
+    drained?.resolve()
+    drained = undefined
+  }
+  const idle = (): Promise<void> => (activeCount === 0 ? Promise.resolve() : (drained ??= createDeferred<void>()).promise)
   return {
-    capacity: () => concurrency - pool.keyCount,
-    add: (lease) => pool.add(`${lease.partition} ${lease.record.offset} ${lease.attempt}`, () => handle([lease])),
-    clear: () => pool.clear(),
-    idle: () => pool.idle(),
-    alone: (run) => pool.idle().then(run),
+    capacity: () => concurrency - activeCount - waiting.length,
+    add: (lease) => void (activeCount < concurrency ? runSlot(lease) : waiting.push(lease)),
+    clear: () => void (waiting.length = 0),
+    idle,
+    alone: (run) => idle().then(run),
   }
 }

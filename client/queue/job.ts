@@ -1,14 +1,48 @@
 /** Builds the job objects that the application receives, for all kinds of workers. */
-import type { Message } from '../types.ts'
-import { addOptionMembers } from './job-members.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { formatJobId } from '../../protocol/job-ids.ts'
+import { StoredMessage } from '../consumer/messages.ts'
+import { JOB_CLIENTS } from './job-client.ts'
 import type { Lease } from './lease.ts'
 import type { RunningJob } from './types.ts'
 import type { Worker } from './worker.ts'
 
-/** Turns a decoded message into a job. Unless its methods are `enumerable`, the job compares, logs and clones as plain data. */
-export function createJob<K, V>(message: Message<K, V>, lease: Lease, worker: Worker, enumerable = false): RunningJob<K, V> {
-  const job = Object.assign(message, { attempt: lease.attempt }) as RunningJob<K, V>
-  addOptionMembers(job, lease, worker.queue)
-  const value = (progress: unknown): void => worker.report(lease, progress)
-  return Object.defineProperty(job, 'progress', { value, enumerable, writable: true, configurable: true })
+const NO_DEPENDENCIES: readonly string[] = Object.freeze([])
+
+/**
+ * The accessors are on the prototype, so that a job compares, logs and clones as plain data, and a handler that does not use them does not
+ * pay for them. They return bound functions, because handlers destructure their jobs.
+ */
+export class DeliveredJob<K, V> extends StoredMessage<K, V> implements RunningJob<K, V> {
+  readonly attempt: number
+  declare readonly id?: string
+  readonly #lease: Lease
+  readonly #worker: Worker
+  #progress: RunningJob<K, V>['progress'] | undefined
+
+  constructor({ key, value }: { readonly key: K | null; readonly value: V | null }, lease: Lease, worker: Worker) {
+    const { topic, group } = worker.queue
+    const { partition, record, options } = lease
+    super(topic, partition, record, key, value)
+    this.attempt = lease.attempt
+    this.#lease = lease
+    this.#worker = worker
+    if (options?.token !== undefined) this.id = formatJobId({ topic, group, partition, token: options.token, offset: record.offset })
+  }
+
+  get progress(): RunningJob<K, V>['progress'] {
+    return (this.#progress ??= (progress) => this.#worker.report(this.#lease, progress))
+  }
+
+  get after(): readonly string[] {
+    return this.#lease.options?.after ?? NO_DEPENDENCIES
+  }
+
+  get resultsOf(): RunningJob<K, V>['resultsOf'] {
+    return async <Result>(queue: object) => {
+      const jobs = JOB_CLIENTS.get(queue)
+      if (jobs === undefined) throw new TidemarkError('USAGE', 'resultsOf requires a queue from tm.queue()')
+      return Promise.all(this.after.filter((id) => jobs.owns(id)).map((id) => jobs.result(id, {}) as Promise<Result>))
+    }
+  }
 }

@@ -3,12 +3,15 @@ import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { JobOutcome, JobTransaction } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { JobHeaders } from '../../protocol/job-headers.ts'
+import type { Clock } from '../../runtime/runtime.ts'
 import type { Operation } from '../tracing/operation.ts'
 
 export class Lease {
   readonly partition: number
   readonly attempt: number
   readonly record: RecordView
+  /** The options in the record's headers. */
+  readonly options: JobHeaders | undefined
   /**
    * True if the job is a suspect: its leases keep expiring, so it may be crashing its workers. A suspect runs while no other job is
    * running.
@@ -21,8 +24,6 @@ export class Lease {
   /** `waiting`: prefetched and not started yet. `running`: being processed. `ended`: settled, released or lost. */
   state: 'waiting' | 'running' | 'ended' = 'waiting'
   isAutoExtended = true
-  /** The options in the record's headers, once they have been parsed. */
-  options: JobHeaders | undefined
   /** An extension request is in flight. */
   isExtending = false
   /** The job is being acknowledged in a transaction, so the node may end the lease because that has committed. */
@@ -46,10 +47,11 @@ export class Lease {
   isAborted = false
   readonly #abortController = new AbortController()
 
-  constructor(parts: Pick<Lease, 'partition' | 'attempt' | 'record' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {
+  constructor(parts: Pick<Lease, 'partition' | 'attempt' | 'record' | 'options' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {
     this.partition = parts.partition
     this.attempt = parts.attempt
     this.record = parts.record
+    this.options = parts.options
     this.isSuspect = parts.isSuspect
     this.arrivedMs = parts.arrivedMs
     this.untilMs = parts.untilMs
@@ -58,6 +60,17 @@ export class Lease {
   /** Aborts when the lease is lost or the handler must stop. */
   get signal(): AbortSignal {
     return this.#abortController.signal
+  }
+
+  /**
+   * Whether the job's expiry time has passed while this worker was holding it. One that had passed on arrival shows only that the local
+   * clock is ahead, and releasing the job would get it delivered again.
+   */
+  hasBecomeOverdue(clock: Clock): boolean {
+    const expiresMs = this.options?.expiresMs
+    if (expiresMs === undefined || this.attempt !== 1) return false
+    const overdueMs = clock.now() - expiresMs
+    return overdueMs >= 0 && overdueMs < clock.monotonic() - this.arrivedMs
   }
 
   abort(reason: TidemarkError): void {

@@ -8,7 +8,7 @@ import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
 import { AckEnlistment } from './ack-enlistment.ts'
-import { createJob } from './job.ts'
+import { DeliveredJob } from './job.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { leaseMs, pauseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
@@ -97,7 +97,10 @@ export class ReceiveSession<K, V> {
         if (!this.#worker.admit(lease)) continue
         lease.isAutoExtended = false
         this.#unsettled.add(lease)
-        return Object.assign(createJob(message, lease, this.#worker, true), this.#jobMethods(lease))
+        const job = new DeliveredJob(message, lease, this.#worker)
+        // A copy such as `{ ...job }` keeps the methods of a received job.
+        Object.defineProperty(job, 'progress', { value: job.progress, enumerable: true, writable: true, configurable: true })
+        return Object.assign(job, this.#jobMethods(lease))
       } catch (error) {
         this.#worker.warnings.failed(lease, error)
         await this.#worker.settle(lease, JobOutcome.REJECT, { reason: reasonOf(error) })

@@ -4,7 +4,7 @@ import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { formatDuration } from '../../protocol/units.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { decodeRecord, StoredMessage } from '../consumer/messages.ts'
+import { decodeRecord } from '../consumer/messages.ts'
 import { isInterruption, reasonWithCauses } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
@@ -12,7 +12,7 @@ import type { TransactionBuffer } from '../transactions/buffer.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
 import type { DispatchedSession, Dispatcher } from './dispatcher.ts'
 import type { Executor } from './executor.ts'
-import { createJob } from './job.ts'
+import { DeliveredJob } from './job.ts'
 import type { JobCommitter } from './job-committer.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
@@ -216,10 +216,9 @@ export class WorkSession<K, V> {
         const { partition, record } = lease
         if (slice.isSpent()) await slice.next()
         try {
-          decoded.push({ lease, job: createJob(await decodeRecord(this.#ref, partition, record), lease, this.#worker) })
+          decoded.push({ lease, job: new DeliveredJob(await decodeRecord(this.#ref, partition, record), lease, this.#worker) })
         } catch (error) {
-          const stored = new StoredMessage(this.#ref.name, partition, record, record.key, record.value)
-          this.#settleFailure(lease, createJob(stored, lease, this.#worker), JobOutcome.REJECT, error)
+          this.#settleFailure(lease, new DeliveredJob(record, lease, this.#worker), JobOutcome.REJECT, error)
         }
       }
       if (slice.isSpent()) await slice.next()

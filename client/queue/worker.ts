@@ -13,6 +13,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome, type JobTransaction, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { validJobHeaders } from '../../protocol/job-headers.ts'
 import { REQUEST_RESULT_BYTES_MAX } from '../../protocol/job-results.ts'
 import { policyOf } from '../../protocol/queue-policy.ts'
 import { encodeOrdering, explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
@@ -25,7 +26,6 @@ import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import { partitionError } from '../leader-calls.ts'
 import { backoffMs, cancelled, waitAtMost, withRetries } from '../../protocol/retry.ts'
 import type { Codec } from '../topic.ts'
-import { hasBecomeOverdue } from './job-members.ts'
 import { encodeProgress, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
 import { type InFlightRequest, QueuePartition } from './queue-partition.ts'
@@ -190,7 +190,7 @@ export class Worker {
   /** The last check before a job is passed to the application. If the job must not run, releases it and returns false. */
   admit(lease: Lease): boolean {
     // The queue finishes an overdue job when it is released.
-    const isOverdue = hasBecomeOverdue(lease, this.#settings.topic, this.#client.runtime.clock)
+    const isOverdue = lease.hasBecomeOverdue(this.#client.runtime.clock)
     if (this.#state === 'running' && this.#pausingCount === 0 && !isOverdue && this.#holds(lease)) return true
     this.release(lease)
     return false
@@ -545,10 +545,12 @@ export class Worker {
    */
   #addLease({ partition }: QueuePartition, { offset, attempt, leaseMs, record, suspect }: LeasedJob, respondedMs: number): void {
     const arrivedMs = this.#client.runtime.clock.monotonic()
+    const { timestampMs, key, value, headers } = fromRecordMessage(record)
     const lease = new Lease({
       partition,
       attempt,
-      record: { offset, ...fromRecordMessage(record) },
+      record: { offset, timestampMs, key, value, headers },
+      options: validJobHeaders(headers, this.#settings.topic),
       isSuspect: suspect,
       arrivedMs,
       untilMs: respondedMs + leaseMs,

@@ -2,7 +2,7 @@
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { DELAY_MAX_MS } from '../../../protocol/delays.ts'
-import { DEPENDENCIES_MAX, parseJobHeaders } from '../../../protocol/job-headers.ts'
+import { DEPENDENCIES_MAX, validJobHeaders } from '../../../protocol/job-headers.ts'
 import { isDelayedToken, parseJobId, partitionOfId, queueOfId, timeOfToken } from '../../../protocol/job-ids.ts'
 import type { PreparedJobs } from '../../../protocol/job-options.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
@@ -78,13 +78,10 @@ export async function withDependencies(
   const { partition, offset } = job.duplicateOf ?? { ...place.queueId, offset: job.offset }
   const token = job.id === undefined || job.duplicateOf !== undefined ? undefined : parseJobId(job.id).token
   let after: readonly string[] = []
-  for await (const [record] of recordsAt(broker, { ...place, queueId: { ...place.queueId, partition } }, [offset]))
-    try {
-      const parsed = parseJobHeaders(record?.headers ?? [], place.source.name)
-      if (parsed !== undefined && (token ?? parsed.token) === parsed.token) after = parsed.after
-    } catch {
-      // The queue dead-letters a job with malformed options.
-    }
+  for await (const [record] of recordsAt(broker, { ...place, queueId: { ...place.queueId, partition } }, [offset])) {
+    const parsed = validJobHeaders(record?.headers ?? [], place.source.name)
+    if (parsed !== undefined && (token ?? parsed.token) === parsed.token) after = parsed.after
+  }
   const readable = [...Map.groupBy(after, queueOfId).values()].filter(([id]) => mayReadQueue(context.access, parseJobId(id)))
   const statuses = await describeAll(context, broker, readable.flat())
   const waitingFor = after.filter((id) => !hasEnded(statuses.get(id)))

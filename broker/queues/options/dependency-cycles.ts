@@ -2,12 +2,12 @@
  * Finds cycles of dependencies. A job can depend only on older jobs, but one of those can become a duplicate of a newer job that the queue
  * has read first.
  */
+import { validJobHeaders } from '../../../protocol/job-headers.ts'
 import { parseJobId, partitionOfId } from '../../../protocol/job-ids.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
 import { placeOf, type QueuePlace } from '../results/job-queries.ts'
 import type { JobResolver } from './job-resolver.ts'
 import type { OptionDeps } from './option-services.ts'
-import { validHeadersOf } from './record-options.ts'
 import { recordsAt } from './token-search.ts'
 
 /** A search ends after this many jobs. A cycle that it misses is reported as `QUEUE_JOBS_BLOCKED`. */
@@ -32,7 +32,7 @@ export async function leadsTo(
         const byOffset = Map.groupBy(some, (status) => (status.duplicateOf ?? status).offset)
         for await (const records of recordsAt(broker, await placeOf(broker, { ...queue, partition }), [...byOffset.keys()]))
           for (const record of records) {
-            const { token, after = [] } = validHeadersOf(record, queue.topic) ?? {}
+            const { token, after = [] } = validJobHeaders(record.headers, queue.topic) ?? {}
             // A job that has no offset yet is reported at offset 0.
             if (!byOffset.get(record.offset)?.some((status) => status.duplicateOf || parseJobId(status.id).token === token)) continue
             if (isOwn && record.offset === job.offset) return true

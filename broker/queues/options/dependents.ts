@@ -4,7 +4,7 @@
  */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { JobHeaders } from '../../../protocol/job-headers.ts'
+import { type JobHeaders, validJobHeaders } from '../../../protocol/job-headers.ts'
 import type { LiveQueue } from '../live-queue.ts'
 import type { QueueId } from '../queue-state.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
@@ -15,7 +15,7 @@ import type { JobResolver } from './job-resolver.ts'
 import { DECIDED_JOBS_MAX, unblock, type Verdict } from './option-decisions.ts'
 import type { OptionDeps } from './option-services.ts'
 import { isBlocked, type StoredOptions } from './option-state.ts'
-import { queuesOf, validHeadersOf } from './record-options.ts'
+import { queuesOf } from './record-options.ts'
 import type { ResultHolds } from './result-holds.ts'
 import { recordsAt } from './token-search.ts'
 
@@ -134,7 +134,7 @@ export class Dependents {
         const { offset } = record
         const options = jobs.get(offset) as StoredOptions
         if (!hasRoom()) return true
-        const parsed = validHeadersOf(record, place.source.name)
+        const parsed = validJobHeaders(record.headers, place.source.name)
         // The offset has another record if the partition has lost the job's.
         if (!parsed?.after.length || (parsed.token ?? '') !== options.token) continue
         for (const dependency of queuesOf(parsed.after)) await this.#parts.holds.place(dependency, place.queueId, 0)

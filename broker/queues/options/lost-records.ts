@@ -4,12 +4,12 @@
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { readBaseOffset, readLeaderEpoch } from '../../../protocol/batch-header.ts'
+import { validJobHeaders } from '../../../protocol/job-headers.ts'
 import { readBatches } from '../../records/read-batches.ts'
 import type { QueueId, QueueProgress } from '../queue-state.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
 import type { JobRequestsDeps } from '../results/job-requests.ts'
 import type { JobPosition } from './claim-table.ts'
-import { validHeadersOf } from './record-options.ts'
 import { rangeReaching, recordsAt } from './token-search.ts'
 
 /** Whether the partition has lost the record that the leader of `leaderEpoch` had at this position. */
@@ -47,7 +47,7 @@ export async function orphanedDuplicates(
   const idsAt = async (queueId: QueueId, offsets: Iterable<number>): Promise<Map<number, string>> => {
     const ids = new Map<number, string>()
     for await (const records of recordsAt(broker, { ...place, queueId }, [...offsets]))
-      for (const record of records) ids.set(record.offset, validHeadersOf(record, place.source.name)?.dedupe?.toString('latin1') ?? '')
+      for (const record of records) ids.set(record.offset, validJobHeaders(record.headers, place.source.name)?.dedupe?.toString('latin1') ?? '')
     return ids
   }
   const [own, others] = await Promise.all([idsAt(place.queueId, firsts.keys()), idsAt({ ...place.queueId, partition }, firsts.values())])

@@ -1,6 +1,6 @@
 /** Reads the job options of a record that the partition leader scans. Pure. */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
-import { type JobHeaders, parseJobHeaders, tokenOf } from '../../../protocol/job-headers.ts'
+import { parseJobHeaders, tokenOf } from '../../../protocol/job-headers.ts'
 import { type JobRef, parseJobId, queueOfId } from '../../../protocol/job-ids.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { claimOf } from './claim-table.ts'
@@ -33,15 +33,6 @@ export function optionsOf(
   } catch (error) {
     const [token, problem] = [tokenOf(headers, partition.topic) ?? '', (error as Error).message.toWellFormed()]
     return { token, expiresMs: 0, dropsOverdue: false, hasDependencies: false, duplicateOf: undefined, problem }
-  }
-}
-
-/** Undefined if the record has no options, or malformed ones. */
-export function validHeadersOf({ headers }: RecordView, topic: string): JobHeaders | undefined {
-  try {
-    return parseJobHeaders(headers, topic)
-  } catch {
-    return undefined
   }
 }
 

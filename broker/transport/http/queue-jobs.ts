@@ -2,7 +2,7 @@
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { ORDERINGS, parseLimits, policyOf } from '../../../protocol/queue-policy.ts'
-import { parseJobHeaders } from '../../../protocol/job-headers.ts'
+import { validJobHeaders } from '../../../protocol/job-headers.ts'
 import { formatJobId } from '../../../protocol/job-ids.ts'
 import { RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
 import { compactJson, memberSources } from '../../../protocol/json-source.ts'
@@ -69,17 +69,9 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
 function textOf(worker: Worker, { partition, attempt, leaseMs, record }: ReceivedJob): Text {
   const { offset, timestampMs: timestamp } = record
   const receipt = encodeReceipt({ ...worker, partition, offset, attempt })
-  return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs, ...optionFieldsOf(worker, partition, record) }, record)
-}
-
-function optionFieldsOf({ topic, group }: Worker, partition: number, { offset, headers }: ReceivedJob['record']): JsonObject {
-  try {
-    const { token, after } = parseJobHeaders(headers, topic) ?? {}
-    return { id: token && formatJobId({ topic, group, partition, token, offset }), after: after?.length ? after : undefined }
-  } catch {
-    // Only a leader of an earlier version delivers a job with malformed options.
-    return {}
-  }
+  const { token, after } = validJobHeaders(record.headers, worker.topic) ?? {}
+  const id = token && formatJobId({ topic: worker.topic, group: worker.group, partition, token, offset })
+  return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs, id, after: after?.length ? after : undefined }, record)
 }
 
 /** Returns the route handler that acknowledges, retries or rejects jobs, or extends their leases, depending on `kind`. */
