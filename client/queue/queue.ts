@@ -13,7 +13,15 @@ import { type AdderHost, ADDERS, JobAdder } from './job-adder.ts'
 import { JOB_CLIENTS, JobClient, type JobId, type JobStatus, type ResultOptions } from './job-client.ts'
 import { PrioritySlots } from './priorities.ts'
 import { ReceiveSession } from './receive-session.ts'
-import { batchSettings, checkQueue, prioritySettings, receiveSettings, type WorkSettings, workSettings } from './settings.ts'
+import {
+  batchSettings,
+  checkQueue,
+  prioritySettings,
+  receiveSettings,
+  type WorkerSettings,
+  type WorkSettings,
+  workSettings,
+} from './settings.ts'
 import type {
   BatchHandler,
   BatchOptions,
@@ -28,7 +36,6 @@ import type {
   WorkOptions,
 } from './types.ts'
 import { START_TIMEOUT_MS, WorkSession, type WorkSessionParts } from './work-session.ts'
-import type { WorkerSettings } from './worker.ts'
 
 /** A running `work` or `receive` call. It is closed when the client closes. */
 export interface QueueSession {

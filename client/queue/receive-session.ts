@@ -11,9 +11,9 @@ import { AckEnlistment } from './ack-enlistment.ts'
 import { DeliveredJob } from './job.ts'
 import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
-import { leaseMs, pauseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
+import { leaseMs, pauseMs, retryDelayMs, type ReceiveSettings, type WorkerSettings } from './settings.ts'
 import type { ReceivedJob } from './types.ts'
-import { Worker, type WorkerSettings } from './worker.ts'
+import { Worker } from './worker.ts'
 import { warnUnknown } from '../arguments.ts'
 
 const LAST_SETTLEMENTS_MS = 2000

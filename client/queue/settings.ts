@@ -17,6 +17,21 @@ export interface LeaseSettings {
   readonly limits: JobLimits
 }
 
+export interface WorkerSettings extends LeaseSettings {
+  readonly group: string
+  readonly topic: string
+  readonly fromEnd: boolean
+  readonly filter: readonly string[]
+  /** Serializes the results of jobs. Undefined if the worker reports none. */
+  readonly results?: Codec<unknown, unknown> | undefined
+  /** A job that has not started within this time is released. */
+  readonly startTimeoutMs: number
+  /** True if the worker competes with others for slots, and must therefore keep `expectsJobs` accurate. */
+  readonly hasPriority?: boolean
+  /** Reports a warning from a node. Called at most once per worker. Default: a process warning. */
+  readonly onWarning: ((message: string) => void) | undefined
+}
+
 export interface WorkSettings extends LeaseSettings {
   readonly isTransactional: boolean
   readonly concurrency: number

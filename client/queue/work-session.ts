@@ -18,9 +18,9 @@ import { encodeResult } from './job-output.ts'
 import type { Lease } from './lease.ts'
 import { RateLimited } from './rate-limited.ts'
 import { Reject } from './reject.ts'
-import type { WorkSettings } from './settings.ts'
+import type { WorkerSettings, WorkSettings } from './settings.ts'
 import type { Job, RunningJob, WorkOptions } from './types.ts'
-import { Worker, type WorkerSettings } from './worker.ts'
+import { Worker } from './worker.ts'
 
 /**
  * The time window over which the handlers' throughput is measured. The number of jobs finished in one window determines how many are
