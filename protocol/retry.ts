@@ -40,6 +40,8 @@ export function sleep(ms: number, timers: Timers, signal?: AbortSignal): Promise
 
 export interface RetryOptions {
   readonly backoffMaxMs?: number | undefined
+  /** Uses the ordinary backoff, for errors whose retry-after time is only an estimate. */
+  readonly ignoresRetryAfter?: boolean
   /** Called after each retriable error. Return false to stop retrying. */
   readonly shouldRetry?: (error: TidemarkError) => boolean
 }
@@ -53,7 +55,7 @@ export async function withRetries<T>(
   deadlineMs: number,
   signal: AbortSignal | undefined,
   attempt: () => Promise<T>,
-  { backoffMaxMs, shouldRetry }: RetryOptions = {},
+  { backoffMaxMs, ignoresRetryAfter, shouldRetry }: RetryOptions = {},
 ): Promise<T> {
   for (let count = 1; ; count++) {
     if (signal?.aborted) throw cancelled(signal)
@@ -61,7 +63,7 @@ export async function withRetries<T>(
       return await attempt()
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      const waitMs = backoffMs(count, runtime.random, error.retryAfterMs, backoffMaxMs)
+      const waitMs = backoffMs(count, runtime.random, ignoresRetryAfter ? 0 : error.retryAfterMs, backoffMaxMs)
       if (!error.retriable || shouldRetry?.(error) === false || runtime.clock.monotonic() + waitMs >= deadlineMs) throw error
       await sleep(waitMs, runtime.timers, signal)
       // Under load, the timer can fire after the deadline. Another attempt would time out at once and hide the real error.

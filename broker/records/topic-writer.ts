@@ -12,7 +12,7 @@ import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import type { DueTime } from '../../protocol/delays.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
-import { backoffMs, sleep } from '../../protocol/retry.ts'
+import { withRetries } from '../../protocol/retry.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { TopicsDeps } from '../topics/operations/topics.ts'
@@ -193,16 +193,13 @@ export class TopicWriter {
 
 /** Returns an `append` that also retries `BACKLOG_FULL`, for up to `waitMs` per batch. */
 function appendWhenRoom(waitMs: number): typeof append {
-  return async (context, broker, target, builder) => {
-    const { clock, random, timers } = broker.runtime
+  const shouldRetry = ({ code, outcome }: TidemarkError): boolean => code === 'BACKLOG_FULL' && outcome === 'failed'
+  return (context, broker, target, builder) => {
+    const { clock } = broker.runtime
     const untilMs = clock.monotonic() + waitMs
-    for (let attempt = 1; ; attempt++) {
-      const result = await append(context, broker, target, builder, untilMs - clock.monotonic()).catch(TidemarkError.from)
-      if (!TidemarkError.is(result)) return result
-      if (result.code !== 'BACKLOG_FULL' || result.outcome !== 'failed' || clock.monotonic() >= untilMs) throw result
-      // If the signal aborts, the next attempt fails with a definite outcome.
-      await sleep(backoffMs(attempt, random), timers, context.signal).catch(() => {})
-    }
+    const attempt = () => append(context, broker, target, builder, untilMs - clock.monotonic())
+    // If the request's signal aborts, the next attempt fails with a definite outcome.
+    return withRetries(broker.runtime, untilMs, undefined, attempt, { shouldRetry, ignoresRetryAfter: true })
   }
 }
 

@@ -6,7 +6,7 @@ import { SKIP_REASONS, type SkipReason } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
-import { backoffMs, sleep } from '../../protocol/retry.ts'
+import { sleep, withRetries } from '../../protocol/retry.ts'
 import { Attempts } from '../admin/changes.ts'
 import { showNumber } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -229,16 +229,16 @@ class Pager {
   }
 
   /** Repeats a request for as long as the topic is at its backlog limit. */
-  async #whenRoom(send: () => Promise<Page>): Promise<Page> {
+  #whenRoom(send: () => Promise<Page>): Promise<Page> {
     const { runtime, warnings } = this.#client
-    for (let attempt = 1; ; attempt++) {
-      const result = await send().catch(TidemarkError.from)
-      if (!TidemarkError.is(result)) return result
-      if (result.code !== 'BACKLOG_FULL') throw result
-      if (attempt === WARNING_ATTEMPT)
-        warnings.warn('TIDEMARK_RETRYING', `group ${this.#queue.group}`, `the redrive is waiting: ${result.message}`)
-      await sleep(backoffMs(attempt, runtime.random), runtime.timers, this.#options.signal)
+    let refusedCount = 0
+    const shouldRetry = ({ code, message }: TidemarkError): boolean => {
+      if (code !== 'BACKLOG_FULL') return false
+      if (++refusedCount === WARNING_ATTEMPT)
+        warnings.warn('TIDEMARK_RETRYING', `group ${this.#queue.group}`, `the redrive is waiting: ${message}`)
+      return true
     }
+    return withRetries(runtime, Number.POSITIVE_INFINITY, this.#options.signal, send, { shouldRetry, ignoresRetryAfter: true })
   }
 
   #result(): DeadLetterResult {
