@@ -3,12 +3,14 @@
  * are duplicates if their timestamps are within the window of the claim's. Pure.
  */
 import { hash } from 'node:crypto'
+import { murmur2 } from '../../../protocol/partitioner.ts'
 import { ClaimIndex } from './claim-index.ts'
 
 /** See `QueueClaimsValue` for the format. */
-export const CLAIM_BYTES = 32
+export const CLAIM_BYTES = 36
 const DIGEST_BYTES = 16
 const TIMESTAMP_AT = 24
+const TOKEN_HASH_AT = 32
 
 /** A page is rewritten whenever a claim is added to it, so it is small. */
 const PAGE_BYTES = 64 * CLAIM_BYTES
@@ -31,10 +33,15 @@ export interface JobPosition {
   readonly offset: number
 }
 
+/** The first job with a deduplication id. After an unclean election, its position can have another job, whose token differs. */
+export interface FirstJob extends JobPosition {
+  readonly tokenHash: number
+}
+
 export interface ClaimResult {
   /** The number of claims that were processed. */
   readonly count: number
-  readonly duplicates: (JobPosition & { readonly index: number })[]
+  readonly duplicates: (FirstJob & { readonly index: number })[]
 }
 
 export interface ClaimRules {
@@ -47,10 +54,16 @@ export interface ClaimRules {
 
 type MatchRules = Omit<ClaimRules, 'hasRoom'>
 
-export function claimOf(id: Buffer, offset: number, timestampMs: number): Buffer {
-  const claim = Buffer.from(hash('sha256', id, 'hex'), 'hex')
+export function hashOfToken(token: string): number {
+  return murmur2(Buffer.from(token)) >>> 0
+}
+
+export function claimOf(id: Buffer, offset: number, timestampMs: number, token = ''): Buffer {
+  const claim = Buffer.allocUnsafe(CLAIM_BYTES)
+  claim.write(hash('sha256', id, 'hex'), 'hex')
   claim.writeDoubleLE(offset, DIGEST_BYTES)
   claim.writeDoubleLE(timestampMs, TIMESTAMP_AT)
+  claim.writeUInt32LE(hashOfToken(token), TOKEN_HASH_AT)
   return claim
 }
 
@@ -172,11 +185,11 @@ function offsetBefore(claims: Buffer, end: number): number {
   return claims.readDoubleLE(end - CLAIM_BYTES + DIGEST_BYTES)
 }
 
-function matchesIn({ partition, claims }: Pick<ClaimPage, 'partition' | 'claims'>, claim: Buffer, rules: MatchRules): JobPosition[] {
-  const matches: JobPosition[] = []
+function matchesIn({ partition, claims }: Pick<ClaimPage, 'partition' | 'claims'>, claim: Buffer, rules: MatchRules): FirstJob[] {
+  const matches: FirstJob[] = []
   for (let at = 0; at < claims.length; at += CLAIM_BYTES) {
     if (claims[at] !== claim[0] || claim.compare(claims, at, at + DIGEST_BYTES, 0, DIGEST_BYTES) !== 0) continue
-    const position = { partition, offset: claims.readDoubleLE(at + DIGEST_BYTES) }
+    const position = { partition, offset: claims.readDoubleLE(at + DIGEST_BYTES), tokenHash: claims.readUInt32LE(at + TOKEN_HASH_AT) }
     const distanceMs = Math.abs(claims.readDoubleLE(at + TIMESTAMP_AT) - claim.readDoubleLE(TIMESTAMP_AT))
     if (distanceMs < rules.windowMs && !rules.isLost(position)) matches.push(position)
   }

@@ -5,17 +5,18 @@
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type JobHeaders, validJobHeaders } from '../../../protocol/job-headers.ts'
+import { parseJobId } from '../../../protocol/job-ids.ts'
 import type { LiveQueue } from '../live-queue.ts'
 import type { QueueId } from '../queue-state.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
-import { hasEnded } from '../results/job-status.ts'
+import { hasEnded, type JobStatus } from '../results/job-status.ts'
 import { leadsTo } from './dependency-cycles.ts'
 import type { DependencyListener, DependencyWaits } from './dependency-waits.ts'
 import type { JobResolver } from './job-resolver.ts'
 import { DECIDED_JOBS_MAX, unblock, type Verdict } from './option-decisions.ts'
 import type { OptionDeps } from './option-services.ts'
 import { isBlocked, type StoredOptions } from './option-state.ts'
-import { queuesOf } from './record-options.ts'
+import { queuesOf, storedTokenOf } from './record-options.ts'
 import type { ResultHolds } from './result-holds.ts'
 import { recordsAt } from './token-search.ts'
 
@@ -136,7 +137,7 @@ export class Dependents {
         if (!hasRoom()) return true
         const parsed = validJobHeaders(record.headers, place.source.name)
         // The offset has another record if the partition has lost the job's.
-        if (!parsed?.after.length || (parsed.token ?? '') !== options.token) continue
+        if (!parsed?.after.length || storedTokenOf(parsed, record.timestampMs) !== options.token) continue
         for (const dependency of queuesOf(parsed.after)) await this.#parts.holds.place(dependency, place.queueId, 0)
         if (isTurn) watch.turnOffset = offset
         jobs.delete(offset)
@@ -185,7 +186,7 @@ export class Dependents {
         this.#report(watch, id, error)
         if (hasEnded(status)) {
           close(id)
-          if (status?.state !== 'completed' && !runsAfterFailure) decide(`its dependency ${id} did not complete`)
+          if (status?.state !== 'completed' && !runsAfterFailure) decide(failureReason(id, status))
           else if (open.size === 0) decide(undefined)
           return
         }
@@ -209,4 +210,12 @@ export class Dependents {
       queue.dependencyFailures.failed(error, this.#broker.runtime.clock.monotonic())
     } else if (failing.delete(subject) && failing.size === 0) queue.dependencyFailures.succeeded()
   }
+}
+
+function failureReason(id: string, status: JobStatus | undefined): string {
+  if (status?.state === 'expired')
+    return `the outcome of its dependency ${id} has expired; raise retention.ms of that queue's results topic`
+  // An id without an offset becomes unknown when its outcome expires.
+  const mayHaveExpired = status?.state === 'unknown' && parseJobId(id).offset === undefined
+  return `its dependency ${id} did not complete${mayHaveExpired ? ', or its outcome has expired' : ''}`
 }

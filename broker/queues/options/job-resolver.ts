@@ -18,8 +18,8 @@ import {
 } from '../results/job-queries.ts'
 import { type JobRequests, RESPONSE_BYTES, type WaitOptions } from '../results/job-requests.ts'
 import { hasEnded, type JobStatus, plainStatus, sizeOfStatus } from '../results/job-status.ts'
-import type { JobPosition } from './claim-table.ts'
-import { hasDiverged, orphanedDuplicates } from './lost-records.ts'
+import { hashOfToken, type JobPosition } from './claim-table.ts'
+import { hasDiverged, tokenHashesAt } from './lost-records.ts'
 import type { OptionDeps } from './option-services.ts'
 import { cancelToken, offsetFinder, unreadOffset } from './token-decisions.ts'
 import type { TokenSearch } from './token-search.ts'
@@ -35,6 +35,9 @@ const NEVER_ABORTED = new AbortController().signal
 const NOT_FOUND = 'it was not added, its transaction has not committed, or it and its outcome have been removed'
 const FIRST_LOST = 'it is a duplicate of a job that was lost in an unclean election'
 
+/** The states in which the queue may lack a job's token, because it has not admitted the job or has no outcome for it. */
+const TOKENLESS_STATES: readonly string[] = ['unknown', 'waiting', 'cancelled', 'expired', 'finished']
+
 type Selection = Pick<DescribeJobsRequest, 'offsets' | 'byId' | 'omitsResults'>
 
 /** A requested job. */
@@ -45,6 +48,9 @@ interface Target {
   /** The offsets at which other jobs were found. */
   readonly rejected: number[]
   duplicateOf?: JobPosition
+  /** The token that the queue has stored for a duplicate. Its `status` is that of the first job. */
+  duplicateToken?: string | undefined
+  firstTokenHash?: number | undefined
   isFirstChecked?: boolean
   status?: JobStatus | undefined
 }
@@ -116,8 +122,11 @@ export class JobResolver {
       }
       const status = await this.#jobs.cancel({ ...place, offsets: [offset] }, token)
       const { duplicateOf } = status
-      if (duplicateOf !== undefined)
+      if (duplicateOf !== undefined) {
+        const [first] = await this.describe(place, { offsets: [offset], omitsResults: true }, this.#waitOf(place, 0))
+        if (first?.state === 'unknown') throw missingResultError(id ?? request, first) as TidemarkError
         return statusOf({ ...target, duplicateOf }, await this.#cancelFirst({ ...request, ...duplicateOf, id: undefined }))
+      }
       if (status.state === 'cancelled') this.#onCancelled(place)
       return statusOf(target, status)
     }
@@ -203,7 +212,11 @@ export class JobResolver {
         target.rejected.push(status.offset)
         target.offset = undefined
       } else if (status.duplicateOf === undefined) continue
-      else target.duplicateOf = status.duplicateOf
+      else {
+        target.duplicateOf = status.duplicateOf
+        target.firstTokenHash = status.firstTokenHash
+        target.duplicateToken ??= status.token
+      }
       isSettled = false
     }
     return isSettled
@@ -220,15 +233,17 @@ export class JobResolver {
       const request = { topic: source.name, group: queueId.group, partition, offsets: some.map(offsetOf), omitsResults }
       const statuses = await this.#route({ ...request, maxWaitMs: 0, finishedOnly: false }, signal)
       const byOffset = new Map(statuses.map((status) => [status.offset, status]))
-      // A waiting request checks each duplicate at the start, and again before it reports the outcome.
-      const checked = some.filter((target) => !target.isFirstChecked || hasEnded(byOffset.get(offsetOf(target))))
-      const firsts = new Map(checked.map((target) => [target.offset as number, offsetOf(target)]))
-      const orphaned = await orphanedDuplicates(this.#broker, { source, queueId }, partition, firsts)
+      // A waiting request reads the record at the start, and again before it reports an outcome that has no token.
+      const checked = some.filter((target) => {
+        const status = byOffset.get(offsetOf(target))
+        return hasEnded(status) ? status?.tokenHash === undefined : !target.isFirstChecked
+      })
+      const inLog = await tokenHashesAt(this.#broker, { source, queueId: { ...queueId, partition } }, checked.map(offsetOf))
       for (const target of some) {
+        const status = byOffset.get(offsetOf(target))
+        const isLost = status !== undefined && !mayBeFirstJob(target, status, inLog.get(status.offset))
         target.isFirstChecked = true
-        target.status = orphaned.has(target.offset as number)
-          ? { ...plainStatus(0, 'unknown'), reason: FIRST_LOST }
-          : byOffset.get(offsetOf(target))
+        target.status = isLost ? { ...plainStatus(0, 'unknown'), reason: FIRST_LOST } : status
       }
     }
   }
@@ -279,15 +294,24 @@ export class JobResolver {
 function mayHaveToken({ state, token: stored, duplicateOf }: JobStatus, token: string, inLog: string | undefined): boolean {
   const known = stored ?? inLog
   if (known !== undefined) return known === token
-  return !isTimedToken(token) && duplicateOf === undefined && ['unknown', 'waiting', 'cancelled', 'expired', 'finished'].includes(state)
+  return !isTimedToken(token) && duplicateOf === undefined && TOKENLESS_STATES.includes(state)
+}
+
+/** Whether the job at the position of a duplicate's first job can still be that job. */
+function mayBeFirstJob({ firstTokenHash }: Target, { state, tokenHash }: JobStatus, inLog: number | undefined): boolean {
+  const known = inLog ?? tokenHash
+  return known === undefined ? TOKENLESS_STATES.includes(state) : known === firstTokenHash
 }
 
 function offsetOf({ offset, duplicateOf }: Target): number {
   return duplicateOf?.offset ?? (offset as number)
 }
 
-function statusOf({ id, offset = 0, duplicateOf }: Target, status: JobStatus): JobStatus {
-  return id === undefined && duplicateOf === undefined ? status : { ...status, id, offset, duplicateOf: status.duplicateOf ?? duplicateOf }
+function statusOf({ id, offset = 0, duplicateOf, duplicateToken }: Target, status: JobStatus): JobStatus {
+  const token = duplicateOf === undefined ? status.token : duplicateToken
+  if (id === undefined && duplicateOf === undefined && !token) return status
+  const tokenHash = id === undefined && token ? hashOfToken(token) : undefined
+  return { ...status, id, offset, tokenHash, duplicateOf: status.duplicateOf ?? duplicateOf }
 }
 
 function sortedSet(offsets: readonly number[]): number[] {

@@ -6,10 +6,11 @@ import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { readBaseOffset, readLeaderEpoch } from '../../../protocol/batch-header.ts'
 import { validJobHeaders } from '../../../protocol/job-headers.ts'
 import { readBatches } from '../../records/read-batches.ts'
-import type { QueueId, QueueProgress } from '../queue-state.ts'
+import type { QueueProgress } from '../queue-state.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
 import type { JobRequestsDeps } from '../results/job-requests.ts'
-import type { JobPosition } from './claim-table.ts'
+import { hashOfToken, type JobPosition } from './claim-table.ts'
+import { storedTokenOf } from './record-options.ts'
 import { rangeReaching, recordsAt } from './token-search.ts'
 
 /** Whether the partition has lost the record that the leader of `leaderEpoch` had at this position. */
@@ -33,23 +34,12 @@ export async function hasDiverged(broker: JobRequestsDeps, { source, queueId }: 
   return isRecordLost(broker, source, { partition, offset: progress.nextOffset - 1 }, progress.leaderEpoch)
 }
 
-/**
- * `firsts` maps the offsets of duplicates to those of their first jobs in `partition`. Returns the duplicates for which that offset now has
- * a record with another deduplication id.
- */
-export async function orphanedDuplicates(
-  broker: JobRequestsDeps,
-  place: QueuePlace,
-  partition: number,
-  firsts: ReadonlyMap<number, number>,
-): Promise<Set<number>> {
-  if (place.source.partitions[partition]?.leaderEpoch === 0) return new Set()
-  const idsAt = async (queueId: QueueId, offsets: Iterable<number>): Promise<Map<number, string>> => {
-    const ids = new Map<number, string>()
-    for await (const records of recordsAt(broker, { ...place, queueId }, [...offsets]))
-      for (const record of records) ids.set(record.offset, validJobHeaders(record.headers, place.source.name)?.dedupe?.toString('latin1') ?? '')
-    return ids
-  }
-  const [own, others] = await Promise.all([idsAt(place.queueId, firsts.keys()), idsAt({ ...place.queueId, partition }, firsts.values())])
-  return new Set(own.entries().flatMap(([offset, id]) => ((others.get(firsts.get(offset) as number) ?? id) === id ? [] : [offset])))
+/** The hashes of the tokens of the records at `offsets`. Omits deleted records, and reads none if the leader has never changed. */
+export async function tokenHashesAt(broker: JobRequestsDeps, place: QueuePlace, offsets: readonly number[]): Promise<Map<number, number>> {
+  const hashes = new Map<number, number>()
+  if (place.source.partitions[place.queueId.partition]?.leaderEpoch === 0) return hashes
+  for await (const records of recordsAt(broker, place, offsets))
+    for (const { offset, headers, timestampMs } of records)
+      hashes.set(offset, hashOfToken(storedTokenOf(validJobHeaders(headers, place.source.name), timestampMs)))
+  return hashes
 }

@@ -4,7 +4,7 @@ import { afterReject } from '../attempts.ts'
 import { Draft } from '../draft.ts'
 import { supersedeReturned } from '../policies/latest.ts'
 import type { Job, QueueRecord, QueueState } from '../queue-state.ts'
-import type { JobPosition } from './claim-table.ts'
+import type { FirstJob } from './claim-table.ts'
 import { expiryOf, isBlocked, type StoredOptions } from './option-state.ts'
 
 /** The maximum number of jobs in one decision. Each may be in another block, and all changed blocks must fit into one batch. */
@@ -15,7 +15,7 @@ export interface ScannedOptions extends Omit<StoredOptions, 'blockedSinceMs'> {
   readonly hasDependencies: boolean
   /** If set, the job is dead-lettered with this reason. */
   readonly problem?: string | undefined
-  readonly duplicateOf: JobPosition | undefined
+  readonly duplicateOf: FirstJob | undefined
 }
 
 /** Finishes a record that does not become a job, because it was cancelled in advance or is a duplicate. Returns false for any other. */
@@ -26,8 +26,10 @@ export function finishUnadmitted(draft: Draft, offset: number, options: ScannedO
   const outcome = { offset, attempts: 0, result: null, token: token || undefined }
   if (cancelledMs !== undefined) draft.addOutcome({ ...outcome, state: 'cancelled', finishedMs: cancelledMs, reason: '' })
   else if (duplicateOf === undefined) return false
-  else
-    draft.addOutcome({ ...outcome, state: 'duplicate', finishedMs: draft.nowMs, reason: `${duplicateOf.partition}-${duplicateOf.offset}` })
+  else {
+    const reason = `${duplicateOf.partition}-${duplicateOf.offset}-${duplicateOf.tokenHash}`
+    draft.addOutcome({ ...outcome, state: 'duplicate', finishedMs: draft.nowMs, reason })
+  }
   draft.totals[cancelledMs === undefined ? 'duplicates' : 'cancelled']++
   return true
 }
@@ -36,7 +38,7 @@ export function finishUnadmitted(draft: Draft, offset: number, options: ScannedO
 export function withOptions(draft: Draft, job: Job, scanned: ScannedOptions | undefined): Job {
   if (scanned === undefined) return job
   const { token, expiresMs, dropsOverdue, hasDependencies, problem } = scanned
-  // Any job with an id can become a dependency, so its outcome must be stored.
+  // Any job with a token can become a dependency, itself or through a duplicate, so its outcome must be stored.
   draft.keepsResults ||= token !== ''
   const admitted = { ...job, options: { token, expiresMs, dropsOverdue, blockedSinceMs: hasDependencies ? Math.max(1, draft.nowMs) : 0 } }
   return problem === undefined ? admitted : afterReject(admitted, draft.nowMs, problem)

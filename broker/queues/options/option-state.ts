@@ -8,7 +8,7 @@ export const OPTIONS_PARTITION = -2
 
 /** The options of a tracked job. An object is shared by all versions of its job until the options change, so it also identifies the job. */
 export interface StoredOptions {
-  /** The token in the job's id. Empty if it has no id. */
+  /** See `storedTokenOf`. */
   readonly token: string
   /** When the job is overdue unless it has started, in milliseconds since 1970. 0: never. */
   readonly expiresMs: number

@@ -1,7 +1,8 @@
 /** Reads the job options of a record that the partition leader scans. Pure. */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
-import { parseJobHeaders, tokenOf } from '../../../protocol/job-headers.ts'
+import { type JobHeaders, parseJobHeaders, tokenOf } from '../../../protocol/job-headers.ts'
 import { type JobRef, parseJobId, queueOfId } from '../../../protocol/job-ids.ts'
+import { murmur2 } from '../../../protocol/partitioner.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { claimOf } from './claim-table.ts'
 import type { ScannedOptions } from './option-decisions.ts'
@@ -20,20 +21,30 @@ export function optionsOf(
   try {
     const parsed = parseJobHeaders(headers, partition.topic)
     if (parsed === undefined) return undefined
-    const { token = '', dedupe, expiresMs = 0, after } = parsed
+    const { dedupe, expiresMs = 0, after } = parsed
+    const token = storedTokenOf(parsed, timestampMs)
     return {
       token,
       expiresMs,
       dropsOverdue: expiresMs > 0 && partition.config.overdueJobs === 'drop',
       hasDependencies: after.length > 0,
       duplicateOf: undefined,
-      claim: dedupe && claimOf(dedupe, offset, timestampMs),
+      claim: dedupe && claimOf(dedupe, offset, timestampMs, token),
       dependencyQueues: after.length > 0 ? queuesOf(after) : undefined,
     }
   } catch (error) {
     const [token, problem] = [tokenOf(headers, partition.topic) ?? '', (error as Error).message.toWellFormed()]
     return { token, expiresMs: 0, dropsOverdue: false, hasDependencies: false, duplicateOf: undefined, problem }
   }
+}
+
+/**
+ * The token that the queue stores for a job, or else empty. A job that has no id but can have duplicates gets a token from its record, by
+ * which they recognize it. Such a token is not valid in an id, and is shorter than a timed one.
+ */
+export function storedTokenOf(headers: JobHeaders | undefined, timestampMs: number): string {
+  const { token, dedupe } = headers ?? {}
+  return token ?? (dedupe === undefined ? '' : `x${(murmur2(dedupe) >>> 0).toString(36)}${timestampMs.toString(36).slice(-5)}`)
 }
 
 /** One of the jobs for each of their queues. */

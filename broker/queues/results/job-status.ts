@@ -23,7 +23,11 @@ export interface JobStatus {
   readonly id?: string | undefined
   /** The token that the queue has stored for the job. It is not sent to the caller. */
   readonly token?: string | undefined
+  /** The hash of the token at `offset`. Unlike the token, it is sent to other nodes. */
+  readonly tokenHash?: number | undefined
   readonly duplicateOf?: JobPosition | undefined
+  /** The hash of the first job's token. Set only in the status of a duplicate's own outcome. */
+  readonly firstTokenHash?: number | undefined
   readonly waitingFor?: readonly string[] | undefined
 }
 
@@ -67,8 +71,8 @@ export function lostStatus(offset: number): JobStatus {
 
 export function statusOfOutcome({ state, ...outcome }: JobOutcome): JobStatus {
   if (state === 'duplicate') {
-    const [partition = 0, offset = 0] = outcome.reason.split('-').map(Number)
-    return { ...outcome, state: 'finished', progress: '', duplicateOf: { partition, offset } }
+    const [partition = 0, offset = 0, firstTokenHash] = outcome.reason.split('-').map(Number)
+    return { ...outcome, state: 'finished', progress: '', duplicateOf: { partition, offset }, firstTokenHash }
   }
   return state === 'withdrawn' ? plainStatus(outcome.offset, 'finished') : { ...outcome, state, progress: '' }
 }

@@ -15,7 +15,7 @@ export interface JobOutcome {
   /** In milliseconds since 1970. 0 for a superseded job. */
   readonly finishedMs: number
   readonly result: Buffer | null
-  /** Why the job has no result. For a duplicate, `PARTITION-OFFSET` of the first job. */
+  /** Why the job has no result. For a duplicate, `PARTITION-OFFSET-TOKEN_HASH` of the first job. */
   readonly reason: string
   /** The token in the job's id. */
   readonly token?: string | undefined

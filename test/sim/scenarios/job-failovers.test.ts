@@ -6,6 +6,15 @@ import { openQueue } from '../pipelines/jobs/outcome.ts'
 import { type Jobs, PARTS, STATE, withJobs } from './job-fixture.ts'
 import { type Scenario, TOPIC } from './scenario.ts'
 
+/** Submits a job to partition 0, with `add` or as an ordinary record, and waits for its result. */
+async function complete(s: Scenario, jobs: Jobs, value: string, hasId: boolean, dedupe?: string): Promise<void> {
+  const { tm } = jobs.app
+  const record = { value, partition: 0, ...(dedupe && { headers: { 'tidemark-job-dedupe': dedupe } }) }
+  const job = await (hasId ? jobs.add(value, { partition: 0, dedupe }) : s.cluster.run(tm.producer().send(TOPIC, record)))
+  await s.until('the job has started', () => jobs.started.includes(value))
+  expect(await s.cluster.run(openQueue(tm, TOPIC).result(job))).toBe(value)
+}
+
 describe('an unclean election that loses a job', () => {
   const [P0, FIRST] = [{ partition: 0 }, { partition: 0, dedupe: 'd' }]
 
@@ -58,15 +67,36 @@ describe('an unclean election that loses a job', () => {
       }),
   )
 
-  it('does not give its duplicate the result of the job that reuses its offset', () =>
-    withLoss(async (_, jobs, lose) => {
-      await jobs.result(await jobs.add('lost', FIRST))
-      const duplicate = await jobs.add('duplicate', { ...FIRST, partition: 1 })
-      expect(await jobs.result(duplicate)).toBe('lost')
+  it.for([true, false].flatMap((hasId) => [[], [0], [1]].map((deleted) => ({ hasId, deleted }))))(
+    'does not give its duplicate the result of the job that reuses its offset (ids: $hasId, emptied partitions: $deleted)',
+    ({ hasId, deleted }) =>
+      withLoss(async (s, jobs, lose) => {
+        await complete(s, jobs, 'lost', hasId, 'd')
+        const duplicate = await jobs.add('duplicate', { ...FIRST, partition: 1 })
+        expect(await jobs.result(duplicate)).toBe('lost')
+        await lose()
+        jobs.work()
+        await complete(s, jobs, 'other', hasId)
+        for (const partition of deleted) await s.cluster.run(s.admin.deleteRecords(TOPIC, partition, BigInt(2 - partition)))
+        expect(await jobs.result(duplicate)).toMatch(/^UNKNOWN_JOB: .* lost/)
+      }),
+  )
+
+  it('does not let its duplicate cancel the job that reuses its offset', () =>
+    withLoss(async (s, jobs, lose) => {
+      await jobs.add('lost', { ...FIRST, after: [await jobs.add('never runs', {}, PARTS)] })
+      await jobs.untilBlocked(1)
+      await jobs.add('duplicate', { ...FIRST, partition: 1 })
+      await jobs.result(await jobs.add('behind the duplicate', { partition: 1 }))
       await lose()
-      jobs.work()
-      await jobs.result(await jobs.add('other', P0))
-      expect(await jobs.result(duplicate)).toMatch(/^UNKNOWN_JOB: .* lost/)
+      const other = await jobs.add('other', P0)
+      const gate = Promise.withResolvers<void>()
+      jobs.work(TOPIC, () => gate.promise)
+      await s.until('the other job runs', () => jobs.started.includes('other'))
+      const cancelled = openQueue(jobs.app.tm, TOPIC).cancel({ partition: 1, offset: 0 })
+      expect(await s.cluster.run(cancelled.catch(({ code }) => code))).toBe('UNKNOWN_JOB')
+      gate.resolve()
+      expect(await jobs.result(other)).toBe('other')
     }))
 
   it('does not hide the job that reuses its offset while the queue has no workers', () =>
@@ -93,6 +123,22 @@ describe('an unclean election that loses a job', () => {
 })
 
 describe('a failover', () => {
+  it.for([true, false])('keeps the result of a duplicate after the records are deleted (the first job has an id: %s)', (hasId) =>
+    withJobs({ queues: { statePartitions: 7 } }, async (s, jobs) => {
+      await s.cluster.run(s.admin.growTopic(TOPIC, 5))
+      jobs.work()
+      await complete(s, jobs, 'first', hasId, 'd')
+      // With several duplicates, some have another coordinator than the first job.
+      const duplicates: string[] = []
+      for (const partition of [1, 2, 3, 4]) duplicates.push(await jobs.add('duplicate', { partition, dedupe: 'd' }))
+      for (const id of duplicates) await jobs.result(id)
+      for (const partition of [0, 1]) await s.cluster.run(s.admin.deleteRecords(TOPIC, partition, 1n))
+      s.cluster.leaderOf(TOPIC)?.kill()
+      await s.advance(6000)
+      for (const id of duplicates) expect(await jobs.result(id)).toBe('first')
+    }),
+  )
+
   it.for(['before', 'after'])('keeps a job behind the younger job of its key that has overtaken it (unblocked %s)', (when) =>
     withJobs({}, async (s, jobs) => {
       const gate = Promise.withResolvers<void>()

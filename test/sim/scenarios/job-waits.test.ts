@@ -118,6 +118,20 @@ it('a result is kept for a dependent job that is delayed beyond the retention, a
     expect(await jobs.result(part, PARTS)).toMatch(/^RESULT_EXPIRED/)
   }))
 
+it('a dependent job that is delivered later than the result is kept fails with that reason', () =>
+  withJobs(ONE_NODE, async (s, jobs) => {
+    const kill = jobs.work(PARTS)
+    const part = await jobs.add('part', {}, PARTS)
+    const id = await jobs.add('late', { after: [part], delay: '1h' })
+    await s.advance(3000)
+    kill()
+    await jobs.skip(72 * HOUR_MS)
+    await s.advance(10_000)
+    jobs.work()
+    expect(await jobs.result(id)).toContain(`the outcome of its dependency ${part} has expired`)
+    expect(jobs.started).toEqual(['part'])
+  }))
+
 describe.each([
   { total: 'compacted', configs: { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '300', 'min.cleanable.dirty.ratio': '0' } },
   { total: 'expired', configs: { 'retention.ms': '3s', 'segment.ms': '1s' } },

@@ -128,7 +128,11 @@ export interface JobStatus {
     | JobPosition
     | undefined;
   /** WAITING: the dependencies that have not finished, and those that the caller may not read. */
-  waitingFor: JobIds | undefined;
+  waitingFor:
+    | JobIds
+    | undefined;
+  /** Used between nodes, to distinguish the jobs that have had this offset. Absent for a job that was requested by its id. */
+  tokenHash?: number | undefined;
 }
 
 /** A job of the same queue. */
@@ -621,6 +625,7 @@ function createBaseJobStatus(): JobStatus {
     id: undefined,
     duplicateOf: undefined,
     waitingFor: undefined,
+    tokenHash: undefined,
   };
 }
 
@@ -658,6 +663,9 @@ export const JobStatus: MessageFns<JobStatus> = {
     }
     if (message.waitingFor !== undefined) {
       JobIds.encode(message.waitingFor, writer.uint32(90).fork()).join();
+    }
+    if (message.tokenHash !== undefined) {
+      writer.uint32(101).fixed32(message.tokenHash);
     }
     return writer;
   },
@@ -763,6 +771,14 @@ export const JobStatus: MessageFns<JobStatus> = {
             message.waitingFor = JobIds.decode(reader, reader.uint32());
             continue;
           }
+          case 12: {
+            if (tag !== 101) {
+              break;
+            }
+
+            message.tokenHash = reader.fixed32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -795,6 +811,7 @@ export const JobStatus: MessageFns<JobStatus> = {
     message.waitingFor = (object.waitingFor !== undefined && object.waitingFor !== null)
       ? JobIds.fromPartial(object.waitingFor)
       : undefined;
+    message.tokenHash = object.tokenHash ?? undefined;
     return message;
   },
 };

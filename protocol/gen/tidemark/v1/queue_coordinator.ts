@@ -4,7 +4,6 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
-import { JobPosition } from "./jobs.ts";
 import { QueueHold, QueueTotals } from "./queue_records.ts";
 import { JobOrder, QueueFilter, QueueWarning, Settlement } from "./queues.ts";
 
@@ -80,7 +79,14 @@ export interface ScannedOptions {
   hasDependencies: boolean;
   /** If set, the job is dead-lettered with this reason. */
   problem?: string | undefined;
-  duplicateOf: JobPosition | undefined;
+  duplicateOf: FirstJob | undefined;
+}
+
+/** The first job with a deduplication id. */
+export interface FirstJob {
+  partition: number;
+  offset: number;
+  tokenHash: number;
 }
 
 /** Records of one partition that have deduplication ids. Repeating the request has no further effect. */
@@ -109,6 +115,7 @@ export interface ClaimedId {
   index: number;
   partition: number;
   offset: number;
+  tokenHash: number;
 }
 
 /** The queue whose results are held. */
@@ -906,7 +913,7 @@ export const ScannedOptions: MessageFns<ScannedOptions> = {
       writer.uint32(50).string(message.problem);
     }
     if (message.duplicateOf !== undefined) {
-      JobPosition.encode(message.duplicateOf, writer.uint32(58).fork()).join();
+      FirstJob.encode(message.duplicateOf, writer.uint32(58).fork()).join();
     }
     return writer;
   },
@@ -977,7 +984,7 @@ export const ScannedOptions: MessageFns<ScannedOptions> = {
               break;
             }
 
-            message.duplicateOf = JobPosition.decode(reader, reader.uint32());
+            message.duplicateOf = FirstJob.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -1004,8 +1011,87 @@ export const ScannedOptions: MessageFns<ScannedOptions> = {
     message.hasDependencies = object.hasDependencies ?? false;
     message.problem = object.problem ?? undefined;
     message.duplicateOf = (object.duplicateOf !== undefined && object.duplicateOf !== null)
-      ? JobPosition.fromPartial(object.duplicateOf)
+      ? FirstJob.fromPartial(object.duplicateOf)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseFirstJob(): FirstJob {
+  return { partition: 0, offset: 0, tokenHash: 0 };
+}
+
+export const FirstJob: MessageFns<FirstJob> = {
+  encode(message: FirstJob, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partition !== 0) {
+      writer.uint32(8).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(16).uint64(message.offset);
+    }
+    if (message.tokenHash !== 0) {
+      writer.uint32(29).fixed32(message.tokenHash);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FirstJob {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFirstJob();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 29) {
+              break;
+            }
+
+            message.tokenHash = reader.fixed32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<FirstJob>, I>>(base?: I): FirstJob {
+    return FirstJob.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<FirstJob>, I>>(object: I): FirstJob {
+    const message = createBaseFirstJob();
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
+    message.tokenHash = object.tokenHash ?? 0;
     return message;
   },
 };
@@ -1213,7 +1299,7 @@ export const ClaimIdsResponse: MessageFns<ClaimIdsResponse> = {
 };
 
 function createBaseClaimedId(): ClaimedId {
-  return { index: 0, partition: 0, offset: 0 };
+  return { index: 0, partition: 0, offset: 0, tokenHash: 0 };
 }
 
 export const ClaimedId: MessageFns<ClaimedId> = {
@@ -1226,6 +1312,9 @@ export const ClaimedId: MessageFns<ClaimedId> = {
     }
     if (message.offset !== 0) {
       writer.uint32(24).uint64(message.offset);
+    }
+    if (message.tokenHash !== 0) {
+      writer.uint32(37).fixed32(message.tokenHash);
     }
     return writer;
   },
@@ -1267,6 +1356,14 @@ export const ClaimedId: MessageFns<ClaimedId> = {
             message.offset = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 37) {
+              break;
+            }
+
+            message.tokenHash = reader.fixed32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1287,6 +1384,7 @@ export const ClaimedId: MessageFns<ClaimedId> = {
     message.index = object.index ?? 0;
     message.partition = object.partition ?? 0;
     message.offset = object.offset ?? 0;
+    message.tokenHash = object.tokenHash ?? 0;
     return message;
   },
 };

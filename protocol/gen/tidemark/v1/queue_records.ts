@@ -37,7 +37,7 @@ export const QueueOutcomeState = {
   /** WITHDRAWN - Revokes the job's previous outcome, which belonged to a transaction that has aborted. */
   WITHDRAWN: 4,
   SUPERSEDED: 5,
-  /** DUPLICATE - The reason is `PARTITION-OFFSET` of the first job. */
+  /** DUPLICATE - The reason is `PARTITION-OFFSET-TOKEN_HASH` of the first job. */
   DUPLICATE: 6,
 } as const;
 
@@ -402,7 +402,10 @@ export interface QueueClaimsValue {
   leaderEpoch: number;
   /** When the last claim was added, in milliseconds since 1970. */
   claimedMs: number;
-  /** 32 bytes for each record: the first 16 bytes of the id's SHA-256 hash, then its offset and timestamp as little-endian doubles. */
+  /**
+   * 36 bytes for each record: the first 16 bytes of the id's SHA-256 hash, its offset and timestamp as doubles, and the 32-bit murmur2
+   * hash of its token. Numbers are little-endian.
+   */
   claims: Buffer;
 }
 
