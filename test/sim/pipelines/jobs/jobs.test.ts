@@ -13,6 +13,8 @@ const COUNTS_MIN: Counts = {
   'jobs failed by a dependency': 10,
   'jobs not written': 10,
   'jobs overdue': 5,
+  'pauses that used no attempt': 3,
+  'starts at the concurrency limit': 10,
 }
 
 it('random graphs of jobs agree with the model', async () => {

@@ -1,6 +1,6 @@
-/** Compares the outcome of the jobs workload with the promises of `docs/jobs.md`. */
+/** Compares the outcome of the jobs workload with the promises of `docs/jobs.md` and `docs/workers.md`. */
 import type { Verdict } from '../verdict.ts'
-import { type JobsOutcome, LEASE_MS, type Submission } from './outcome.ts'
+import { type JobsOutcome, LEASE_MS, PAUSE_MS, type Submission } from './outcome.ts'
 import type { JobsPlan, QueuePlan } from './plan.ts'
 
 /** How far the cluster time may differ from the true time while the network is slow. */
@@ -44,6 +44,8 @@ export class JobsModel {
       const jobs = this.#jobs.filter(({ plan, record }) => plan.topic === queue.topic && record !== undefined)
       for (const a of jobs) for (const b of jobs) this.#checkPair(queue, a, b)
       this.#checkTotals(queue, jobs)
+      this.#checkConcurrency(queue, jobs)
+      this.#checkPauses(jobs)
     }
   }
 
@@ -86,9 +88,10 @@ export class JobsModel {
         'cancelled',
       )
     if (reason.includes('rejected as planned')) return given(plan.handler === 'rejects' && runs.length > 0, 'rejected')
-    if (runs.length > 0) return undefined
-    if (reason.startsWith('overdue'))
+    // A rate-limited run uses no attempt, so its job can still become overdue.
+    if (reason.startsWith('overdue') && runs.every(({ isRateLimited }) => isRateLimited))
       return given(Math.min(finishedAt, job.awaited?.atMs ?? finishedAt) >= job.expiresAtMs - CLOCK_ERROR_MS, 'overdue')
+    if (runs.length > 0) return undefined
     const named = after.find(({ id }) => reason.includes(`${id} `))
     if (named === undefined) return undefined
     if (reason.includes('cycle')) return given(this.#leadsTo(named, job), 'failed in a cycle')
@@ -130,6 +133,30 @@ export class JobsModel {
         this.#check(one === other || one.endMs <= other.startMs || other.endMs <= one.startMs, 'key-overlap', a, b)
         this.#check(!mustPrecede || one.startMs <= other.startMs, 'key-order', a, b)
       }
+  }
+
+  #checkConcurrency({ concurrency }: QueuePlan, jobs: readonly Submission[]): void {
+    if (concurrency === undefined) return
+    for (const { startMs } of jobs.flatMap(({ runs }) => runs)) {
+      const running = jobs.filter(({ runs }) => runs.some((run) => run.startMs <= startMs && startMs < run.endMs))
+      this.#check(running.length <= concurrency, 'concurrency-exceeded', ...running)
+      if (running.length === concurrency) this.#verdict.count('starts at the concurrency limit')
+    }
+  }
+
+  #checkPauses(jobs: readonly Submission[]): void {
+    const startsMs = jobs.flatMap(({ runs }) => runs.map(({ startMs }) => startMs)).sort((a, b) => a - b)
+    for (const job of jobs) {
+      const [limited, next] = job.runs
+      // If a fault loses the settlement, the lease expires instead, which uses an attempt.
+      if (!limited?.isRateLimited || next?.attempt !== limited.attempt) continue
+      this.#check(next.startMs >= limited.endMs + PAUSE_MS - CLOCK_ERROR_MS, 'pause-too-short', job)
+      // The pause begins at an unknown time between the two runs, and applies to the whole queue.
+      const between = startsMs.filter((ms) => ms > limited.endMs && ms <= next.startMs)
+      const longestGapMs = Math.max(...between.map((ms, at) => ms - (between[at - 1] ?? limited.endMs)))
+      this.#check(longestGapMs >= PAUSE_MS - LEASE_MS, 'started-during-pause', job)
+      this.#verdict.count('pauses that used no attempt')
+    }
   }
 
   #checkTotals({ topic, dropsOverdue }: QueuePlan, jobs: readonly Submission[]): void {

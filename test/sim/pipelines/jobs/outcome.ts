@@ -32,6 +32,7 @@ export interface Run {
   /** The results or the error code from `resultsOf`, by topic. */
   readonly inputs: Map<string, string>
   result?: string
+  isRateLimited?: true
 }
 
 export interface JobsOutcome {
@@ -41,6 +42,9 @@ export interface JobsOutcome {
 }
 
 export const LEASE_MS = 2000
+
+/** The pause of `RateLimited`. It exceeds the time for which other workers can start the jobs that they have prefetched. */
+export const PAUSE_MS = 2 * LEASE_MS
 
 export function textTopic(name: string) {
   return topic(name, { key: 'string', value: 'string' })

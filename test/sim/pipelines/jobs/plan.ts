@@ -7,6 +7,8 @@ export interface QueuePlan {
   readonly ordering: 'none' | 'key'
   readonly windowMs: number
   readonly dropsOverdue: boolean
+  /** The workers' `limits.concurrency`. */
+  readonly concurrency: number | undefined
   /** When its workers start. */
   readonly startMs: number
 }
@@ -22,6 +24,8 @@ export interface JobPlan {
   readonly after: readonly number[]
   readonly ifDependencyFails: 'fail' | 'run'
   readonly handler: 'completes' | 'retries once' | 'rejects'
+  /** Whether its first run throws `RateLimited`. */
+  readonly isRateLimited: boolean
   readonly runMs: number
   readonly cancelAfterMs: number | undefined
 }
@@ -54,11 +58,18 @@ const STEP_COUNT = 70
 
 export function jobsPlanOf(seed: number): JobsPlan {
   const chance = streamOf(seed, 'jobs')
+  const limits = streamOf(seed, 'limits')
   const some = <Item>(max: number, itemAt: (at: number) => Item): Item[] =>
     Array.from({ length: 1 + Math.floor(chance() * max) }, (_, at) => itemAt(at))
-  const queues = Array.from({ length: pick(chance, [1, 2, 2, 3]) }, (_, at) => queueOf(chance, `jobs${at}`))
+  const queues = Array.from({ length: pick(chance, [1, 2, 2, 3]) }, (_, at) => ({
+    ...queueOf(chance, `jobs${at}`),
+    concurrency: pick(limits, [undefined, undefined, 2, 3]),
+  }))
   let jobCount = 0
-  const job = (mayDelay: boolean): JobPlan => jobOf(chance, jobCount++, pick(chance, queues).topic, mayDelay)
+  const job = (mayDelay: boolean): JobPlan => ({
+    ...jobOf(chance, jobCount++, pick(chance, queues).topic, mayDelay),
+    isRateLimited: limits() < 0.03,
+  })
   const transaction = (): TransactionPlan => ({
     jobs: some(6, () => job(false)),
     openMs: pick(chance, [0, 0, 100, 1000]),
@@ -74,8 +85,8 @@ export function jobsPlanOf(seed: number): JobsPlan {
   })
   const unfinished = pick(chance, [3, 6, 12, 1000])
   const workers = pick(chance, ['plain', 'plain', 'batches', 'priorities', 'weights'] as const)
-  const { ordering, startMs } = queues[0] as QueuePlan
-  const shared = (workers === 'priorities' || workers === 'weights') && { ordering, startMs }
+  const { ordering, startMs, concurrency } = queues[0] as QueuePlan
+  const shared = (workers === 'priorities' || workers === 'weights') && { ordering, startMs, concurrency }
   return {
     unfinished,
     workers,
@@ -85,7 +96,7 @@ export function jobsPlanOf(seed: number): JobsPlan {
   }
 }
 
-function queueOf(chance: Chance, topic: string): QueuePlan {
+function queueOf(chance: Chance, topic: string): Omit<QueuePlan, 'concurrency'> {
   return {
     topic,
     partitions: pick(chance, [1, 2]),
@@ -96,7 +107,7 @@ function queueOf(chance: Chance, topic: string): QueuePlan {
   }
 }
 
-function jobOf(chance: Chance, number: number, topic: string, mayDelay: boolean): JobPlan {
+function jobOf(chance: Chance, number: number, topic: string, mayDelay: boolean): Omit<JobPlan, 'isRateLimited'> {
   const maybe = <Value>(share: number, value: Value): Value | undefined => (chance() < share ? value : undefined)
   const upTo = (max: number): number => Math.floor(between(chance, 0, max))
   const delayMs = maybe(mayDelay ? 0.25 : 0, 1 + upTo(3000))

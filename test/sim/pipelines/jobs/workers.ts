@@ -1,11 +1,11 @@
 /** The worker processes of the jobs workload. They record each run of a job. */
-import { Reject, type RunningJob } from '../../../../client/index.ts'
+import { RateLimited, Reject, type RunningJob } from '../../../../client/index.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { sleep, untilAborted } from '../../../../protocol/retry.ts'
 import type { SimClient, SimCluster } from '../../cluster.ts'
 import type { SimProcess } from '../../process.ts'
 import { reasonOf } from '../../trace.ts'
-import { type JobsOutcome, LEASE_MS, openQueue, type Run, type Submission } from './outcome.ts'
+import { type JobsOutcome, LEASE_MS, openQueue, PAUSE_MS, type Run, type Submission } from './outcome.ts'
 import type { JobsPlan } from './plan.ts'
 
 type TextJob = RunningJob<string, string>
@@ -47,8 +47,8 @@ export class Workers {
     const { queues, workers } = this.#plan
     const all = queues.map(({ topic }) => openQueue(client.tm, topic))
     const weights = workers === 'weights' && { weights: queues.map((_, at) => at + 1) }
-    for (const [at, { topic, ordering, startMs }] of queues.entries()) {
-      const [queue, options] = [openQueue(client.tm, topic), { ...OPTIONS, ordering }]
+    for (const [at, { topic, ordering, startMs, concurrency }] of queues.entries()) {
+      const [queue, options] = [openQueue(client.tm, topic), { ...OPTIONS, ordering, ...(concurrency && { limits: { concurrency } }) }]
       if (workers === 'plain') startAt(startMs, () => queue.work(handler, options))
       else if (workers === 'batches')
         startAt(startMs, () =>
@@ -78,6 +78,10 @@ export class Workers {
       for (const topic of new Set(after.map((dependency) => dependency.plan.topic)))
         run.inputs.set(topic, await untilAborted(job.resultsOf(openQueue(tm, topic)).then(String, finalCodeOf), signal))
       await sleep(plan.runMs, process.timers, signal)
+      if (plan.isRateLimited && number === 1) {
+        run.isRateLimited = true
+        throw new RateLimited(PAUSE_MS)
+      }
       if (plan.handler === 'rejects') throw new Reject('rejected as planned')
       if (plan.handler === 'retries once' && number === 1) throw new Error('failed as planned')
       return (run.result = `${name}#${number}`)
