@@ -1,8 +1,9 @@
 /** Adding jobs over HTTP, and naming them by their ids. */
 import { describe, expect, it } from 'vitest'
 import { formatJobId, parseJobId, timeOfToken } from '../../../protocol/job-ids.ts'
+import { Bucket } from '../archive/archive-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
-import { endOffsetOf, newQueue, shareCluster, startWorker, times } from './job-support.ts'
+import { endOffsetOf, newQueue, shareCluster, startWorker, textQueue, times } from './job-support.ts'
 
 interface Reply {
   readonly status: number
@@ -111,6 +112,45 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await get('status?id=17')).toMatchObject(refusal(400, 'not a job id'))
     expect(await get(`status?id=${unknown}&offset=1`)).toMatchObject(refusal(400, 'either id'))
     expect(await httpQueue(shared(), 'other').post('cancel', { id: unknown })).toMatchObject(refusal(400, 'belongs to topic invalid'))
+  })
+
+  it('keeps ids and deduplication when partitions are added', async () => {
+    const queue = await newQueue(shared(), 'grown')
+    const { addAll, get } = httpQueue(shared(), 'grown')
+    const jobs = times(8, (at) => ({ value: at, key: `${at}`, dedupe: `${at}`, ...(at % 2 === 1 && { delay: 200 }) }))
+    const before = await addAll(jobs)
+    await shared().tm.admin.growTopic('grown', 3)
+    const after = await addAll([{ value: 8, partition: 2, after: before }, ...jobs])
+    expect(after.slice(1).some((id) => parseJobId(id).partition > 0)).toBe(true)
+    const { started } = startWorker(queue)
+    const results = await Promise.all([...before, ...after].map((id) => queue.result(id, { onWarning() {} })))
+    expect(results).toEqual([...times(9, String), ...times(8, String)])
+    expect(started.toSorted()).toEqual(times(9, String))
+    expect(await get(`status?id=${after[0]}`)).toMatchObject({ state: 'completed' })
+  })
+
+  it('keeps ids, dependencies and deduplication across a restore, and refuses the id of a lost job', async () => {
+    const options = new Bucket().options()
+    const original = await deploy(options)
+    await newQueue(original, 'restored')
+    const before = httpQueue(original, 'restored')
+    const first = await before.add({ value: 1, dedupe: 'x' })
+    const dependent = await before.add({ value: 2, after: [first.id] })
+    const { takenAt } = await original.admin.admin.archive.createPoint()
+    const lost = await before.add({ value: 3 })
+    await Promise.all([original.tm.close(), original.admin.close()])
+    await Promise.all(original.nodes.map((node) => node.discard()))
+
+    const cluster = await deploy(options)
+    await cluster.admin.admin.archive.restoreCluster({ until: takenAt })
+    const { add, get } = httpQueue(cluster, 'restored')
+    const duplicate = await add({ value: 4, dedupe: 'x' })
+    const queue = textQueue(cluster.tm, 'restored')
+    const { started } = startWorker(queue)
+    expect(await Promise.all([first, dependent, duplicate].map(({ id }) => queue.result(id, { onWarning() {} })))).toEqual(['1', '2', '1'])
+    expect(started).toEqual(['1', '2'])
+    for (const reply of [await get(`status?id=${lost.id}`), await add({ value: 5, after: [lost.id] })])
+      expect(reply).toMatchObject({ status: 404, code: 'UNKNOWN_JOB' })
   })
 
   it('returns the ids of the written jobs if one partition is full', async () => {
