@@ -43,8 +43,13 @@ export async function currentQueueOf(call: Call, name?: string): Promise<TopicMe
 }
 
 /** Call this before reporting that a queue does not exist, because frameworks then stop or create it. */
-export function syncMetadata({ broker: { router, catchUp }, context }: Call): Promise<void> {
-  return router.retry(context, router.failoverMs, () => catchUp.requireSync())
+export function syncMetadata(call: Call): Promise<void> {
+  return retried(call, () => call.broker.catchUp.requireSync())
+}
+
+/** Repeats an idempotent operation for the duration of a failover, because the retries of an SDK last less than a second. */
+export function retried<Result>({ broker: { router }, context }: Call, operation: () => Promise<Result>): Promise<Result> {
+  return router.retry(context, router.failoverMs, operation)
 }
 
 export function isQueue(topic: TopicMetadata | undefined): boolean {

@@ -5,7 +5,6 @@ import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
 import { parseTopicConfig, type TopicConfig } from '../../../protocol/topic-config.ts'
 import { audited } from '../../access/audit/audited.ts'
-import type { RequestContext } from '../../access/request-context.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
 import { COMPLETE_PURGE } from '../../queues/audit-changes.ts'
 import { ensureQueue } from '../../queues/operations/ensure-queue.ts'
@@ -14,7 +13,7 @@ import { purgeCompletely } from '../../schedules/operations/complete-purge.ts'
 import { alterConfigs } from '../../topics/operations/configs.ts'
 import { createTopics, deleteTopicsById } from '../../topics/operations/topics.ts'
 import { queueUrl } from './addresses.ts'
-import { type Action, type Call, currentQueueOf, isQueue, notAQueue, originOf, queueOf, regionOf, syncMetadata } from './call.ts'
+import { type Action, type Call, currentQueueOf, isQueue, notAQueue, originOf, queueOf, regionOf, retried, syncMetadata } from './call.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'
 import { missing } from './fields.ts'
 import { initialSettings, readAttribute, settingsOf, type Texts, tagSettings, tagsOf } from './queue-attributes.ts'
@@ -30,10 +29,8 @@ export const createQueue: Action = {
     const initial = initialSettings(isFifo, broker.runtime.clock.now())
     const configs = { ...initial, ...(await requestedSettings(call, parseTopicConfig(initial))), ...(tags.size > 0 && tagSettings(tags)) }
     checkAllNodesSupport(broker.view.image, 'sqs')
-    const { topics } = await createTopics(withElectionWait(call), broker, {
-      topics: [{ name, partitions: 1, configs }],
-      validateOnly: false,
-    })
+    const request = { topics: [{ name, partitions: 1, configs }], validateOnly: false }
+    const { topics } = await retried(call, () => createTopics(call.context, broker, request))
     const error = topics[0]?.error
     if (error?.code === 'INVALID_TOPIC_NAME') throw new SqsError('QueueNameExists', error.message)
     if (error?.code === 'TOPIC_ALREADY_EXISTS') await checkSameQueue(call, name, parseTopicConfig(configs))
@@ -83,8 +80,9 @@ export const purgeQueue: Action = {
 export const deleteQueue: Action = {
   parameters: ['QueueUrl'],
   async run(call) {
-    const [result] = await deleteTopicsById(withElectionWait(call), call.broker, [(await currentQueueOf(call)).topicId])
-    if (result?.error !== undefined) throw result.error
+    const { topicId } = await currentQueueOf(call)
+    const [result] = await retried(call, () => deleteTopicsById(call.context, call.broker, [topicId]))
+    if (result?.error !== undefined && result.error.code !== 'UNKNOWN_TOPIC_ID') throw result.error
     return {}
   },
 }
@@ -130,13 +128,9 @@ async function alter(call: Call, settingsFor: (queue: TopicMetadata) => Texts | 
   const [result] = await withCurrentImage(call.broker, [call], async (_, { version: asOfVersion }) => {
     const queue = await queueOf(call)
     const change = { resource: { scope: 'topic', name: queue.name }, set: await settingsFor(queue), reset: [] } as const
-    return (await alterConfigs(withElectionWait(call), call.broker, { resources: [change], validateOnly: false, asOfVersion })).resources
+    const request = { resources: [change], validateOnly: false, asOfVersion }
+    return (await retried(call, () => alterConfigs(call.context, call.broker, request))).resources
   })
   if (result?.error !== undefined) throw result.error
   return {}
-}
-
-/** A context that waits for a controller election, because the retries of an SDK last less than a second. */
-function withElectionWait({ context, broker }: Call): RequestContext {
-  return { ...context, electionWaitMs: broker.router.failoverMs }
 }

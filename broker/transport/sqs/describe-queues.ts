@@ -7,7 +7,7 @@ import { ensureQueue } from '../../queues/operations/ensure-queue.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import { countDelayedRecords } from '../../schedules/operations/delayed-admin.ts'
 import { queueArn, queueUrl } from './addresses.ts'
-import { type Action, type Call, currentQueueOf, isQueue, originOf, regionOf, syncMetadata } from './call.ts'
+import { type Action, type Call, currentQueueOf, isQueue, originOf, regionOf, retried, syncMetadata } from './call.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'
 import { ATTRIBUTE_NAMES, readAttribute, tagsOf } from './queue-attributes.ts'
 
@@ -64,8 +64,7 @@ export const getQueueAttributes: Action = {
     if (unknown !== undefined) throw new SqsError('InvalidAttributeName', `a queue has no attribute ${quoted(unknown)}`)
     const names = READABLE.filter((name) => requested.includes('All') || requested.includes(name))
     const region = regionOf(call)
-    const { router } = call.broker
-    const counts = await router.retry(call.context, router.failoverMs, () => countsOf(call, queue.name, names))
+    const counts = await retried(call, () => countsOf(call, queue.name, names))
     const textOf = (name: string): string | undefined =>
       name === 'QueueArn' ? queueArn(region, queue.name) : (counts.get(name)?.toString() ?? readAttribute(name, queue.config, region))
     const attributes = names.map((name) => [name, textOf(name)]).filter(([, text]) => text !== undefined)
