@@ -1,5 +1,12 @@
 /** Derives abort signals from parent signals without leaking listeners. */
 
+let sharedReason: unknown
+
+/** An `AbortError` for signals that abort at the end of every request. `abort()` without a reason captures a stack trace each time. */
+export function routineAbort(): unknown {
+  return (sharedReason ??= AbortSignal.abort().reason)
+}
+
 export interface LinkedAbort {
   readonly signal: AbortSignal
   readonly abort: (reason?: unknown) => void

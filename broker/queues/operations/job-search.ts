@@ -8,6 +8,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { memoryOf } from '../../../protocol/record-scanner.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
+import { routineAbort } from '../../../runtime/abort.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { DeliveredJob, JobResponse } from '../job-request.ts'
@@ -118,7 +119,7 @@ export class JobSearch {
   /** Ends the search. Jobs that arrive afterwards are released. */
   end(): void {
     this.#holdTimer?.cancel()
-    this.#over.abort()
+    this.#over.abort(routineAbort())
     this.#ended.resolve()
   }
 

@@ -2,6 +2,7 @@
 import type http from 'node:http'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { routineAbort } from '../../../runtime/abort.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
@@ -95,7 +96,7 @@ export function contextOf({ response, listenerIndex, peer }: Exchange, broker: B
 export function signalOf(response: http.ServerResponse): AbortSignal {
   const abort = new AbortController()
   if (response.closed) abort.abort()
-  else response.once('close', () => abort.abort())
+  else response.once('close', () => abort.abort(routineAbort()))
   return abort.signal
 }
 

@@ -15,6 +15,9 @@ import { errorBody } from './status.ts'
 /** Names that cannot be registered in public DNS. */
 const PRIVATE_NAMES = /^[^.]+$|\.(localhost|internal|local)$/
 
+/** An IPv4 address or a name without dots, which needs no URL parser. */
+const PLAIN_PRIVATE_HOST = /^(\d+\.\d+\.\d+\.\d+|[\w-]+)(:\d+)?$/
+
 /** A path that is forwarded to another node, except that node's monitoring endpoints, which accept any host name. */
 const FORWARDED_PATH = /^\/nodes\/(?!\d+\/(livez|readyz|healthz|metrics)$)/
 
@@ -72,7 +75,7 @@ function replyForbidden(exchange: Exchange, problem: string): void {
 
 /** Whether the request cannot be the result of DNS rebinding. With TLS, the node's certificate would not match the attacker's host name. */
 export function isHostTrusted({ headers: { host }, socket }: http.IncomingMessage, broker: Broker): boolean {
-  return host === undefined || 'encrypted' in socket || isOwnName(hostnameOf(host), broker)
+  return host === undefined || 'encrypted' in socket || PLAIN_PRIVATE_HOST.test(host) || isOwnName(hostnameOf(host), broker)
 }
 
 export function unknownHostProblem({ headers: { host } }: http.IncomingMessage): string {
