@@ -1,7 +1,8 @@
-/** Job ids, job options and access keys fail clearly while a cluster has a node of an earlier version. */
+/** Job ids, job options, SQS queues and access keys fail clearly while a cluster has a node of an earlier version. */
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { usePlace } from '../faults/support.ts'
+import { errorOf, sqsAt } from '../support/sqs.ts'
 import { extractVersion } from './history.ts'
 
 const place = usePlace()
@@ -13,6 +14,8 @@ it('adds no job, cancels no other job and stores no setting or access key throug
   await old.start()
   const current = await place.node(join(directory, 'current'), ['--node-id', '2', '--set', `join=${old.address}`, '--set', 'roles=broker'])
   await current.start()
+  const refusal = await errorOf(sqsAt(`http://${current.address}`).createQueue({ QueueName: 'sqs' }))
+  expect(refusal).toMatch(/UnsupportedOperation.*upgrade or remove node 1/)
   for (const [topic, node] of Object.entries({ old, current })) {
     const tm = await place.connect(node.address)
     await tm.admin.createTopic(topic, { partitions: 1, replicas: 1 })

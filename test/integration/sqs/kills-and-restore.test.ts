@@ -3,10 +3,10 @@ import { pathToFileURL } from 'node:url'
 import { expect, it } from 'vitest'
 import { usePlace } from '../../faults/support.ts'
 import { outOfSync } from '../../promises/stored-nodes.ts'
+import { FIFO, redriveTo, sqsAt, TestQueue } from '../../support/sqs.ts'
 import { times } from '../jobs/job-support.ts'
 import { type SecuredProcesses, startSecuredProcesses } from '../secured-processes.ts'
 import { eventually } from '../topologies.ts'
-import { FIFO, redriveTo, sqsAt, TestQueue } from './sqs-support.ts'
 
 const [GROUPS, PER_GROUP] = [4, 10]
 const place = usePlace()

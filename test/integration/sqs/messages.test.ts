@@ -1,9 +1,10 @@
 /** Sending, receiving and settling messages. */
 import { hash } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
+import { bodiesOf, errorOf, FIFO, redriveTo } from '../../support/sqs.ts'
 import { times } from '../jobs/job-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
-import { bodiesOf, errorOf, FIFO, redriveTo, shareSqs } from './sqs-support.ts'
+import { shareSqs } from './sqs-support.ts'
 
 const MIB = 1024 * 1024
 const text = (StringValue: string, DataType = 'String') => ({ DataType, StringValue })

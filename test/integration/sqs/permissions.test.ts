@@ -5,8 +5,9 @@ import { connect } from 'node:net'
 import type { SQS } from '@aws-sdk/client-sqs'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { type RequiredPermission, SQS_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
+import { errorOf, redriveTo, TestQueue } from '../../support/sqs.ts'
 import { OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
-import { errorOf, redriveTo, shareSqs, sqsOf, TestQueue } from './sqs-support.ts'
+import { shareSqs, sqsOf } from './sqs-support.ts'
 
 describe(SECURED_CLUSTER.name, () => {
   const shared = shareSqs(SECURED_CLUSTER.deploy)

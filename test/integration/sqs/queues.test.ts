@@ -2,10 +2,11 @@
 import { Kafka, logLevel, Partitioners } from 'kafkajs'
 import { describe, expect, it } from 'vitest'
 import { topic } from '../../../client/index.ts'
+import { bodiesOf, errorOf, FIFO, redriveTo, TestQueue } from '../../support/sqs.ts'
 import { ADMIN } from '../auth/auth-support.ts'
 import { failureOf, queueSettings, times } from '../jobs/job-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
-import { bodiesOf, errorOf, FIFO, redriveTo, shareSqs, sqsOf, TestQueue } from './sqs-support.ts'
+import { shareSqs, sqsOf } from './sqs-support.ts'
 
 const NO_QUEUE = /^AWS.SimpleQueueService.NonExistentQueue/
 
