@@ -4,11 +4,14 @@
  *
  * Invariants at the end of the run:
  * - Every job is counted exactly once, as completed, dead-lettered, purged, expired or compacted.
- * - If a job was neither processed nor dead-lettered, it was purged or its record was deleted. With `retention.hold.unfinished`, there is
- *   no such job.
+ * - If a job was neither processed nor dead-lettered, it was purged, it exceeded `jobs.retention.ms`, or its record was deleted. With
+ *   `retention.hold.unfinished`, there is no such job.
  * - A job is dead-lettered only if it failed or crashed its worker itself.
  * - With key ordering, the jobs of a key succeed in offset order.
  */
+// Preloaded for the complete purge, because loading a module takes real time.
+import '../../broker/schedules/operations/complete-purge.ts'
+import '../../broker/schedules/schedules.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
 import type { Job } from '../../client/queue/types.ts'
@@ -36,6 +39,8 @@ const VARIANTS = {
   compaction: { 'cleanup.policy': 'compact', 'min.cleanable.dirty.ratio': '0' },
   hold: { 'retention.ms': '1s', 'retention.hold.unfinished': 'true' },
   purge: {},
+  'job retention': { 'jobs.retention.ms': '1s', 'jobs.late.settlement': 'true' },
+  'complete purge': { 'jobs.late.settlement': 'true' },
 } as const
 
 type Variant = keyof typeof VARIANTS
@@ -59,7 +64,7 @@ export class JobAccounting {
     const number = Math.floor(cluster.seed / 8)
     this.#cluster = cluster
     this.#chance = streamOf(cluster.seed, 'accounting')
-    this.#variant = Object.keys(VARIANTS)[number % 4] as Variant
+    this.#variant = Object.keys(VARIANTS)[number % 8 < 6 ? number % 8 : number % 4] as Variant
     this.#ordering = number % 3 === 2 ? 'none' : 'key'
     this.#client = cluster.openClient('dispatcher')
   }
@@ -77,6 +82,7 @@ export class JobAccounting {
     this.#produce()
     this.#attempt(between(this.#chance, 200, 2000), () => admin.growTopic(QUEUE.topic, 2))
     if (this.#variant === 'purge') this.#attempt(between(this.#chance, 1000, 3000), () => admin.queues.purge(QUEUE))
+    if (this.#variant === 'complete purge') this.#attempt(between(this.#chance, 1000, 3000), () => admin.queues.purgeCompletely(QUEUE))
   }
 
   stop(): void {
@@ -125,11 +131,11 @@ export class JobAccounting {
     must(completed + deadLettered + purged + expired + compacted === endOffset, `has ${endOffset} jobs`)
     must(completed <= processed.length, `has ${processed.length} processed jobs`)
     must(deadLettered <= lettered.length, `has ${lettered.length} dead letters`)
-    must(expired === 0 || this.#variant === 'retention', 'has expired jobs')
+    must(expired === 0 || this.#variant.endsWith('retention'), 'has expired jobs')
     must(compacted === 0 || this.#variant === 'compaction', 'has compacted jobs')
-    must(purged === 0 || this.#variant === 'purge', 'has purged jobs')
+    must(purged === 0 || this.#variant.endsWith('purge'), 'has purged jobs')
     for (const offset of lettered) must(letters.get(`${partition}@${offset}`) !== 'sound', `has a dead letter for the sound job ${offset}`)
-    if (this.#variant === 'purge') return
+    if (this.#variant.endsWith('purge') || this.#variant === 'job retention') return
     // A skipped job may still be in the log only if a later record has the same key. Replicas compact at different times, so the current
     // leader may still have a record that an earlier leader had removed.
     const records = await this.#read(QUEUE.topic, partition)
@@ -179,7 +185,8 @@ export class JobAccounting {
   #succeeded({ partition, offset, key }: Job<Buffer, Buffer>): void {
     const orderingKey = `${partition} ${String(key)}`
     const newest = this.#newest.get(orderingKey) ?? -1
-    if (this.#ordering === 'key' && offset < newest)
+    // The handler of a purged job keeps running, and no longer blocks its key.
+    if (this.#ordering === 'key' && offset < newest && this.#variant !== 'complete purge')
       this.#cluster.oracles.broke(`accounting: ${orderingKey}: job ${offset} follows job ${newest}`)
     this.#newest.set(orderingKey, Number(offset))
     this.#processed.add(`${partition}@${offset}`)

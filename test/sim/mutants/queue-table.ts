@@ -156,4 +156,28 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     replace: 'pause: undefined',
     tests: ['test/sim/scenarios/worker-limits.test.ts'],
   },
+  {
+    id: 'Q50',
+    what: 'a late extension exceeds the limit of its key',
+    file: 'broker/queues/late-settlements.ts',
+    find: 'return isAllowed',
+    replace: 'return true',
+    tests: ['test/broker/queues/lease-rules.test.ts'],
+  },
+  {
+    id: 'Q51',
+    what: 'the last lease holder is lost in a failover',
+    file: 'broker/queues/queue-records.ts',
+    find: "if (job.worker !== '' &&",
+    replace: "if (job.state === 'leased' &&",
+    tests: ['test/sim/scenarios/lease-rules.test.ts'],
+  },
+  {
+    id: 'Q52',
+    what: 'a job that is leased at every retention check outlives jobs.retention.ms',
+    file: 'broker/queues/decide-round.ts',
+    find: 'context.cutoffOffset ?? 0',
+    replace: '0',
+    tests: ['test/sim/scenarios/lease-rules.test.ts'],
+  },
 ]
