@@ -87,7 +87,8 @@ export function codecOf({ parent, name }: Call): Codec {
   return codec
 }
 
-const METHODS_MAX = 128
+/** The number of methods that one selector byte can address. */
+const METHODS_MAX = 256
 
 /** Splits a fuzz input: the first byte selects the method, and the rest is the message. */
 export function callOf(input: Buffer, calls: readonly Call[]): { readonly method: Call; readonly message: Buffer } {

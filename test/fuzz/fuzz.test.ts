@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { ALL_CALLS } from './calls.ts'
 import { fuzz, inputAt, replay } from './engine.ts'
 import { must, type Target } from './target.ts'
 import { targets } from './targets.ts'
@@ -112,8 +113,8 @@ describe('every decoder', () => {
 
   it('S20 every field of every call is given a value', async () => {
     for (const target of targets.filter(({ name }) => name.startsWith('rpc-'))) {
-      // Enough executions for the 40 seed messages of each method, of which there are at most 128.
-      const { failures, figures } = await fuzz(target, { executions: 40 * 128, seed: 1, corpus: [] })
+      // Enough executions for the 40 seed messages of each method.
+      const { failures, figures } = await fuzz(target, { executions: 40 * ALL_CALLS.length, seed: 1, corpus: [] })
       expect(failures.map(({ at, problem }) => `execution ${at}: ${problem}`)).toEqual([])
       expect(figures).toMatchObject({ 'fields reached': '100.0 %' })
     }
