@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { COMPILED_CLIENTS } from './compiled-clients.ts'
 import type { KafkaClient } from './contract.ts'
-import { MissingTool, outputOf, run } from './install.ts'
+import { MissingTool, outputOf, pipInstall, pythonCommand, run } from './install.ts'
 
 const here = import.meta.dirname
 
@@ -29,18 +29,8 @@ function python(name: string, version: string, program: string, can: KafkaClient
     version,
     can,
     isIdempotent: true,
-    async install(directory) {
-      if (outputOf('python3', '-m', 'pip', '--version') === undefined) throw new MissingTool('needs python3 with pip')
-      await run(directory, 'python3', '-m', 'pip', 'install', '--no-compile', '--target', directory, `${name}==${version}`)
-    },
-    program: (directory) => [
-      'env',
-      `PYTHONPATH=${directory}`,
-      `PYTHONPYCACHEPREFIX=${join(directory, 'compiled')}`,
-      // Resolve the real interpreter once. A version manager's shim takes longer than starting Python itself.
-      outputOf('python3', '-c', 'import sys; print(sys.executable)')?.trim() ?? 'python3',
-      join(here, 'python', program),
-    ],
+    install: (directory) => pipInstall(directory, `${name}==${version}`),
+    program: (directory) => [...pythonCommand(directory), join(here, 'python', program)],
   }
 }
 

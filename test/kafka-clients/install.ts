@@ -2,7 +2,7 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, resolve as resolvePath } from 'node:path'
 import type { KafkaClient } from './contract.ts'
 
 const CACHE = join(import.meta.dirname, '../../node_modules/.cache/kafka-clients')
@@ -28,7 +28,7 @@ export async function installed(client: Installable): Promise<string> {
 
 function fingerprintOf({ version, sources = [] }: Installable): string {
   const hash = createHash('sha256').update(version)
-  for (const source of sources.flatMap((name) => filesOf(join(import.meta.dirname, name)))) hash.update(readFileSync(source))
+  for (const source of sources.flatMap((name) => filesOf(resolvePath(import.meta.dirname, name)))) hash.update(readFileSync(source))
   return hash.digest('hex')
 }
 
@@ -54,6 +54,19 @@ export async function run(directory: string, command: string, ...words: readonly
   if (code === 0) return output
   const last = output.trimEnd().split('\n').slice(-LINES_OF_FAILURE).join('\n')
   throw new Error(`\`${[command, ...words].join(' ')}\` failed:\n${last}`)
+}
+
+/** Installs Python packages in `directory`. */
+export async function pipInstall(directory: string, ...words: readonly string[]): Promise<void> {
+  if (outputOf('python3', '-m', 'pip', '--version') === undefined) throw new MissingTool('needs python3 with pip')
+  await run(directory, 'python3', '-m', 'pip', 'install', '--no-compile', '--target', directory, ...words)
+}
+
+/** The command that starts Python with the packages in `directory`. */
+export function pythonCommand(directory: string): string[] {
+  // Resolve the real interpreter once. A version manager's shim takes longer than starting Python itself.
+  const interpreter = outputOf('python3', '-c', 'import sys; print(sys.executable)')?.trim() ?? 'python3'
+  return ['env', `PYTHONPATH=${directory}`, `PYTHONPYCACHEPREFIX=${join(directory, 'compiled')}`, interpreter]
 }
 
 /** Runs a short command synchronously and returns its output, or undefined if it is missing or fails. */
