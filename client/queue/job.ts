@@ -34,6 +34,10 @@ export class DeliveredJob<K, V> extends StoredMessage<K, V> implements RunningJo
     return (this.#progress ??= (progress) => this.#worker.report(this.#lease, progress))
   }
 
+  set progress(replacement: RunningJob<K, V>['progress']) {
+    this.#progress = replacement
+  }
+
   get after(): readonly string[] {
     return this.#lease.options?.after ?? NO_DEPENDENCIES
   }
