@@ -1,6 +1,7 @@
 /** The actions that create, change, purge and delete queues. */
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { companionTopics } from '../../../protocol/companion-topics.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
 import { parseTopicConfig, type TopicConfig } from '../../../protocol/topic-config.ts'
@@ -80,9 +81,14 @@ export const purgeQueue: Action = {
 export const deleteQueue: Action = {
   parameters: ['QueueUrl'],
   async run(call) {
-    const { topicId } = await currentQueueOf(call)
-    const [result] = await retried(call, () => deleteTopicsById(call.context, call.broker, [topicId]))
-    if (result?.error !== undefined && result.error.code !== 'UNKNOWN_TOPIC_ID') throw result.error
+    const { broker, context } = call
+    const { name, topicId } = await currentQueueOf(call)
+    // Deduplication gives a FIFO queue a results topic, which an SQS client cannot see or delete.
+    const companionIds = companionTopics(name, sqsGroupOf(name), 'results')
+      .filter((companion) => context.access.allows('delete', 'topic', companion))
+      .flatMap((companion) => broker.view.image.topics.get(companion)?.topicId ?? [])
+    for (const { error } of await retried(call, () => deleteTopicsById(context, broker, [topicId, ...companionIds])))
+      if (error !== undefined && error.code !== 'UNKNOWN_TOPIC_ID') throw error
     return {}
   },
 }

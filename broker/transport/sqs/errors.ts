@@ -80,7 +80,9 @@ export class SqsError extends Error {
 function typeOf({ code, retriable, outcome }: TidemarkError): SqsErrorType {
   const [, status] = connectStatusOf(ERRORS[code].grpc)
   if (status === 403) return 'AccessDenied'
-  return NATIVE[code] ?? (retriable || status >= 499 || outcome === 'indeterminate' ? 'ServiceUnavailable' : 'InvalidParameterValueException')
+  return (
+    NATIVE[code] ?? (retriable || status >= 499 || outcome === 'indeterminate' ? 'ServiceUnavailable' : 'InvalidParameterValueException')
+  )
 }
 
 export function invalidParameter(message: string): SqsError {

@@ -40,7 +40,7 @@ describe(SECURED_CLUSTER.name, () => {
     const queue = new TestQueue(await clientWith('worker', 'revoked', SQS_PERMISSIONS.ReceiveMessage), 'revoked')
     const polls = [errorOf(queue.next()), errorOf(queue.next())]
     await Promise.all([created.send('a'), Promise.race(polls)])
-    await shared.cluster.admin.admin.rules.remove([{ user: 'worker', operation: 'read', group: 'sqs.revoked' }])
+    await shared.cluster.admin.admin.rules.remove([{ user: 'worker', operation: 'read' }])
     expect((await Promise.all(polls)).sort()).toEqual([expect.stringMatching(/^AccessDenied/), 'ok'])
   })
 

@@ -108,6 +108,16 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await errorOf(queue.delete(old))).toMatch(/^ReceiptHandleIsInvalid/)
   })
 
+  it('leaves no topic of a deleted FIFO queue', async () => {
+    const queue = await create('temporary.fifo', FIFO)
+    const topics = async () => (await shared.cluster.tm.admin.listTopics()).filter(({ name }) => name.startsWith('temporary'))
+    await queue.send('a', { MessageGroupId: 'a' })
+    await queue.delete(await queue.next())
+    await expect.poll(topics).toHaveLength(2)
+    await queue.sqs.deleteQueue(queue.at)
+    expect(await topics()).toEqual([])
+  })
+
   it('delivers any record of a Kafka producer from a topic that an operator has marked', async () => {
     const { cluster, sqs } = shared
     await cluster.createTopic('app.events', { partitions: 1 })
