@@ -93,10 +93,10 @@ export class PartitionBacklog {
     if (!isWatermarkKnown) return
     const groups: [string, Measurement][] = []
     for (const [group, partitions] of progress) {
-      const { nextOffset, unfinished, blocked = 0, finished } = partitions.get(partition) ?? NOT_STARTED
+      const { nextOffset, unfinished, blocked = 0, finished, finishedAhead = 0 } = partitions.get(partition) ?? NOT_STARTED
       const unread = await this.#countRecords(nextOffset, stableOffset, lookups)
       // A queue still tracks deleted jobs until the next retention check.
-      const records = Math.min(unfinished + unread, this.#countOffsets(0, stableOffset))
+      const records = Math.min(unfinished + Math.max(0, unread - finishedAhead), this.#countOffsets(0, stableOffset))
       const rate = this.#groups.get(group)?.rate ?? new DrainRate()
       rate.observe(finished ?? countOffsets(this.partition.gaps, 0, nextOffset), records > 0, this.#clock.monotonic())
       const recordsPerUnit =

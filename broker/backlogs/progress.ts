@@ -16,8 +16,9 @@ const TIMEOUT_MS = 5000
 
 /** The progress of a group in one partition. */
 export interface Progress {
-  /** Every record from this offset on is unfinished. */
+  /** Every record from this offset on is unfinished, except for `finishedAhead` of them. */
   readonly nextOffset: number
+  readonly finishedAhead?: number | undefined
   /** The number of unfinished jobs below `nextOffset`. */
   readonly unfinished: number
   /** The part of `unfinished` that is waiting for dependencies. */
@@ -43,10 +44,14 @@ async function queueProgress(broker: ProgressDeps, topicId: string): Promise<Top
   const groups = new Map<string, Map<number, Progress>>()
   if (!broker.view.image.topics.has(QUEUE_STATE_TOPIC)) return groups
   await broker.lazyQueues.load()
-  for (const { group, partition, nextOffset, ready, blocked, delayed, leased, dead, totals } of await listQueues(broker, { topicId }, 0)) {
+  for (const queue of await listQueues(broker, { topicId }, 0)) {
+    const { group, partition, nextOffset, ready, blocked, delayed, leased, dead, totals, finishedAhead } = queue
     const finished = totals.completed + totals.deadLettered + totals.filtered + totals.superseded + totals.duplicates + totals.overdue
     const partitions = groups.get(group) ?? new Map<number, Progress>()
-    groups.set(group, partitions.set(partition, { nextOffset, unfinished: ready + delayed + leased + dead, blocked, finished }))
+    groups.set(
+      group,
+      partitions.set(partition, { nextOffset, unfinished: ready + delayed + leased + dead, blocked, finished, finishedAhead }),
+    )
   }
   return groups
 }

@@ -27,7 +27,17 @@ import type { Marker } from '../transactions/markers.ts'
 import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts } from './dead-letter-mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
-import { type DeadJobResult, deleteState, expireJobs, expireOldJobs, finishDead, type PurgedRange, purge, restart } from './finish-jobs.ts'
+import {
+  countFinishedAhead,
+  type DeadJobResult,
+  deleteState,
+  expireJobs,
+  expireOldJobs,
+  finishDead,
+  type PurgedRange,
+  purge,
+  restart,
+} from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
 import type { JobCutoff } from './job-retention.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
@@ -71,6 +81,8 @@ export interface QueueSummary
   readonly hasBacklogs?: boolean | undefined
   /** The part of `ready` that is waiting for dependencies. */
   readonly blocked?: number | undefined
+  /** The number of records from `nextOffset` on that are already finished, such as cancelled jobs and redriven dead letters. */
+  readonly finishedAhead?: number | undefined
   /** The conditions of the queue's filter, if it has one. Only `listQueues` sets it, because another coordinator may store the filter. */
   readonly filter?: readonly string[] | undefined
 }
@@ -301,6 +313,7 @@ export class QueueCoordinator {
             totals,
             warnings,
             hasBacklogs,
+            finishedAhead: countFinishedAhead(queue.state),
             blocked: queue.state.options.blocked.size,
           },
         ]

@@ -31,6 +31,12 @@ export function finishJobs(state: QueueState, { logStartOffset, gaps, offsets, i
   return draft.records()
 }
 
+/** The number of records that were finished before the queue has scanned them. */
+export function countFinishedAhead(state: QueueState): number {
+  const draft = new Draft(state)
+  return draft.jobs(draft.nextOffset).reduce((count, [, job]) => count + Number(job.state === 'finished'), 0)
+}
+
 export interface DeadJobResult extends Pick<Job, 'attempts' | 'timeMs'> {
   readonly offset: number
   /**

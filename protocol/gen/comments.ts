@@ -1439,6 +1439,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.QueueSummary.has_workers": "See QueueProgressValue.",
  "tidemark.v1.QueueSummary.has_backlogs": "True if some keys have a backlog (see QueueKeyBacklog).",
  "tidemark.v1.QueueSummary.blocked": "The part of `ready` that is waiting for dependencies.",
+ "tidemark.v1.QueueSummary.finished_ahead": "The number of records from `next_offset` on that are already finished.",
  "tidemark.v1.PeekQueueStateRequest": "The queue to peek at.",
  "tidemark.v1.PeekQueueStateResponse": "Unfinished jobs, oldest first.",
  "tidemark.v1.PeekQueueStateResponse.next_offset": "The first offset that has not been scanned. Absent if the queue does not exist yet.",

@@ -120,7 +120,7 @@ export async function describe(broker: DescribeQueuesDeps, queues: readonly Part
         isStarted: unstarted === undefined,
       }
       if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
-      const newCount = newCounts[at] as number
+      const newCount = Math.max(0, (newCounts[at] as number) - (named[at]?.finishedAhead ?? 0))
       const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
       const firstOffset = known.isStarted ? startOffset : position.logStartOffset
       const unchecked = filter.length > 0 ? newCount : 0

@@ -302,7 +302,11 @@ export interface QueueSummary {
     | boolean
     | undefined;
   /** The part of `ready` that is waiting for dependencies. */
-  blocked?: number | undefined;
+  blocked?:
+    | number
+    | undefined;
+  /** The number of records from `next_offset` on that are already finished. */
+  finishedAhead?: number | undefined;
 }
 
 /** The queue to peek at. */
@@ -2680,6 +2684,7 @@ function createBaseQueueSummary(): QueueSummary {
     hasWorkers: undefined,
     hasBacklogs: undefined,
     blocked: undefined,
+    finishedAhead: undefined,
   };
 }
 
@@ -2735,6 +2740,9 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     if (message.blocked !== undefined) {
       writer.uint32(240).uint64(message.blocked);
+    }
+    if (message.finishedAhead !== undefined) {
+      writer.uint32(320).uint64(message.finishedAhead);
     }
     return writer;
   },
@@ -2888,6 +2896,14 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.blocked = longToNumber(reader.uint64());
             continue;
           }
+          case 40: {
+            if (tag !== 320) {
+              break;
+            }
+
+            message.finishedAhead = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2924,6 +2940,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     message.hasWorkers = object.hasWorkers ?? undefined;
     message.hasBacklogs = object.hasBacklogs ?? undefined;
     message.blocked = object.blocked ?? undefined;
+    message.finishedAhead = object.finishedAhead ?? undefined;
     return message;
   },
 };
