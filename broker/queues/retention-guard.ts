@@ -13,7 +13,7 @@ import { JobCutoffs } from './job-retention.ts'
 import { listQueues } from './list-queues.ts'
 import type { ResultHolds } from './options/result-holds.ts'
 import type { SharedCallDeps } from './policies/shared-calls.ts'
-import { type PartitionSummary, unstartedPartitions } from './unstarted.ts'
+import { type PartitionSummary, unstartedPartitions, unstartedSqsQueues } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
 
 export type RetentionGuardDeps = SharedCallDeps & Pick<NodeServices, 'config' | 'time'>
@@ -119,7 +119,8 @@ export class RetentionGuard {
   async #list(): Promise<QueuesByPartition> {
     try {
       const started = await listQueues(this.#broker, {}, 0)
-      return Map.groupBy([...started, ...unstartedPartitions(this.#broker.view.image, started)], partitionKey)
+      const { image } = this.#broker.view
+      return Map.groupBy([...started, ...unstartedPartitions(image, started), ...unstartedSqsQueues(image, started)], partitionKey)
     } catch (error) {
       this.#broker.runtime.log.debug('retention.queues-unknown', { error: TidemarkError.from(error).message })
       return undefined

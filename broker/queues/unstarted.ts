@@ -4,6 +4,7 @@
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
+import { sqsGroupOf } from '../../protocol/queue-rules.ts'
 import type { QueueSummary } from './coordinator.ts'
 import { NO_TOTALS } from './queue-state.ts'
 
@@ -36,5 +37,15 @@ export function unstartedPartitions(image: MetadataImage, queues: readonly Queue
       if (present.has(partition) || (!isAdded && fromEnd === true)) return []
       return [{ ...EMPTY, group, topicId, partition, filter, unstarted: isAdded ? 'added' : fromEnd === false ? 'earliest' : 'unknown' }]
     })
+  })
+}
+
+/** Returns empty summaries for the SQS queues that `queues`, the list of all queues, lacks because they have not been read yet. */
+export function unstartedSqsQueues({ topics }: MetadataImage, queues: readonly QueueSummary[]): PartitionSummary[] {
+  const started = new Set(queues.map(({ topicId, group }) => `${topicId} ${group}`))
+  return [...topics.values()].flatMap(({ name, topicId, config, partitions }) => {
+    const group = sqsGroupOf(name)
+    if (config.sqsQueue === 'none' || started.has(`${topicId} ${group}`)) return []
+    return partitions.map((_, partition): PartitionSummary => ({ ...EMPTY, group, topicId, partition, unstarted: 'earliest' }))
   })
 }

@@ -18,6 +18,7 @@ import type { MetadataImage, TopicMetadata } from './image.ts'
 import { existingTopic, targetReplicas } from './lookup.ts'
 import { alterNodeConfig } from './node-configs.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
+import { checkSqsQueue } from './sqs-queues.ts'
 import { MIN_ISR_KEY, needsImplicitMinIsr, USUAL_MIN_ISR } from './topic-defaults.ts'
 
 type Texts = Readonly<Record<string, string>>
@@ -108,6 +109,7 @@ function alterTopicConfig(
   }
   checkNewSettings(image, set)
   checkCompactable(topic, set)
+  checkSqsQueue(image, topic.name, changed(topic.configs, { set, reset }), topic.partitions.length)
   checkMinIsrSupported(image, set, Math.min(...topic.partitions.map((state) => targetReplicas(state).length)))
   const { topicId } = topic
   const changesTarget = Object.hasOwn(set, TARGET_KEY) || reset.includes(TARGET_KEY)
@@ -144,7 +146,7 @@ function alterGroupConfig(image: MetadataImage, entry: AlterConfig): MetadataRec
 }
 
 /** Returns the settings with the change applied. */
-function changed(before: Texts, { set, reset }: AlterConfig): Record<string, string> {
+function changed(before: Texts, { set, reset }: Pick<AlterConfig, 'set' | 'reset'>): Record<string, string> {
   return { ...Object.fromEntries(Object.entries(before).filter(([key]) => !reset.includes(key))), ...set }
 }
 

@@ -25,6 +25,7 @@ import type { MetadataImage, NodeMetadata, TopicMetadata } from './image.ts'
 import { checkUnchanged, existingTopic, hasRoom, isAvailable, replicaCount, undrainedBrokers } from './lookup.ts'
 import { checkTarget } from './reassign.ts'
 import { removedVersion } from './removed-topics.ts'
+import { checkSqsQueue } from './sqs-queues.ts'
 import { MIN_ISR_KEY, REPLICAS_USUAL, USUAL_MIN_ISR } from './topic-defaults.ts'
 
 /** Maximum partitions per topic. */
@@ -89,7 +90,7 @@ export function growTopics(image: MetadataImage, request: GrowTopicsRequest): De
   const requested = new Map(request.topics.map((topic) => [topic.name, topic]))
   const topics = decideByName(
     request.topics.map(({ name }) => name),
-    (name) => growTopic(plan, existingTopic(image, name, request.asOfVersion), requested.get(name) as GrowTopic),
+    (name) => growTopic(image, plan, existingTopic(image, name, request.asOfVersion), requested.get(name) as GrowTopic),
   )
   return { records: request.validateOnly ? [] : plan.records, response: { topics } }
 }
@@ -220,6 +221,7 @@ function createTopic(
   const { partitioner } = cluster
   const configs = ownConfigs ?? { ...(partitioner !== undefined && { partitioner }), ...requested.configs }
   checkMinIsrSupported(image, configs, replicas)
+  if (!context.isRestore) checkSqsQueue(image, requested.name, configs, partitions)
   const deadLetters = targetIn(configs) === '' ? undefined : targets?.set(requested.name, targetIn(configs))
   const topicId = context.newTopicId()
   plan.records.push({
@@ -233,7 +235,7 @@ function createTopic(
   return { name: requested.name, error: undefined, topicId, partitions, replicas }
 }
 
-function growTopic(plan: Plan, topic: TopicMetadata, requested: GrowTopic): void {
+function growTopic(image: MetadataImage, plan: Plan, topic: TopicMetadata, requested: GrowTopic): void {
   const currentCount = topic.partitions.length
   const added = requested.partitions - currentCount
   if (added <= 0)
@@ -241,11 +243,7 @@ function growTopic(plan: Plan, topic: TopicMetadata, requested: GrowTopic): void
       'INVALID_PARTITIONS',
       `topic ${topic.name} has ${currentCount} partitions and can only grow, but ${requested.partitions} were requested`,
     )
-  if (topic.config.sqsQueue === 'fifo')
-    throw new TidemarkError(
-      'INVALID_PARTITIONS',
-      `topic ${topic.name} is a FIFO queue, and more partitions would reorder its messages; empty it and unset sqs.queue first`,
-    )
+  checkSqsQueue(image, topic.name, topic.configs, requested.partitions)
   const replicas = replicaCount(topic)
   plan.checkPartitions(requested.partitions, added)
   const { places } = requested

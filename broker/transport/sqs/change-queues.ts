@@ -14,7 +14,7 @@ import { purgeCompletely } from '../../schedules/operations/complete-purge.ts'
 import { alterConfigs } from '../../topics/operations/configs.ts'
 import { createTopics, deleteTopicsById } from '../../topics/operations/topics.ts'
 import { queueUrl } from './addresses.ts'
-import { type Action, type Call, currentQueueOf, isQueue, notAQueue, originOf, queueOf, regionOf, retried, syncMetadata } from './call.ts'
+import { type Action, type Call, currentQueueOf, isQueue, notAQueue, originOf, queueOf, retried, syncMetadata } from './call.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'
 import { missing } from './fields.ts'
 import { initialSettings, readAttribute, settingsOf, type Texts, tagSettings, tagsOf } from './queue-attributes.ts'
@@ -44,7 +44,13 @@ export const createQueue: Action = {
 
 export const setQueueAttributes: Action = {
   parameters: ['QueueUrl', 'Attributes'],
-  run: (call) => alter(call, ({ config }) => requestedSettings(call, config)),
+  run: (call) =>
+    alter(call, async ({ config, configs }) => {
+      const settings = await requestedSettings(call, config)
+      const isChanged = differingAttribute(call, config, parseTopicConfig({ ...configs, ...settings })) !== undefined
+      // Applications repeat this request at start-up, and a new LastModifiedTimestamp would show in `tidemark diff`.
+      return isChanged ? settings : { ...settings, 'sqs.metadata': config.sqsMetadata }
+    }),
 }
 
 export const tagQueue: Action = {
@@ -106,15 +112,19 @@ async function checkSameQueue(call: Call, name: string, wanted: TopicConfig): Pr
   const topic = call.broker.view.image.topics.get(name)
   if (topic === undefined) throw new SqsError('ServiceUnavailable', `queue ${name} was deleted during its creation`)
   if (!isQueue(topic)) throw new SqsError('QueueNameExists', notAQueue(name))
-  const region = regionOf(call)
-  const differs = (attribute: string): boolean =>
-    readAttribute(attribute, topic.config, region) !== readAttribute(attribute, wanted, region)
-  const attribute = ['FifoQueue', ...call.fields.textMap('Attributes').keys()].find(differs)
+  const attribute = differingAttribute(call, topic.config, wanted)
   if (attribute !== undefined)
     throw new SqsError('QueueNameExists', `queue ${name} already exists with another ${attribute}; change it with SetQueueAttributes`)
   const tags = tagsOf(topic.config)
   if ([...tagsOf(wanted)].some(([key, value]) => tags.get(key) !== value))
     throw new SqsError('QueueNameExists', `queue ${name} already exists with other tags; change them with TagQueue`)
+}
+
+/** The type, or the first attribute of the request, in which two queues differ. */
+function differingAttribute({ fields }: Call, one: TopicConfig, other: TopicConfig): string | undefined {
+  return ['FifoQueue', ...fields.textMap('Attributes').keys()].find(
+    (name) => readAttribute(name, one, '') !== readAttribute(name, other, ''),
+  )
 }
 
 /** The settings for the request's attributes. A dead-letter target must be a queue of the same type. */
@@ -126,7 +136,9 @@ async function requestedSettings(call: Call, config: TopicConfig): Promise<Texts
   context.access.check('write', 'topic', target)
   await syncMetadata(call)
   if (broker.view.image.topics.get(target)?.config.sqsQueue === config.sqsQueue) return settings
-  throw invalidParameter(`the dead-letter target in RedrivePolicy does not exist: no ${config.sqsQueue} queue is named ${target}`)
+  throw invalidParameter(
+    `the dead-letter target ${target} in RedrivePolicy does not exist, or is not a ${config.sqsQueue} queue like its source`,
+  )
 }
 
 /** Applies settings that depend on the current ones, and starts again if another client changes those first. */

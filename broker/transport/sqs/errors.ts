@@ -68,7 +68,9 @@ export class SqsError extends Error {
   static from(caught: unknown): SqsError {
     if (caught instanceof SqsError) return caught
     const error = TidemarkError.from(caught)
-    return new SqsError(typeOf(error), error.message)
+    const type = typeOf(error)
+    const prefix = type === 'ServiceUnavailable' ? 'the cluster cannot serve the request now (see `tidemark cluster health`): ' : ''
+    return new SqsError(type, prefix + error.message)
   }
 
   /** False if the same request can succeed later. */

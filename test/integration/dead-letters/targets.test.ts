@@ -89,7 +89,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     ['standard', 'sqs'],
     ['none', 'dead'],
   ])('with sqs.queue=%s, sources share a target and resolve only their own letters', async (type, prefix) => {
-    const target = { ...(await create(type, { 'sqs.queue': type })), group: `${prefix}.${type}` }
+    const target = { ...(await create(type, { 'sqs.queue': type, 'retention.hold.unfinished': 'true' })), group: `${prefix}.${type}` }
     const [a, b] = [await create(`${type}-a`, to(type)), await create(`${type}-b`, to(type), 3)]
     await fail(a, 'deleted')
     expect(await take(target, 1)).toEqual(['deleted'])
@@ -140,7 +140,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 
   it('resolves letters in a key backlog of a FIFO target, and skips a leased one', async () => {
-    const target = { ...(await create('dlq.fifo', { 'sqs.queue': 'fifo' })), group: 'sqs.dlq.fifo' }
+    const target = { ...(await create('dlq.fifo', { 'sqs.queue': 'fifo', 'retention.hold.unfinished': 'true' })), group: 'sqs.dlq.fifo' }
     const queue = await create('ordered', to(target.topic))
     await fail(queue, ...numbered(30).map(({ value }) => value))
     await tm.producer().send(target.topic, { key: 'k', value: 'own' })

@@ -9,6 +9,7 @@ import { TOPOLOGIES } from '../topologies.ts'
 import { shareSqs, sqsOf } from './sqs-support.ts'
 
 const NO_QUEUE = /^AWS.SimpleQueueService.NonExistentQueue/
+const MARKED = { 'sqs.queue': 'standard', 'retention.hold.unfinished': 'true' }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   const shared = shareSqs(deploy, { onDisk: true, settings: { ...queueSettings({}), retentionCheckMs: 500 } })
@@ -128,7 +129,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const headers = { text: 'a', bytes: Buffer.of(255), 'tidemark-sqs-id': 'x', 'tidemark-sqs-types': 'text=Nonsense' }
     await producer.send({ topic: 'app.events', messages: [{ key: 'k', value: 'a', headers }, { value: Buffer.of(0, 1) }, { value: null }] })
     await producer.disconnect()
-    await cluster.tm.admin.alterConfigs('app.events', { set: { 'sqs.queue': 'standard' } })
+    await cluster.tm.admin.alterConfigs('app.events', { set: MARKED })
     const queue = new TestQueue(sqs, 'app.events')
     expect(await queue.counts()).toEqual([3, 0, 0])
     const messages = await queue.receive({ VisibilityTimeout: 0 })
@@ -142,6 +143,29 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       { Body: '' },
     ])
     expect(await queue.receive({ WaitTimeSeconds: 20 })).toMatchObject(messages.map(({ MessageId }) => ({ MessageId })))
+  })
+
+  it.each([
+    ['compacted', { ...MARKED, 'cleanup.policy': 'compact' }, /^INVALID_CONFIG.*cannot be compacted/],
+    ['unheld', { 'sqs.queue': 'standard' }, /^INVALID_CONFIG.*retention.hold.unfinished=true/],
+    ['partitioned', { ...MARKED, 'sqs.queue': 'fifo' }, /^INVALID_PARTITIONS.*only one partition/],
+  ])('does not serve a %s topic, which would lose or reorder messages', async (name, configs, expected) => {
+    const { admin } = shared.cluster.tm
+    expect(await failureOf(admin.createTopic(name, { partitions: 2, configs }))).toMatch(expected)
+    await admin.createTopic(name, { partitions: 2 })
+    expect(await failureOf(admin.alterConfigs(name, { set: configs }))).toMatch(expected)
+  })
+
+  it('holds retention for a marked topic before its first receive, although another group has finished', async () => {
+    const { tm } = shared.cluster
+    const short = { 'retention.ms': '0', 'segment.ms': '100', 'retention.hold.unfinished': 'true' }
+    for (const [name, type] of Object.entries({ held: 'standard', control: 'none' })) {
+      await tm.admin.createTopic(name, { partitions: 1, configs: { ...short, 'sqs.queue': type } })
+      await tm.producer().send(name, { value: 'a' })
+      await tm.admin.queues.purge({ topic: name, group: 'other' })
+    }
+    await expect.poll(() => tm.admin.offsets('control')).toMatchObject([{ earliest: 1n }])
+    expect(bodiesOf(await new TestQueue(shared.sqs, 'held').receive())).toEqual(['a'])
   })
 
   it('shares the messages with native workers', async () => {
