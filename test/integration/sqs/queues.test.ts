@@ -159,12 +159,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('holds retention for a marked topic before its first receive, although another group has finished', async () => {
     const { tm } = shared.cluster
     const short = { 'retention.ms': '0', 'segment.ms': '100', 'retention.hold.unfinished': 'true' }
-    for (const [name, type] of Object.entries({ held: 'standard', control: 'none' })) {
-      await tm.admin.createTopic(name, { partitions: 1, configs: { ...short, 'sqs.queue': type } })
+    const finishOne = async (name: string): Promise<void> => {
       await tm.producer().send(name, { value: 'a' })
       await tm.admin.queues.purge({ topic: name, group: 'other' })
     }
-    await expect.poll(() => tm.admin.offsets('control')).toMatchObject([{ earliest: 1n }])
+    await tm.admin.createTopic('held', { partitions: 1, configs: { ...short, ...MARKED } })
+    await tm.admin.createTopic('control', { partitions: 1, configs: short })
+    await finishOne('held')
+    // Each deletion in the other topic shows that retention has run.
+    for (const earliest of [1n, 2n, 3n]) {
+      await finishOne('control')
+      await expect.poll(() => tm.admin.offsets('control')).toMatchObject([{ earliest }])
+    }
     expect(bodiesOf(await new TestQueue(shared.sqs, 'held').receive())).toEqual(['a'])
   })
 
