@@ -72,11 +72,19 @@ function readTidemarkFiles(): FileDescriptorProto[] {
 
 /** Extracts the comments of the .proto files for `/openapi.json`, because run-time descriptors have none. */
 function writeComments(files: readonly FileDescriptorProto[]): void {
-  const comments = Object.fromEntries(files.flatMap(commentsOf))
+  const comments = Object.fromEntries(clientFiles(files).flatMap(commentsOf))
   writeFileSync(
     join(fresh, 'comments.ts'),
     `/** The comments of protocol/proto/ by what they are about. Made by scripts/gen-proto.ts. */\nexport const COMMENTS: Readonly<Record<string, string>> = ${JSON.stringify(comments, undefined, 1)}\n`,
   )
+}
+
+/** The files with a service that clients can call, and those that they import. */
+function clientFiles(files: readonly FileDescriptorProto[]): FileDescriptorProto[] {
+  const services = new Set(Object.keys(GRPC_PERMISSIONS).map((method) => method.split('/')[0]))
+  const reached = new Set(files.filter(({ service }) => service.some(({ name }) => services.has(name))))
+  for (const { dependency } of reached) for (const file of files) if (dependency.includes(file.name)) reached.add(file)
+  return files.filter((file) => reached.has(file))
 }
 
 /**
