@@ -13,6 +13,8 @@ const CELERY_WORKER: Permissions = { ...WORKER, topic: ['read', 'write'] }
 
 /** The number of tasks that are sent before the first fault, and after each. */
 const PHASE_TASKS = 50
+/** Lets a premature acknowledgement of the stalled task reach the queue, so that the kill would lose the task. */
+const STALL_MS = 2000
 const STEP_MS = 25
 const TIMEOUT_MS = 120_000
 
@@ -40,7 +42,7 @@ export class FaultRun {
     await createQueue(cluster, queue)
     // The last replica does not become the leader in the first failover.
     const endpoint = (await partitionOf(cluster, queue)).followers.at(-1) as NodeProcess
-    const words = [`QUEUE=${queue}`, `STALL_FILE=${stallFileOf(cluster)}`, ...command]
+    const words = [`TMPDIR=${cluster.directory}`, `QUEUE=${queue}`, `STALL_FILE=${stallFileOf(cluster)}`, ...command]
     const application = new Application([...confinedTo(endpoint, producer), ...words], [...confinedTo(endpoint, worker), ...words])
     return new FaultRun(cluster, queue, endpoint, application)
   }
@@ -70,6 +72,8 @@ export class FaultRun {
     await application.submit('stalled')
     await this.#until('a worker to stall', () => application.stalledWorkers.length > 0)
     rmSync(stallFileOf(this.#cluster))
+    const killMs = performance.now() + STALL_MS
+    await this.#until('the time of the kill', () => performance.now() >= killMs)
     for (const worker of application.stalledWorkers) application.replace(worker)
   }
 
