@@ -17,7 +17,7 @@ const COMMANDS: Readonly<Record<PageReport, readonly [script: string, ...flags: 
   queues: ['peers/queues.ts', '--jobs', '20000'],
   'job-results': ['peers/queues.ts', '--jobs', '20000', '--results'],
   'single-jobs': ['peers/single-jobs.ts'],
-  sqs: ['peers/sqs.ts'],
+  sqs: ['peers/sqs.ts', '--warm-rounds-max', '200'],
   celery: ['peers/celery.ts'],
   broadcast: ['peers/broadcast.ts', '--rounds', '10'],
   peers: ['peers/main.ts', '--seconds', '1'],

@@ -2,7 +2,7 @@
  * Compares tidemark's SQS API, with fsync, to ElasticMQ in memory and to tidemark's HTTP queue API.
  *
  *   node scripts/run.mjs scripts/bench/peers/sqs.ts [--only sqs,http,elasticmq] [--batch 10,1] [--rounds 5] [--seconds 2] [--no-warm-up]
- *     [--profile DIRECTORY] [--json out.json] [--publish]
+ *     [--warm-rounds-max 60] [--profile DIRECTORY] [--json out.json] [--publish]
  *
  * `--profile` runs tidemark from its sources, and writes a CPU profile. README.md describes how to install ElasticMQ, and the method.
  */
@@ -27,7 +27,6 @@ const SUBJECTS = ['sqs', 'http', 'elasticmq']
 const CPU_RATIO_MAX = 1.25
 const WARM_SECONDS = 2
 const TIDEMARK_WARM_ROUNDS = 3
-const JAVA_WARM_ROUNDS_MAX = 60
 
 interface Series {
   readonly subject: string
@@ -43,12 +42,14 @@ const { values } = flagsOf({
     rounds: { type: 'string', default: '5' },
     seconds: { type: 'string', default: '2' },
     'no-warm-up': { type: 'boolean' },
+    'warm-rounds-max': { type: 'string', default: '60' },
     profile: { type: 'string' },
     json: { type: 'string' },
     publish: { type: 'boolean' },
   },
 })
 const [rounds, seconds] = [countOf('rounds', values.rounds, 1), countOf('seconds', values.seconds, 1)]
+const warmRoundsMax = countOf('warm-rounds-max', values['warm-rounds-max'], 1)
 const subjects = values.only?.split(',') ?? SUBJECTS
 knownOf('only', subjects, SUBJECTS)
 const allSizes = WORKLOADS.map(({ batchSize }) => String(batchSize))
@@ -95,7 +96,7 @@ async function start(subject: string, directory: string): Promise<ServerProcess>
     series.push({ subject, workload, load: new HttpQueueLoad(server, launch.port, queue, workload.batchSize), measurements: [] })
   }
   if (values['no-warm-up'] === true) return server
-  if (subject === 'elasticmq') await warmUp(subject, JAVA_WARM_ROUNDS_MAX, () => warmUpRound(subject))
+  if (subject === 'elasticmq') await warmUp(subject, warmRoundsMax, () => warmUpRound(subject))
   else for (let round = 0; round < TIDEMARK_WARM_ROUNDS; round++) await warmUpRound(subject)
   return server
 }
