@@ -9,6 +9,7 @@ import { tuneBufferAccounting } from './external-memory.ts'
 import { limitGarbage } from './garbage-limit.ts'
 import { onInterrupt } from '../terminal/interrupts.ts'
 import { useNativeChecksumOnceNeeded } from './native-checksum.ts'
+import { retainTickObject } from './next-tick.ts'
 import { releaseMemoryWhenIdle } from './release-memory.ts'
 
 const TUNED_AFTER_MS = 100
@@ -39,6 +40,7 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
     stop.signal,
   )
   if (node === undefined) return
+  retainTickObject()
   await started(node)
   useNativeChecksumOnceNeeded()
   // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.
