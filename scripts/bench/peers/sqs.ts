@@ -7,6 +7,7 @@
  * `--profile` runs tidemark from its sources, and writes a CPU profile. README.md describes how to install ElasticMQ, and the method.
  */
 import { join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { countOf, flagsOf, knownOf, refuse } from '../../flags.ts'
 import { runTool } from '../../tools.ts'
 import { inDirectory, median, type Result, ratioResult } from '../harness.ts'
@@ -26,7 +27,8 @@ type Workload = (typeof WORKLOADS)[number]
 const SUBJECTS = ['sqs', 'http', 'elasticmq']
 const CPU_RATIO_MAX = 1.25
 const WARM_SECONDS = 2
-const TIDEMARK_WARM_ROUNDS = 3
+/** When a node is first idle, it releases the memory of its start-up, including compiled code. That must precede the warm-up. */
+const FIRST_IDLE_MS = 3000
 
 interface Series {
   readonly subject: string
@@ -90,14 +92,12 @@ async function start(subject: string, directory: string): Promise<ServerProcess>
   const launch = await (subject === 'elasticmq' ? elasticmq : ours).prepare(join(directory, subject), true)
   const server = launch.start()
   await server.untilListening(launch.port)
-  if (subject !== 'elasticmq') await untilReady(launch.port)
+  if (subject !== 'elasticmq') await untilReady(launch.port).then(() => sleep(FIRST_IDLE_MS))
   for (const workload of workloads) {
     const queue = await (subject === 'http' ? createNativeQueue : createSqsQueue)(launch.port, workload.batchSize)
     series.push({ subject, workload, load: new HttpQueueLoad(server, launch.port, queue, workload.batchSize), measurements: [] })
   }
-  if (values['no-warm-up'] === true) return server
-  if (subject === 'elasticmq') await warmUp(subject, warmRoundsMax, () => warmUpRound(subject))
-  else for (let round = 0; round < TIDEMARK_WARM_ROUNDS; round++) await warmUpRound(subject)
+  if (values['no-warm-up'] !== true) await warmUp(subject, warmRoundsMax, () => warmUpRound(subject))
   return server
 }
 
