@@ -1,4 +1,5 @@
 /** Amazon's error types, and the translation of the node's errors into them. */
+import { TARGET_KEY } from '../../../protocol/dead-letter-targets.ts'
 import { ERRORS, type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
 import { connectStatusOf } from '../http/status.ts'
 
@@ -70,7 +71,7 @@ export class SqsError extends Error {
     const error = TidemarkError.from(caught)
     const type = typeOf(error)
     const prefix = type === 'ServiceUnavailable' ? 'the cluster cannot serve the request now (see `tidemark cluster health`): ' : ''
-    return new SqsError(type, prefix + error.message)
+    return new SqsError(type, prefix + error.message.replace(TARGET_KEY, 'the target in the RedrivePolicy'))
   }
 
   /** False if the same request can succeed later. */
