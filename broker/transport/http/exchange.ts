@@ -70,25 +70,41 @@ export async function accessOf({ guard }: Broker, { request, peer }: Exchange): 
   return typeof caller === 'string' ? guard.forwarded(caller) : guard.admit(peer, authorization, peerOf(request.socket))
 }
 
-export function contextOf({ response, listenerIndex, peer }: Exchange, broker: Broker, access: Access): RequestContext {
-  const { headers } = response.req
-  let signal: AbortSignal | undefined
-  return {
-    peer,
-    listener: headers.host ?? '',
-    arrivedAt: listenerIndex,
-    clientId: headers['user-agent'],
-    access,
-    get signal() {
-      signal ??= signalOf(response)
-      return signal
-    },
-    deadlineMs: Number.POSITIVE_INFINITY,
-    get budget() {
-      return broker.connectionBudget(peer)
-    },
-    electionWaitMs: 0,
-    isForwarded: false,
+export function contextOf(exchange: Exchange, broker: Broker, access: Access): RequestContext {
+  return new HttpContext(exchange, broker, access)
+}
+
+/** A class, because an object literal with getters is slow to create. */
+class HttpContext implements RequestContext {
+  readonly peer: string
+  readonly listener: string
+  readonly arrivedAt: number
+  readonly clientId: string | undefined
+  readonly access: Access
+  readonly deadlineMs = Number.POSITIVE_INFINITY
+  readonly electionWaitMs = 0
+  readonly isForwarded = false
+  readonly #response: http.ServerResponse
+  readonly #broker: Broker
+  #signal: AbortSignal | undefined
+
+  constructor({ response, listenerIndex, peer }: Exchange, broker: Broker, access: Access) {
+    const { headers } = response.req
+    this.peer = peer
+    this.listener = headers.host ?? ''
+    this.arrivedAt = listenerIndex
+    this.clientId = headers['user-agent']
+    this.access = access
+    this.#response = response
+    this.#broker = broker
+  }
+
+  get signal(): AbortSignal {
+    return (this.#signal ??= signalOf(this.#response))
+  }
+
+  get budget(): RequestContext['budget'] {
+    return this.#broker.connectionBudget(this.peer)
   }
 }
 

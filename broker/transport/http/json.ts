@@ -20,7 +20,8 @@ const DEPTH_MAX = 1000
  */
 const VALUE_BYTES = 256
 
-const [LINE_FEED, COMMA, OPEN_BRACKET, OPEN_BRACE] = [0x0a, 0x2c, 0x5b, 0x7b]
+/** 1 for each byte that can precede a value. */
+const STARTS_VALUE = Uint8Array.from({ length: 256 }, (_, byte) => Number('\n,[{'.includes(String.fromCharCode(byte))))
 
 const UTF8 = new TextDecoder('utf-8', { fatal: true })
 
@@ -56,10 +57,7 @@ export function parseJsonWithSource(bytes: Buffer): ParsedJson {
  */
 export function parsedBytesOf(piece: Buffer): number {
   let values = 0
-  for (let at = 0; at < piece.length; at++) {
-    const byte = piece[at]
-    if (byte === COMMA || byte === OPEN_BRACE || byte === OPEN_BRACKET || byte === LINE_FEED) values++
-  }
+  for (let at = 0, { length } = piece; at < length; at++) values += STARTS_VALUE[piece[at] as number] as number
   return 3 * piece.length + VALUE_BYTES * values
 }
 

@@ -31,7 +31,7 @@ export async function runLongRequest(
     }),
   ]
   try {
-    await run({ ...context, signal })
+    await run({ ...context, budget: context.budget, signal })
   } catch (caught) {
     const error = TidemarkError.from(caught)
     throw error.code === 'CANCELLED' ? (interruptionOf(signal) ?? error) : error

@@ -23,6 +23,9 @@ import { parsedBytesOf } from './json.ts'
 
 const LINE_FEED = 0x0a
 
+/** The request stream buffers this much by itself, outside the `receiving` budget. */
+const SMALL_BODY_BYTES = 16 * 1024
+
 /** A buffered chunk below this size is merged with the next one, because each buffer costs some 200 bytes besides its content. */
 const PIECE_BYTES_MIN = 4096
 
@@ -63,6 +66,7 @@ export class BodyMemory {
   readonly parsed: ByteBudget
   readonly runtime: BudgetRuntime
   readonly idleTimeoutMs: number
+  #nextTurn: Promise<void> | undefined
 
   constructor(
     { produceInflightBytesMax, idleTimeoutMs }: Pick<Limits, 'produceInflightBytesMax' | 'idleTimeoutMs'>,
@@ -73,6 +77,16 @@ export class BodyMemory {
     this.parsed = new ByteBudget('bytes of parsed HTTP request bodies', maxBytes, runtime.clock, runtime.log)
     this.runtime = runtime
     this.idleTimeoutMs = idleTimeoutMs
+  }
+
+  /** The requests of one turn of the event loop share this promise, so they continue together and their writes form one batch. */
+  nextTurn(): Promise<void> {
+    return (this.#nextTurn ??= new Promise((resolve) =>
+      this.runtime.timers.nextTurn(() => {
+        this.#nextTurn = undefined
+        resolve()
+      }),
+    ))
   }
 }
 
@@ -104,6 +118,14 @@ export class RequestBody {
     const isCompressed = contentEncodingOf(this.#request) !== undefined
     const declared = Number(this.#request.headers['content-length'] ?? 0)
     if (declared > bytesMax) throw tooLarge(bytesMax)
+    if (!isCompressed && declared > 0 && declared <= SMALL_BODY_BYTES) {
+      // A small body usually arrives with its headers, and is complete once the parser has returned. It then needs no listeners or timers.
+      if (!this.#request.complete) await this.#memory.nextTurn()
+      if (this.#request.complete && !this.#request.destroyed && this.#request.readableLength === declared) {
+        this.#pieces.push(this.#request.read())
+        return this.#takeBuffered()
+      }
+    }
     const deadlineMs = clock.monotonic() + receiveTimeoutMs(declared || bytesMax)
     const chunks = this.#chunks(
       bytesMax,
@@ -207,7 +229,7 @@ export class RequestBody {
     if (estimate > SMALL_FRAME_BYTES) await this.#reserveParsed(Math.min(estimate, Math.floor(PARSED_SHARE_MAX * parsed.maxBytes)))
     // The request may have failed during the wait, for example by eviction from the budget. That drops the buffered content.
     if (this.#failure !== undefined) throw this.#failure
-    const content = Buffer.concat(this.#pieces)
+    const content = this.#pieces.length === 1 ? (this.#pieces[0] as Buffer) : Buffer.concat(this.#pieces)
     this.#releaseBuffered()
     return content
   }
