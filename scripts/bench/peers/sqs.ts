@@ -97,15 +97,21 @@ async function start(subject: string, directory: string): Promise<ServerProcess>
     const queue = await (subject === 'http' ? createNativeQueue : createSqsQueue)(launch.port, workload.batchSize)
     series.push({ subject, workload, load: new HttpQueueLoad(server, launch.port, queue, workload.batchSize), measurements: [] })
   }
-  if (values['no-warm-up'] !== true) await warmUp(subject, warmRoundsMax, () => warmUpRound(subject))
+  if (values['no-warm-up'] !== true) await warmUp(subject, warmRoundsMax, () => warmUpRound(subject, server))
   return server
 }
 
-async function warmUpRound(subject: string): Promise<number[]> {
+async function warmUpRound(subject: string, server: ServerProcess): Promise<number[]> {
   const rates: number[] = []
   for (const { load } of series.filter((one) => one.subject === subject)) rates.push((await load.measure(WARM_SECONDS)).rate)
   process.stderr.write(`warming up ${subject}: ${rates.map(show).join(' and ')} messages/s\n`)
+  await untilIdle(server)
   return rates
+}
+
+/** Under load, a JVM's compiler threads get so little CPU time that its throughput seems to level off too early. This lets them finish. */
+async function untilIdle(server: ServerProcess): Promise<void> {
+  for (let before = 0; server.processorSeconds - before > 0.1; await sleep(250)) before = server.processorSeconds
 }
 
 function seriesOf(workload: Workload): Series[] {
