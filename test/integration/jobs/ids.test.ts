@@ -29,6 +29,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(worker.started).toEqual(times(300, String))
   })
 
+  it('lets a handler replace the progress method of its job', async () => {
+    const queue = await newQueue(shared(), 'wrapped')
+    const progress = (): void => {}
+    startWorker(queue, {}, (job) => String(Object.assign(job, { progress }).progress === progress))
+    expect(await queue.result(await queue.add('a'))).toBe('true')
+  })
+
   it('cancels a job before it is due, and only in its own group', async () => {
     const queue = await newQueue(shared(), 'cancel')
     const far = await queue.add('far', { delay: '1d' })
