@@ -118,6 +118,7 @@ export class JobSearch {
 
   /** Ends the search. Jobs that arrive afterwards are released. */
   end(): void {
+    if (this.isOver) return
     this.#holdTimer?.cancel()
     this.#over.abort(routineAbort())
     this.#ended.resolve()
@@ -130,7 +131,7 @@ export class JobSearch {
   async result(): Promise<readonly ReceivedJob[]> {
     await this.#ended.promise
     const nowMs = this.#runtime.clock.monotonic()
-    const jobs = this.#held.map(({ expiresMs, ...job }) => ({ ...job, leaseMs: Math.max(0, Math.floor(expiresMs - nowMs)) }))
+    const jobs = this.#held.map((job) => ({ ...job, leaseMs: Math.max(0, Math.floor(job.expiresMs - nowMs)) }))
     if (jobs.length === 0 && this.#error !== undefined) throw this.#error
     return jobs.filter(({ leaseMs }) => leaseMs > 0 || this.#keepsExpired)
   }

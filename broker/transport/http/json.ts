@@ -62,10 +62,16 @@ export function parsedBytesOf(piece: Buffer): number {
 }
 
 function checkLimits(text: string): void {
-  if (text.length <= DEPTH_MAX) return
+  if (text.length <= VALUES_MAX && countOf(text, '[') + countOf(text, '{') <= DEPTH_MAX) return
   const { values, depth } = measureJson(text)
   if (depth > DEPTH_MAX) throw invalidRequest(`the JSON is nested ${depth} levels deep, at most ${DEPTH_MAX} are allowed`)
   if (values > VALUES_MAX) throw new TidemarkError('LIMIT_EXCEEDED', `the JSON has more than ${VALUES_MAX} values`, { outcome: 'failed' })
+}
+
+function countOf(text: string, character: string): number {
+  let count = 0
+  for (let at = text.indexOf(character); at >= 0; at = text.indexOf(character, at + 1)) count++
+  return count
 }
 
 function textOf(bytes: Buffer): string {

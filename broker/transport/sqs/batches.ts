@@ -27,13 +27,13 @@ export function entriesOf(fields: Fields, known: readonly string[]): Fields[] {
 /** Runs the entries that `parse` accepts. `run` and this function return one result per entry, in order. */
 export async function runEntries<Parsed>(
   entries: readonly Fields[],
-  parse: (entry: Fields) => Parsed,
+  parse: (entry: Fields, index: number) => Parsed,
   run: (valid: Parsed[]) => Promise<EntryResult[]>,
 ): Promise<EntryResult[]> {
   const valid: Parsed[] = []
-  const errors = entries.map((entry) => {
+  const errors = entries.map((entry, index) => {
     try {
-      return void valid.push(parse(entry))
+      return void valid.push(parse(entry, index))
     } catch (error) {
       return SqsError.from(error)
     }

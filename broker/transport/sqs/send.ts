@@ -37,8 +37,9 @@ async function send({ exchange, broker, context }: Call, queue: TopicMetadata, e
   const writer = await openWriter(context, broker, queue.name)
   const nowMs = clock.now()
   const trace = exchange.request.headers['x-amzn-trace-id']?.toString()
-  const parse = (entry: Fields): SentMessage => {
-    const message = parseMessage(entry, queue, { id: uuidOf(random.bytes(16).toString('hex')), nowMs, trace })
+  const digits = random.bytes(16 * entries.length).toString('hex')
+  const parse = (entry: Fields, at: number): SentMessage => {
+    const message = parseMessage(entry, queue, { id: uuidOf(digits.slice(32 * at)), nowMs, trace })
     const { record } = message
     const refusal = writer.refusalOf(record.due === undefined ? record : { ...record, headers: headersWhenMoved(record) })
     if (refusal !== undefined) throw refusal

@@ -91,7 +91,7 @@ function delayOf(fields: Fields, queue: Queue): number {
   return delayMs
 }
 
-/** Formats 32 hexadecimal digits as a version 4 UUID, which Spring requires of a message id. */
+/** Formats the first 32 hexadecimal digits as a version 4 UUID, which Spring requires of a message id. */
 export function uuidOf(hex: string): string {
   return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-4${hex.slice(13, 16)}-8${hex.slice(17, 20)}-${hex.slice(20, 32)}`
 }

@@ -130,7 +130,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   it('keeps redelivering whole batches without a redrive policy', async () => {
     const queue = await create('unlimited', { VisibilityTimeout: '0' })
-    await queue.sendAll(times(10, String))
+    const { Successful = [] } = await queue.sendAll(times(10, String))
+    expect(new Set(Successful.map(({ MessageId }) => MessageId)).size).toBe(10)
     for (let round = 0; round < 12; round++) expect(await queue.receive({ WaitTimeSeconds: 20 })).toHaveLength(10)
   })
 
