@@ -97,7 +97,7 @@ async function countsOf({ broker }: Call, topic: string, names: readonly string[
   // Delayed messages are counted first, so that one that becomes due meanwhile is not missed.
   if (names.includes(DELAYED)) {
     await broker.lazySchedules.load()
-    const [{ waiting = 0, due = 0 } = {}] = (await countDelayedRecords(context, broker, { topic })).topics
+    const { waiting = 0, due = 0 } = (await countDelayedRecords(context, broker, { topic })).topics[0] ?? {}
     counts.set(DELAYED, waiting + due)
   }
   if (!names.includes(VISIBLE) && !names.includes(IN_FLIGHT)) return counts

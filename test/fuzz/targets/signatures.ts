@@ -32,7 +32,10 @@ export const signatureTargets: readonly Target[] = [
       must(Number.isSafeInteger(signature.signedAtMs), 'the signing time is an exact integer')
       if (!verifySignature(signature, signingKeyOf(KEY.secretAccessKey, signature.scope), Buffer.from(body, 'latin1'))) return
       const { host, 'x-amz-target': target } = head.headersDistinct
-      must(`${host} ${target} ${body}` === 'localhost AmazonSQS.ListQueues {}', 'a signature is valid only for its host, action and body')
+      must(
+        [host, target, body].join(' ') === 'localhost AmazonSQS.ListQueues {}',
+        'a signature is valid only for its host, action and body',
+      )
       must(signature.signedAtMs === SIGNED_AT_MS, 'a signature is valid only for its time')
     },
   },

@@ -27,7 +27,7 @@ it('a node without authentication creates keys and ignores signatures', async ()
     expect(await outcomeOf(sqsAt(cluster.url(''), credentials).listQueues())).toBe('ok')
 })
 
-describe(SECURED_CLUSTER.name, () => {
+describe('three secured nodes', () => {
   const bucket = new Bucket()
   let cluster: Deployment
   beforeAll(async () => {

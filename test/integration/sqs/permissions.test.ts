@@ -9,7 +9,7 @@ import { errorOf, redriveTo, TestQueue } from '../../support/sqs.ts'
 import { OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
 import { shareSqs, sqsOf } from './sqs-support.ts'
 
-describe(SECURED_CLUSTER.name, () => {
+describe('three secured nodes', () => {
   const shared = shareSqs(SECURED_CLUSTER.deploy)
   const clientWith = async (user: string, name: string, permissions: readonly RequiredPermission[]): Promise<SQS> => {
     const resources: Record<string, unknown> = { topic: name, group: `sqs.${name}`, cluster: true }
@@ -56,7 +56,7 @@ describe(SECURED_CLUSTER.name, () => {
   })
 })
 
-describe(OPEN_NODE.name, () => {
+describe('one open node', () => {
   const shared = shareSqs(OPEN_NODE.deploy)
   const list = async (headers: object, agent: http.Agent | false = false): Promise<http.IncomingMessage> => {
     const options = { method: 'POST', agent, headers: { 'x-amz-target': 'AmazonSQS.ListQueues', ...headers } }

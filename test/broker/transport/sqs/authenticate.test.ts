@@ -31,7 +31,7 @@ async function setUp(settings: Partial<AuthSettings> = {}) {
   const runtime = { ...nodeRuntime(), clock: metadata.time }
   const sync = vi.fn(async () => true)
   const broker = { guard, runtime, time: new ClusterTime(runtime), catchUp: { sync } } as unknown as Broker
-  const readBody = vi.fn(async () => Buffer.from('{}'))
+  const readBody = vi.fn<() => Promise<Buffer>>(async () => Buffer.from('{}'))
   const key = newKey()
   metadata.change(key.entry)
   const signed = (credentials: Credentials, options?: SignOptions) => sign(credentials, { atMs: metadata.time.now(), ...options })
