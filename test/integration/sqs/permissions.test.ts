@@ -5,7 +5,9 @@ import { connect } from 'node:net'
 import type { SQS } from '@aws-sdk/client-sqs'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { type RequiredPermission, SQS_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
+import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
 import { errorOf, redriveTo, TestQueue } from '../../support/sqs.ts'
+import { valuesIn } from '../cluster-support.ts'
 import { OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
 import { shareSqs, sqsOf } from './sqs-support.ts'
 
@@ -42,6 +44,15 @@ describe('three secured nodes', () => {
     await Promise.all([created.send('a'), Promise.race(polls)])
     await shared.cluster.admin.admin.rules.remove([{ user: 'worker', operation: 'read' }])
     expect((await Promise.all(polls)).sort()).toEqual([expect.stringMatching(/^AccessDenied/), 'ok'])
+  })
+
+  it('audits the creation, purge and deletion of a queue', async () => {
+    const { sqs, at } = await shared.create('audited')
+    await sqs.purgeQueue(at)
+    await sqs.deleteQueue(at)
+    const events = async () => (await valuesIn(shared.cluster.admin, AUDIT_TOPIC)).map(String).filter((event) => event.includes('audited'))
+    const expected = ['create', 'purge', 'delete'].map((action) => expect.stringMatching(`(?=.*User:app).*"${action}"`))
+    await expect.poll(events).toEqual(expect.arrayContaining(expected))
   })
 
   it('does not let a redrive policy copy messages that its author may not read or write', async () => {

@@ -2,8 +2,9 @@
 import { Kafka, logLevel, Partitioners } from 'kafkajs'
 import { describe, expect, it } from 'vitest'
 import { topic } from '../../../client/index.ts'
-import { bodiesOf, errorOf, FIFO, redriveTo, TestQueue } from '../../support/sqs.ts'
+import { bodiesOf, errorOf, FIFO, redriveTo, sqsAt, TestQueue } from '../../support/sqs.ts'
 import { ADMIN } from '../auth/auth-support.ts'
+import { clusterOf, type TestNode } from '../cluster-support.ts'
 import { failureOf, queueSettings, times } from '../jobs/job-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { shareSqs, sqsOf } from './sqs-support.ts'
@@ -230,4 +231,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(response.status).toBe(400)
     expect(`${response.headers.get('x-amzn-query-error')} ${await response.text()}`).toMatch(expected)
   })
+})
+
+it('a node that is still starting responds with an error that SDKs retry', async () => {
+  const [first, ...others] = (await clusterOf(3)) as [TestNode, ...TestNode[]]
+  const started = first.start()
+  const lookUp = () => errorOf(sqsAt(`http://${first.address}`).getQueueUrl({ QueueName: 'orders' }))
+  await expect.poll(lookUp).toMatch(/^ServiceUnavailable/)
+  await Promise.all([started, ...others.map((node) => node.start())])
+  expect(await lookUp()).toMatch(NO_QUEUE)
 })
