@@ -21,6 +21,9 @@ export interface Range {
 
 export const UNLIMITED = 'unlimited'
 
+/** Kafka's protocol cannot describe a longer value. */
+const STRING_MAP_BYTES: Range = { min: 0, max: 32_767 }
+
 /**
  * Parses a setting value in tidemark's own syntax; `parseTopicSetting` also accepts Kafka's. For an invalid value, throws `INVALID_CONFIG`
  * with the key, the value and the allowed values. The value may be a stored one; `ambiguityRefusal` has the further check for new ones.
@@ -43,6 +46,7 @@ export function parseSetting(key: string, { type }: { readonly type: SettingType
       return text
     }
     case 'string map':
+      inRange(`the size of ${key}`, new TextEncoder().encode(text).length, STRING_MAP_BYTES, formatSize)
       if (!isStringMap(text))
         throw new TidemarkError('INVALID_CONFIG', `${key} must be a JSON object of strings, such as {"team":"billing"}`)
       return text

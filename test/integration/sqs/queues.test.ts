@@ -83,6 +83,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const Tags = Object.fromEntries(times(47, (at) => [`${at}`.padEnd(128, 'k'), 'v'.repeat(256)]))
     await sqs.tagQueue({ QueueUrl, Tags })
     expect(await errorOf(sqs.tagQueue({ QueueUrl, Tags: { more: '' } }))).toMatch(/51 tags/)
+    const wide = Object.fromEntries(Object.keys(Tags).map((key) => [key, '€'.repeat(256)]))
+    expect(await errorOf(sqs.tagQueue({ QueueUrl, Tags: wide }))).toMatch(/the size of sqs.tags/)
     expect((await sqs.listQueueTags({ QueueUrl })).Tags).toEqual({ 0: 'é', 1: 'é', 2: 'é', ...Tags })
   })
 
