@@ -23,21 +23,20 @@ const FEATURES = [
   /^route, 1000/,
 ]
 
+const RATIO_BLOCKS: readonly PageReport[] = ['single-jobs', 'sqs', 'celery', 'broadcast']
+
 /** The generated blocks of docs/performance.md, by name. */
 export function performanceBlocks(): Record<string, string> {
   const cluster = readCluster()
   const minutes = (subject: 'kafka' | 'fsync'): number => (cluster.warmUpSeconds[subject] ?? 0) / 60
   const warmUp = `Apache Kafka ${cluster.kafkaVersion} was warmed up for ${minutes('kafka')} minutes, and tidemark for ${minutes('fsync')}.`
   return {
-    run: runOf(PAGE_REPORTS.filter(isPublished).map(readPublished)),
+    run: runOf(PAGE_REPORTS.filter((name) => isPublished(name) && !RATIO_BLOCKS.includes(name)).map(readPublished)),
     cluster: `${clusterTable(cluster)}\n\n${warmUp}`,
     peers: peerTable(readPublished('peers') as PeerReport),
     queues: loadWarning('queues') + queueTable(readPublished('queues') as QueueReport),
     'job-results': loadWarning('job-results') + queueTable(readPublished('job-results') as QueueReport),
-    'single-jobs': ratioBlock('single-jobs'),
-    sqs: ratioBlock('sqs'),
-    celery: ratioBlock('celery'),
-    broadcast: ratioBlock('broadcast'),
+    ...Object.fromEntries(RATIO_BLOCKS.map((name) => [name, ratioBlock(name)])),
     features: ratioTable('nodes', FEATURES),
     archive: ratioTable('nodes', [/^archive: durable/, /^archive: consume/, /^archive: restore/]),
   }
@@ -137,7 +136,18 @@ export function queueTable({ figures }: QueueReport, ranges?: 'with ranges'): st
 }
 
 function ratioBlock(report: PageReport): string {
-  return isPublished(report) ? loadWarning(report) + ratioTable(report) : 'No results are published.'
+  if (!isPublished(report)) return 'No results are published.'
+  const run = readPublished(report)
+  return loadWarning(report) + ratioTable(report) + (isOfMainRun(run) ? '' : `\n\n${originOf(run)}`)
+}
+
+/** A table that was published separately states its own commit and hardware. */
+function isOfMainRun(report: Machine): boolean {
+  return report.code === readCluster().code
+}
+
+function originOf({ code, at, node, cores, processor }: Machine): string {
+  return `Commit \`${code}\`, ${at.slice(0, 10)}, Node ${node.slice(1)}, ${cores} cores of ${processor}.`
 }
 
 function ratioTable(report: PageReport, patterns: readonly RegExp[] = [/./]): string {
@@ -167,10 +177,7 @@ function loadWarning(report: PageReport): string {
 
 /** Describes the commit, date and hardware of the reports. */
 function runOf(reports: readonly Machine[]): string {
-  const runs = reports.map(
-    ({ code, at, node, cores, processor }) =>
-      `Commit \`${code}\`, ${at.slice(0, 10)}, Node ${node.slice(1)}, ${cores} cores of ${processor}.`,
-  )
+  const runs = reports.map(originOf)
   const steal = reports.flatMap(({ stealPercent }) => stealPercent ?? [])
   if (steal.some((percent) => percent > 0))
     runs.push(`The hypervisor took ${Math.min(...steal)} to ${Math.max(...steal)} % of the CPU time (steal time), depending on the table.`)
