@@ -29,7 +29,7 @@ async function setUp(settings: Partial<AuthSettings> = {}) {
   const metadata = new GuardedMetadata()
   const guard = await metadata.guard(settings)
   const runtime = { ...nodeRuntime(), clock: metadata.time }
-  const sync = vi.fn(async () => true)
+  const sync = vi.fn<() => Promise<boolean>>(async () => true)
   const broker = { guard, runtime, time: new ClusterTime(runtime), catchUp: { sync } } as unknown as Broker
   const readBody = vi.fn<() => Promise<Buffer>>(async () => Buffer.from('{}'))
   const key = newKey()
