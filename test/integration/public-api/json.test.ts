@@ -85,6 +85,7 @@ async function useQueue({ tm, queue }: Handles, collect: Collect): Promise<void>
   await queue.result({ partition: 0, offset: 1n }).catch(collect)
   await expect.poll(() => queues.deadLetters.list(QUEUE, { onLetter: collect })).toMatchObject({ count: 2 })
   await queues.reset(QUEUE, 'earliest', { dryRun: true })
+  await queues.purgeCompletely(QUEUE)
   const onLetter = (letter: unknown): void => expect(roundTrip(letter)).toMatchObject({ origin: { topic: 'orders' }, reason: 'invalid' })
   await queues.deadLetters.drop(QUEUE, { max: 1, onLetter })
   await queues.deadLetters.redrive(QUEUE)
