@@ -16,7 +16,6 @@ const FAMILIES: readonly Family<readonly [action: string, counters: RequestCount
 const LATENCY = 'tidemark_sqs_request_latency_seconds'
 
 export function sqsLines({ sqs, sqsStaleReceiptCount }: Counters): string[] {
-  if (sqs.size === 0) return []
   return [
     ...familyLines(FAMILIES, [...sqs], ([action]) => ({ action })),
     ...counter('tidemark_sqs_stale_receipts_total', 'SQS deletions and visibility changes that had no effect', sqsStaleReceiptCount),
