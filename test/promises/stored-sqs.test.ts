@@ -20,6 +20,8 @@ it.each(['data directory', 'archive'])('continues the SQS queues from the %s', a
   const endpoint = `http://127.0.0.1:${node.port}`
   expect(await errorOf(sqsAt(endpoint, { ...key, secretAccessKey: 'wrong' }).listQueues())).toMatch(/^SignatureDoesNotMatch/)
   const sqs = sqsAt(endpoint, key)
+  // The SDK would adopt the time of the `Date` header, which does not follow the fixture's clock.
+  Object.assign(sqs.config, { disableClockSkewCorrection: async () => true })
   const [queue, dead, ordered] = [new TestQueue(sqs, 'work'), new TestQueue(sqs, 'dead'), new TestQueue(sqs, 'ordered.fifo')]
   expect((await sqs.listQueueTags(queue.at)).Tags).toEqual({ team: 'billing' })
   await queue.delete(late)
