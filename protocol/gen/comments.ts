@@ -1057,6 +1057,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.CallRegistryRequest.body": "JSON text, or empty.",
  "tidemark.v1.CallRegistryResponse": "A response of the REST API.",
  "tidemark.v1.CallRegistryResponse.status": "The HTTP status.",
+ "tidemark.v1.CallRegistryResponse.change": "A description of the change that the request made, if any.",
  "tidemark.v1.Transactions": "Atomic writes to several partitions, consumer groups and queues. A client allocates a transactional producer, writes batches with its id and epoch and the transactional attribute bit, and waits until all are acknowledged. It then ends the transaction and lists the participants that it has written to. Each transaction has its own epoch, and its sequence numbers start at 0. Any node accepts these calls; calling the coordinator saves a network hop.",
  "tidemark.v1.Transactions.InitTransactions": "Allocates a transactional producer, which runs one transaction at a time. Only the calling principal can use it. It expires after an hour without use.",
  "tidemark.v1.Transactions.HeartbeatTransaction": "Keeps an open transaction alive. Call it every 2 s from the first write on; the coordinator aborts the transaction after 8 s without one. Fails with TRANSACTION_ABORTED if that has happened.",

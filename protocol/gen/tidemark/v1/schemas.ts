@@ -24,6 +24,8 @@ export interface CallRegistryResponse {
   /** The HTTP status. */
   status: number;
   body: string;
+  /** A description of the change that the request made, if any. */
+  change?: string | undefined;
 }
 
 function createBaseCallRegistryRequest(): CallRegistryRequest {
@@ -106,7 +108,7 @@ export const CallRegistryRequest: MessageFns<CallRegistryRequest> = {
 };
 
 function createBaseCallRegistryResponse(): CallRegistryResponse {
-  return { status: 0, body: "" };
+  return { status: 0, body: "", change: undefined };
 }
 
 export const CallRegistryResponse: MessageFns<CallRegistryResponse> = {
@@ -116,6 +118,9 @@ export const CallRegistryResponse: MessageFns<CallRegistryResponse> = {
     }
     if (message.body !== "") {
       writer.uint32(18).string(message.body);
+    }
+    if (message.change !== undefined) {
+      writer.uint32(26).string(message.change);
     }
     return writer;
   },
@@ -149,6 +154,14 @@ export const CallRegistryResponse: MessageFns<CallRegistryResponse> = {
             message.body = reader.string();
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.change = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -168,6 +181,7 @@ export const CallRegistryResponse: MessageFns<CallRegistryResponse> = {
     const message = createBaseCallRegistryResponse();
     message.status = object.status ?? 0;
     message.body = object.body ?? "";
+    message.change = object.change ?? undefined;
     return message;
   },
 };
