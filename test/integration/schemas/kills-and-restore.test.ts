@@ -20,7 +20,7 @@ it('keeps every id on three secured node processes', { timeout: 300_000 }, async
   const settings = {
     TIDEMARK_ARCHIVE_URL: pathToFileURL(await place.directory()).href,
     TIDEMARK_ARCHIVE_EVERY: '1h',
-    TIDEMARK_RETENTION_CHECK: '300ms',
+    TIDEMARK_COMPACTION_CHECK: '300ms',
   }
   const names = new Map<number, string>()
   const register = async (registry: TestRegistry, name: string): Promise<number> => {
