@@ -53,7 +53,7 @@ it('keeps every id on three secured node processes', { timeout: 300_000 }, async
   await registry.erase('Erased')
   await registry.ok('PUT /config', { compatibility: 'FULL' })
   await eventually(async () => {
-    const records = await Array.fromAsync(original.tm.consumer(SCHEMAS_TOPIC, { start: 'earliest', until: 'end' }))
+    const records = await Array.fromAsync(original.tm.consumer(SCHEMAS_TOPIC, { start: 'earliest', end: 'now' }))
     expect(records.filter(({ value }) => /Erased|NONE/.test(String(value)))).toEqual([])
   })
   await killLeader(1)
