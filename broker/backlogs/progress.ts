@@ -1,6 +1,7 @@
 /** Requests the progress of the queues and consumer groups that count toward a topic's backlog from their coordinators. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { sqsGroupOf } from '../../protocol/queue-rules.ts'
 import { fetchOffsets, type GroupsDeps, type RemoteGroups } from '../groups/operations/groups.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { type ListQueuesDeps, listQueues } from '../queues/list-queues.ts'
@@ -30,10 +31,13 @@ export interface Progress {
 /** By group and partition. A partition is missing if the group has not started to read it. */
 export type TopicProgress = ReadonlyMap<string, ReadonlyMap<number, Progress>>
 
+const NOT_STARTED: ReadonlyMap<number, Progress> = new Map()
+
 /** Rejects if a coordinator is unavailable, because a partial result could omit the slowest group. */
-export async function fetchProgress(broker: ProgressDeps, { topicId, config }: TopicMetadata): Promise<TopicProgress> {
+export async function fetchProgress(broker: ProgressDeps, { name, topicId, config }: TopicMetadata): Promise<TopicProgress> {
   const queues = await queueProgress(broker, topicId)
-  if (config.backlogGroups === '') return queues
+  // An SQS queue has no state before its first receive.
+  if (config.backlogGroups === '') return config.sqsQueue === 'none' ? queues : new Map([[sqsGroupOf(name), NOT_STARTED], ...queues])
   const named = config.backlogGroups
     .split(',')
     .map(async (group) => [group, queues.get(group) ?? (await committedProgress(broker, group, topicId))] as const)

@@ -29,7 +29,7 @@ export function configLayers(clusterConfigs: Texts, topic: TopicMetadata): Confi
 
 /** Returns the sources of settings for a new topic, which may not be in this node's image yet. */
 export function plannedLayers(clusterConfigs: Texts, name: string, own: Texts, replicas: number): ConfigLayers {
-  return { own, cluster: inheritedConfigs(clusterConfigs, { name, internal: false }), builtIn: builtInDefaults(replicas) }
+  return { own, cluster: inheritedConfigs(clusterConfigs, { name, internal: false, configs: own }), builtIn: builtInDefaults(replicas) }
 }
 
 /** Returns the built-in defaults that depend on a new topic's replication factor. */
@@ -63,8 +63,13 @@ export function listedConfigs({ configs, config, hasImplicitMinIsr }: TopicMetad
  * Returns the cluster-wide defaults that apply to a topic. Settings that are fixed at creation are excluded, because they are copied into
  * the topic when it is created.
  */
-function inheritedConfigs(clusterConfigs: Texts, { name, internal }: Pick<TopicMetadata, 'name' | 'internal'>): Texts {
+function inheritedConfigs(clusterConfigs: Texts, { name, internal, configs }: Pick<TopicMetadata, 'name' | 'internal' | 'configs'>): Texts {
   if (internal) return {}
   if (deadLetterSources(name).length > 0) return deadLetterDefaults(clusterConfigs)
-  return Object.fromEntries(Object.entries(clusterConfigs).filter(([key]) => isTopicDefault(key) && !TOPIC_SETTINGS[key]?.fixed))
+  // Compaction would remove the unreceived messages of an SQS queue.
+  const isExcluded = (key: string): boolean =>
+    key === 'cleanup.policy' && 'sqs.queue' in configs && parseTopicConfig(configs).sqsQueue !== 'none'
+  return Object.fromEntries(
+    Object.entries(clusterConfigs).filter(([key]) => isTopicDefault(key) && !TOPIC_SETTINGS[key]?.fixed && !isExcluded(key)),
+  )
 }

@@ -55,6 +55,12 @@ describe('a cluster-wide default', () => {
     expect(retentions(alter(image, ofCluster({}, ['retention.ms'])))).toEqual([168, 1, 168])
   })
 
+  it('does not compact a marked topic, which is an SQS queue', () => {
+    const before = create(IMAGE, { name: 'queue', configs: { 'sqs.queue': 'standard', 'retention.hold.unfinished': 'true' } })
+    const image = alter(before, ofCluster({ 'cleanup.policy': 'compact' }))
+    expect(['orders', 'queue'].map((name) => anyTopic(image, name).config.cleanupPolicy)).toEqual(['compact', 'delete'])
+  })
+
   it('does not apply to internal topics, and to dead-letter topics only where it makes them safer', () => {
     const names = [CONSUMER_OFFSETS_TOPIC, AUDIT_TOPIC, 'orders.billing.dead']
     const before = create(IMAGE, ...names.map((name) => ({ name, replicas: 3 })))

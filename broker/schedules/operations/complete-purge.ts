@@ -1,6 +1,7 @@
 /** The complete purge of a queue: discards its waiting and leased jobs, and cancels the delayed records that would become its jobs. */
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { listQueues } from '../../queues/list-queues.ts'
 import { type PurgeQueuesDeps, type PurgeResult, purgeQueues } from '../../queues/operations/purge-queues.ts'
@@ -51,6 +52,8 @@ async function hasOtherReaders(broker: CompletePurgeDeps, { topic, group }: Queu
   const queues = await listQueues(broker, { topicId }, broker.router.failoverMs)
   const { routes, topics } = broker.view.image
   const groups = [...queues.map((queue) => queue.group), ...(topics.get(topic)?.config.backlogGroups.split(',') ?? [])]
+  // An SQS queue has no state before its first receive.
+  if (topics.get(topic)?.config.sqsQueue !== 'none') groups.push(sqsGroupOf(topic))
   return groups.some((other) => other !== group && other !== '') || [...routes.values()].some((route) => route.source === topic)
 }
 

@@ -1,6 +1,5 @@
 /** `SendMessage` and `SendMessageBatch`. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { isCompacted } from '../../../protocol/topic-config.ts'
 import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
 import { openWriter } from '../http/record-writes.ts'
 import { batchResponse, type EntryResult, entriesOf, runEntries, singleResponse } from './batches.ts'
@@ -31,9 +30,6 @@ export const sendMessageBatch: Action = {
 
 async function send({ exchange, broker, context }: Call, queue: TopicMetadata, entries: readonly Fields[]): Promise<EntryResult[]> {
   const { clock, random } = broker.runtime
-  // A cluster-wide default can change after the topic has become a queue.
-  if (isCompacted(queue.config))
-    throw new SqsError('UnsupportedOperation', `topic ${queue.name} is compacted and would lose messages; set its cleanup.policy to delete`)
   const writer = await openWriter(context, broker, queue.name)
   const nowMs = clock.now()
   const trace = exchange.request.headers['x-amzn-trace-id']?.toString()

@@ -42,7 +42,7 @@ describe('three secured nodes', () => {
     const queue = new TestQueue(await clientWith('worker', 'revoked', SQS_PERMISSIONS.ReceiveMessage), 'revoked')
     const polls = [errorOf(queue.next()), errorOf(queue.next())]
     await Promise.all([created.send('a'), Promise.race(polls)])
-    await shared.cluster.admin.admin.rules.remove([{ user: 'worker', operation: 'read' }])
+    await shared.cluster.admin.admin.rules.remove([{ user: 'worker', resource: { group: 'sqs.revoked' } }])
     expect((await Promise.all(polls)).sort()).toEqual([expect.stringMatching(/^AccessDenied/), 'ok'])
   })
 

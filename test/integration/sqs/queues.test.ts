@@ -177,6 +177,24 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(bodiesOf(await new TestQueue(shared.sqs, 'held').receive())).toEqual(['a'])
   })
 
+  it('keeps the delayed messages of a marked topic before its first receive, when another group is purged', async () => {
+    const { admin } = shared.cluster.tm
+    await admin.createTopic('unread', { partitions: 1, configs: MARKED })
+    await new TestQueue(shared.sqs, 'unread').send('a', { DelaySeconds: 900 })
+    expect(await admin.queues.purgeCompletely({ topic: 'unread', group: 'other' })).toMatchObject({ delayedCancelled: 0, delayedKept: 1 })
+  })
+
+  it('counts the backlog of a marked topic before its first receive', async () => {
+    const { cluster } = shared
+    await cluster.tm.admin.createTopic('limited', { partitions: 1, configs: { ...MARKED, 'backlog.max.records': '10' } })
+    await new TestQueue(shared.sqs, 'limited').send('a')
+    await cluster.tm.admin.queues.purge({ topic: 'limited', group: 'other' })
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"topic":"limited"}' }
+    const backlog = async () => (await cluster.fetch('/tidemark.v1.Backlogs/DescribeBacklog', request)).text()
+    await expect.poll(backlog).toContain('other')
+    expect(await backlog()).toContain('"group":"sqs.limited","records":"1"')
+  })
+
   it('shares the messages with native workers', async () => {
     const queue = await create('mixed')
     await queue.sendAll(['for SQS', 'for the worker'])
