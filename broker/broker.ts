@@ -8,7 +8,7 @@ import { levelOf } from '../controller/metadata/feature-levels.ts'
 import type { MetadataView } from '../controller/metadata-view.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../controller/requests.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/internal-topics.ts'
+import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC, SCHEMAS_TOPIC } from '../protocol/internal-topics.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from './access/access.ts'
 import type { Audit } from './access/audit/audit.ts'
@@ -58,6 +58,8 @@ import { Router, type RouterParts } from './records/router.ts'
 import type { Routes } from './routes/routes.ts'
 import type { RemoteRoutes } from './routes/services.ts'
 import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
+import type { RemoteRegistry } from './schemas/operations/registry.ts'
+import type { Registry } from './schemas/registry.ts'
 import type { RemoteTransactionAdmin } from './transactions/operations/admin.ts'
 import type { GroupParticipant, QueueParticipant } from './transactions/participants.ts'
 import type { RemoteTransactions } from './transactions/remote-transactions.ts'
@@ -84,6 +86,7 @@ export type RemoteBroker = RemoteNode &
   RemotePoints &
   RemoteSeals &
   RemoteSchedules &
+  RemoteRegistry &
   RemoteWebhooks
 
 /**
@@ -121,6 +124,7 @@ export interface BrokerParts {
   readonly connect: RouterParts<RemoteBroker>['connect']
   readonly createGroups: (partitions: PartitionRegistry) => Promise<GroupCoordinator>
   readonly createQueues: (broker: Broker) => Promise<Queues>
+  readonly createRegistry: (broker: Broker) => Promise<Registry>
   readonly createSchedules: (broker: Broker) => Promise<Schedules>
   readonly createTransactions: (broker: Broker) => Promise<Transactions>
 }
@@ -142,6 +146,7 @@ export class Broker implements PartitionServices {
   readonly partitions: PartitionRegistry
   readonly lazyGroups: LazyCoordinator<GroupCoordinator>
   readonly lazyQueues: LazyCoordinator<Queues>
+  readonly lazyRegistry: LazyCoordinator<Registry>
   readonly lazySchedules: LazyCoordinator<Schedules>
   readonly lazyTransactions: LazyCoordinator<Transactions>
   readonly lazyShares: LazyCoordinator<ShareGroups> = new LazyCoordinator(async () => {
@@ -207,6 +212,7 @@ export class Broker implements PartitionServices {
     })
     this.lazyGroups = new LazyCoordinator(() => parts.createGroups(this.partitions))
     this.lazyQueues = new LazyCoordinator(() => parts.createQueues(this))
+    this.lazyRegistry = new LazyCoordinator(() => parts.createRegistry(this))
     this.lazySchedules = new LazyCoordinator(() => parts.createSchedules(this))
     this.lazyTransactions = new LazyCoordinator(() => parts.createTransactions(this))
     const { nodeId, sessionTimeoutMs } = config
@@ -295,6 +301,7 @@ export class Broker implements PartitionServices {
       load(topics.has(CONSUMER_OFFSETS_TOPIC), 'groups.not-loaded', this.lazyGroups)
       load(topics.has(QUEUE_STATE_TOPIC), 'queues.not-loaded', this.lazyQueues)
       load(topics.has(SCHEDULED_TOPIC), 'schedules.not-loaded', this.lazySchedules)
+      load(topics.get(SCHEMAS_TOPIC)?.internal === true, 'schemas.not-loaded', this.lazyRegistry)
       // From this feature level on, partitions accept transactional batches, and must resolve those that stay open.
       load(featureLevel >= levelOf('transactions'), 'transactions.not-loaded', this.lazyTransactions)
       if (featureLevel >= levelOf('backlog-limit') && this.lazyBacklogs.present === undefined) {
@@ -318,6 +325,7 @@ export class Broker implements PartitionServices {
     const reason = new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 })
     this.lazyGroups.close(reason)
     this.lazyQueues.close(reason)
+    this.lazyRegistry.close(reason)
     this.lazySchedules.close(reason)
     this.lazyTransactions.close(reason)
     this.lazyWebhooks.close(reason)

@@ -9,6 +9,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { encodeUuid } from '../protocol/ids.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
+import { allocateSchemaId } from './metadata/schema-ids.ts'
 import { RequestBatcher } from './request-batcher.ts'
 import { Balancer } from './balancer.ts'
 import { FirstReleaseNodes } from './first-release-nodes.ts'
@@ -176,6 +177,10 @@ export class Controller implements requests.ControllerCalls {
 
   raiseFeatureLevel({ level }: { readonly level: number }, signal?: AbortSignal): Promise<requests.Empty> {
     return this.#decideForClient((image) => raiseFeatureLevel(image, level), signal)
+  }
+
+  allocateSchemaId({ atLeast }: { readonly atLeast: number }, signal?: AbortSignal): Promise<{ readonly id: number }> {
+    return this.#decideForClient((image) => allocateSchemaId(image, atLeast), signal)
   }
 
   registerNode(request: requests.RegisterNodeRequest): Promise<requests.RegisterNodeResponse> {

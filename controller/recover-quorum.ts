@@ -8,8 +8,10 @@
 import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
 import type { MetadataRecord, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { applyBatch } from './metadata/apply.ts'
+import { levelOf } from './metadata/feature-levels.ts'
 import { type MetadataImage, type PartitionMetadata, partitionRecord } from './metadata/image.ts'
 import { fenceNodes } from './metadata/node-states.ts'
+import { idAfterLoss } from './metadata/schema-ids.ts'
 import { imageToSnapshot } from './metadata/snapshot.ts'
 import { snapshotFromBytes } from './quorum-codec.ts'
 import type { RaftState, RaftStore } from './raft-store.ts'
@@ -75,7 +77,8 @@ function restoreEligibility(image: MetadataImage, committed: MetadataImage | und
 }
 
 function skipAhead(image: MetadataImage): MetadataSnapshot {
-  const { version, records } = imageToSnapshot({ ...image, nextProducerId: image.nextProducerId + AHEAD * 1000 })
+  const highestSchemaId = image.featureLevel >= levelOf('schemas') ? idAfterLoss(image.highestSchemaId) : 0
+  const { version, records } = imageToSnapshot({ ...image, highestSchemaId, nextProducerId: image.nextProducerId + AHEAD * 1000 })
   return { version: version + AHEAD, records: records.map(skipEpochsAhead) }
 }
 

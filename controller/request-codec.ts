@@ -69,6 +69,7 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
   describeQuorum: PASS_THROUGH,
   listReassignments: PASS_THROUGH,
   raiseFeatureLevel: PASS_THROUGH,
+  allocateSchemaId: PASS_THROUGH,
   readMetadataVersion: PASS_THROUGH,
   restoreMetadata: PASS_THROUGH,
   allocateProducerIds: WITH_ERROR_FIELD,

@@ -39,6 +39,7 @@ export interface ControllerCalls {
   restoreMetadata(request: RestoreMetadataRequest, signal?: AbortSignal): Promise<Empty>
   /** Raises the feature level of the cluster, if every registered node supports the level. */
   raiseFeatureLevel(request: { readonly level: number }, signal?: AbortSignal): Promise<Empty>
+  allocateSchemaId(request: { readonly atLeast: number }, signal?: AbortSignal): Promise<{ readonly id: number }>
   createTopics(request: CreateTopicsRequest, signal?: AbortSignal): Promise<CreateTopicsResponse>
   deleteTopics(request: DeleteTopicsRequest, signal?: AbortSignal): Promise<TopicResults>
   growTopics(request: GrowTopicsRequest, signal?: AbortSignal): Promise<TopicResults>

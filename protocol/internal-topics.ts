@@ -18,6 +18,9 @@ export const SCHEDULED_TOPIC = '__scheduled'
 /** The state of transactional producers. */
 export const TRANSACTION_STATE_TOPIC = '__transaction_state'
 
+/** The schema registry. The name `_schemas` is left to external registries. */
+export const SCHEMAS_TOPIC = '__schemas'
+
 const STATE_CONFIG = {
   'cleanup.policy': 'compact',
   durability: 'fsync',
@@ -33,6 +36,7 @@ export const INTERNAL_TOPICS: ReadonlyMap<string, Readonly<Record<string, string
   [CONSUMER_OFFSETS_TOPIC, STATE_CONFIG],
   [QUEUE_STATE_TOPIC, STATE_CONFIG],
   [TRANSACTION_STATE_TOPIC, STATE_CONFIG],
+  [SCHEMAS_TOPIC, STATE_CONFIG],
   // Must fit the largest record that any other topic accepts.
   [SCHEDULED_TOPIC, { ...STATE_CONFIG, 'max.message.bytes': '64MiB' }],
   [AUDIT_TOPIC, { durability: 'fsync', 'retention.ms': '90d', 'retention.bytes': '1GiB', 'segment.bytes': '16MiB' }],

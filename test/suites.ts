@@ -9,7 +9,7 @@ import { matchesGlob } from 'node:path'
 export const FAST_PROJECTS = ['unit', 'smoke']
 
 /** Tests of one component. Those in `SLOW_UNIT` and `SEARCHES` run in those projects instead. */
-export const UNIT = ['test/{architecture,broker,client,console,controller,log,protocol,runtime,sim,testing}/**/*.test.ts']
+export const UNIT = ['test/{architecture,broker,client,console,controller,log,protocol,runtime,schemas,sim,testing}/**/*.test.ts']
 
 /** The integration tests that `npm test` runs: each feature on real sockets, including secured three-node clusters and failover. */
 export const SMOKE = [

@@ -43,6 +43,7 @@ const DENIAL_CODES: Readonly<Record<ResourceType, ErrorCode>> = {
   group: 'GROUP_AUTHORIZATION_FAILED',
   cluster: 'CLUSTER_AUTHORIZATION_FAILED',
   'transactional-id': 'TRANSACTIONAL_ID_AUTHORIZATION_FAILED',
+  subject: 'SUBJECT_AUTHORIZATION_FAILED',
 }
 
 export class AccessControl {

@@ -18,7 +18,7 @@ export interface Login {
   readonly expiresMs: number | undefined
 }
 
-export const RESOURCE_TYPES = ['topic', 'group', 'cluster', 'transactional-id'] as const
+export const RESOURCE_TYPES = ['topic', 'group', 'cluster', 'transactional-id', 'subject'] as const
 export type ResourceType = (typeof RESOURCE_TYPES)[number]
 
 export const ACL_OPERATIONS = [

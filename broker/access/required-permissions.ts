@@ -124,6 +124,8 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'TransactionAdmin/ListTransactions': either(transactionalId('describe'), cluster('describe')),
   'TransactionAdmin/ListOpenTransactions': [topic('describe')],
   'TransactionAdmin/AbortTransaction': [cluster('alter')],
+  // The permission depends on the request: see `broker/schemas/endpoints.ts`.
+  'Schemas/CallRegistry': [{ operation: 'read', type: 'subject' }],
   'Archive/DescribeArchive': [topic('describe')],
   'Archive/ListArchive': [cluster('alter')],
   'Archive/VerifyArchive': [cluster('alter'), topic('describe')],

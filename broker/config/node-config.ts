@@ -37,6 +37,7 @@ export interface Limits {
   readonly groupsMax: number
   readonly groupMembersMax: number
   readonly groupOffsetsMax: number
+  readonly schemaBytesMax: number
   readonly groupMetricsMax: number
   readonly transactionsMax: number
   readonly transactionalIdExpiryMs: number

@@ -606,6 +606,12 @@ const ROWS = {
     defaultText: '7d',
     text: "How long an idle `transactional.id` and the outcome of its last transaction are kept, like Kafka's `transactional.id.expiration.ms`. An id is kept for at least its transaction timeout.",
   },
+  'limits.schema_bytes': {
+    field: 'limits.schemaBytesMax',
+    type: size(1024, 64 * GIB),
+    defaultText: '512MiB',
+    text: 'Maximum memory for the contents of the schema registry, which the leader of `__schemas` holds.',
+  },
   'limits.group_offsets': {
     field: 'limits.groupOffsetsMax',
     type: integer(1, 100_000_000),

@@ -10,6 +10,7 @@ import { SESSION_PARTITIONS_MAX } from '../partitions/replication/leader-session
 import type { ShareGroups } from '../queues/shares/share-groups.ts'
 import type { Schedules } from '../schedules/schedules.ts'
 import { PENDING_MAX, SCHEDULES_MAX } from '../schedules/shard-limits.ts'
+import type { Registry } from '../schemas/registry.ts'
 import type { Transactions } from '../transactions/transactions.ts'
 import type { HealthDeps, HealthReason } from './operations/health.ts'
 
@@ -19,6 +20,7 @@ const WARNING_PERCENT = 70
 export type CountLimitsDeps = HealthDeps & {
   readonly lazyGroups: { readonly present: GroupCoordinator | undefined }
   readonly lazySchedules: { readonly present: Schedules | undefined }
+  readonly lazyRegistry: { readonly present: Registry | undefined }
   readonly lazyShares: { readonly present: ShareGroups | undefined }
   readonly lazyTransactions: { readonly present: Transactions | undefined }
 }
@@ -88,6 +90,13 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     used: ({ lazyQueues }) =>
       maxOf(lazyQueues.present?.coordinator.shards(), ({ entities }) => maxOf(entities.values(), ({ state }) => state.options.claimCount)),
     max: ({ config }) => config.queues.dedupeIds,
+  },
+  {
+    name: 'limits.schema_bytes',
+    entries: 'bytes in the schema registry',
+    remedy: 'permanently delete unused subjects, or raise the limit',
+    used: ({ lazyRegistry }) => lazyRegistry.present?.bytes ?? 0,
+    max: ({ config }) => config.limits.schemaBytesMax,
   },
   {
     name: 'limits.connections',

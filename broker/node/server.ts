@@ -407,6 +407,7 @@ class Node implements RunningNode {
         const { Queues } = await import('../queues/queues.ts')
         return new Queues(broker, { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs })
       },
+      createRegistry: async (broker) => new (await import('../schemas/registry.ts')).Registry(broker, () => cluster.isUpToDate),
       createSchedules: async (broker) => {
         const { Schedules } = await import('../schedules/schedules.ts')
         return new Schedules(broker, this.#options.testClock)

@@ -6,12 +6,12 @@
  */
 
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
+import { isReservedTopic } from '../../controller/metadata/lookup.ts'
 import { checkTimestamp } from '../../log/append-checks.ts'
 import { batchRecordsMax } from '../../protocol/backlog.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import type { DueTime } from '../../protocol/delays.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
-import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { withRetries } from '../../protocol/retry.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import type { NodeServices } from '../membership/services.ts'
@@ -80,7 +80,7 @@ export class TopicWriter {
    */
   static async open(context: RequestContext, broker: TopicWriterDeps, name: string, delay: DelayedWrite): Promise<TopicWriter> {
     context.access.check('write', 'topic', name)
-    if (isInternalTopic(name)) throw internalTopicError(name)
+    if (isReservedTopic(broker.view.image, name)) throw internalTopicError(name)
     const request = { topics: [name], create: [name], all: false, current: false, maxWaitMs: 0, afterVersion: 0 }
     const [described] = (await describeTopics(context, broker, request)).topics
     if (described?.topic === undefined) throw described?.error ?? new TidemarkError('UNKNOWN_TOPIC')

@@ -59,6 +59,7 @@ class ImageDraft {
   #clusterId: string
   #featureLevel: number
   #nextProducerId: number
+  #highestSchemaId: number
   #nodes: Map<number, NodeMetadata> | undefined
   readonly #changedNodes = new Set<number>()
   /** Topic names that differ from the base image, by topic id. Undefined marks a deleted topic. */
@@ -89,6 +90,7 @@ class ImageDraft {
     this.#clusterId = base.clusterId
     this.#featureLevel = base.featureLevel
     this.#nextProducerId = base.nextProducerId
+    this.#highestSchemaId = base.highestSchemaId
     this.#clusterConfigs = base.clusterConfigs
     this.#clusterConfigsVersion = base.clusterConfigsVersion
     this.#nodeConfigs = base.nodeConfigs
@@ -121,6 +123,9 @@ class ImageDraft {
         return this.#setConfig(record.value, version)
       case 'removeTopic':
         return this.#removeTopic(record.value, version)
+      case 'schemaId':
+        this.#highestSchemaId = record.value.highest
+        return
       case 'producerIdBlock':
         return this.#takeProducerIds(record.value)
       case 'access':
@@ -170,6 +175,7 @@ class ImageDraft {
       partitionCount:
         this.#base.partitionCount + partitionsOf(changedTopics) - partitionsOf(this.#replaced(changedTopics)) - partitionsOf(removedTopics),
       nextProducerId: this.#nextProducerId,
+      highestSchemaId: this.#highestSchemaId,
       access: this.#accessNow(),
       groupConfigs: this.#groupConfigsNow(),
       clusterConfigs: this.#clusterConfigs,

@@ -124,6 +124,8 @@ export interface MetadataImage {
   readonly partitionCount: number
   /** The first producer id that has not been allocated. */
   readonly nextProducerId: number
+  /** No schema has a higher id. */
+  readonly highestSchemaId: number
   /** Credentials, tokens, ACLs and quotas, keyed by `accessKey`. */
   readonly access: SharedMap<AccessEntry>
   /** The settings that were set explicitly on each group, as unparsed strings, keyed by group name. */
@@ -179,6 +181,7 @@ export const EMPTY_IMAGE: MetadataImage = Object.freeze({
   restorableTopics: new Map(),
   partitionCount: 0,
   nextProducerId: 0,
+  highestSchemaId: 0,
   access: SharedMap.empty<AccessEntry>(),
   groupConfigs: SharedMap.empty<Readonly<Record<string, string>>>(),
   clusterConfigs: {},

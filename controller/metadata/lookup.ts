@@ -1,5 +1,6 @@
 /** Image lookups and validations shared by the decision functions. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 
@@ -95,4 +96,9 @@ export function hasRoom({ diskMissingBytes }: Pick<NodeMetadata, 'diskMissingByt
 /** The effective `min.insync.replicas` of a partition. As in Kafka 4, it is at most the number of replicas. */
 export function minInsyncOf({ minInsyncReplicas }: TopicConfig, replicas: number): number {
   return Math.min(minInsyncReplicas, replicas)
+}
+
+/** Whether only nodes may write to the topic. An application's topic stays its own if a later version reserves its name. */
+export function isReservedTopic({ topics }: MetadataImage, name: string): boolean {
+  return isInternalTopic(name) && topics.get(name)?.internal !== false
 }

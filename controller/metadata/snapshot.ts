@@ -15,6 +15,7 @@ export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
   const records: MetadataRecord[] = []
   if (clusterId !== '' || featureLevel > 0) records.push({ record: { $case: 'cluster', value: { clusterId, featureLevel } } })
   if (nextProducerId > 0) records.push({ record: { $case: 'producerIdBlock', value: { nodeId: -1, firstProducerId: 0, nextProducerId } } })
+  if (image.highestSchemaId > 0) records.push({ record: { $case: 'schemaId', value: { highest: image.highestSchemaId } } })
   for (const node of [...image.nodes.values()].sort((a, b) => a.nodeId - b.nodeId)) records.push(...nodeRecords(node))
   // Sort by name, so that the same image serializes identically on every node.
   for (const topic of [...image.topics.values()].sort((a, b) => (a.name < b.name ? -1 : 1))) records.push(...topicRecords(topic))

@@ -12,6 +12,7 @@ import type { QueuesService } from './tidemark/v1/queues.ts'
 import type { QuotasService } from './tidemark/v1/quotas.ts'
 import type { RoutesService } from './tidemark/v1/routes.ts'
 import type { SchedulesService } from './tidemark/v1/schedules.ts'
+import type { SchemasService } from './tidemark/v1/schemas.ts'
 import type { TransactionAdminService } from './tidemark/v1/transaction_admin.ts'
 import type { TransactionsService } from './tidemark/v1/transactions.ts'
 
@@ -80,6 +81,11 @@ export const CLIENT_SERVICES = {
     calls: ['delayRecords', 'createSchedule', 'listSchedules', 'changeSchedule', 'previewSchedule', 'countDelayedRecords', 'listDelayedRecords', 'cancelDelayedRecords'],
     streams: [],
     load: async (): Promise<typeof SchedulesService> => (await import('./tidemark/v1/schedules.ts')).SchedulesService,
+  },
+  Schemas: {
+    calls: ['callRegistry'],
+    streams: [],
+    load: async (): Promise<typeof SchemasService> => (await import('./tidemark/v1/schemas.ts')).SchemasService,
   },
   TransactionAdmin: {
     calls: ['listTransactions', 'listOpenTransactions', 'abortTransaction'],

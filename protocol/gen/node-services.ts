@@ -15,7 +15,7 @@ export const NODE_SERVICES = {
     load: async (): Promise<typeof ArchiveReportsService> => (await import('./tidemark/v1/archive_reports.ts')).ArchiveReportsService,
   },
   Controller: {
-    calls: ['registerNode', 'heartbeat', 'alterPartitions', 'distrustReplicas', 'allocateProducerIds', 'readMetadataVersion', 'alterAccess', 'alterPush', 'alterRoute', 'commitArchives', 'restoreMetadata', 'raiseFeatureLevel', 'fetchMetadata', 'probeNode'],
+    calls: ['registerNode', 'heartbeat', 'alterPartitions', 'distrustReplicas', 'allocateProducerIds', 'readMetadataVersion', 'alterAccess', 'alterPush', 'alterRoute', 'commitArchives', 'restoreMetadata', 'raiseFeatureLevel', 'allocateSchemaId', 'fetchMetadata', 'probeNode'],
     streams: [],
     load: async (): Promise<typeof ControllerService> => (await import('./tidemark/v1/controller.ts')).ControllerService,
   },

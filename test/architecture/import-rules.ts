@@ -13,10 +13,11 @@ interface Module {
 export const MODULES: Readonly<Record<string, Module>> = {
   runtime: { modules: [], packages: [] },
   protocol: { modules: ['runtime'], packages: ['@bufbuild/protobuf', '@grpc/grpc-js', 'lz4js', 'murmurhash3js', 'snappyjs'] },
+  schemas: { modules: ['protocol', 'runtime'], packages: ['@bufbuild/protobuf', 'ajv', 'ajv-draft-04', 'avsc', 'protobufjs'] },
   log: { modules: ['protocol', 'runtime'], packages: [] },
   controller: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js', 'level'] },
   broker: {
-    modules: ['log', 'controller', 'protocol', 'runtime'],
+    modules: ['log', 'controller', 'schemas', 'protocol', 'runtime'],
     packages: [
       '@grpc/grpc-js',
       'croner',
@@ -25,19 +26,23 @@ export const MODULES: Readonly<Record<string, Module>> = {
       'pino',
       'prom-client',
       're2js',
+      'workerpool',
       '@aws-sdk/client-s3',
       '@aws-sdk/credential-provider-node',
       '@smithy/core',
     ],
   },
-  client: { modules: ['protocol', 'runtime'], packages: ['@grpc/grpc-js', 'workerpool'] },
-  cli: { modules: ['client', 'protocol', 'runtime', 'broker', 'log'], packages: ['*'] },
-  console: { modules: ['protocol'], packages: ['preact', 'uplot', '@grpc/grpc-js'] },
+  client: { modules: ['schemas', 'protocol', 'runtime'], packages: ['@grpc/grpc-js', 'workerpool'] },
+  cli: { modules: ['client', 'schemas', 'protocol', 'runtime', 'broker', 'log'], packages: ['*'] },
+  console: { modules: ['protocol', 'schemas'], packages: ['preact', 'uplot', '@grpc/grpc-js'] },
   testing: { modules: ['broker', 'client', 'controller', 'protocol', 'runtime'], packages: [] },
   examples: { modules: [], packages: ['tidemark'] },
-  scripts: { modules: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'testing', 'test'], packages: ['*'] },
+  scripts: {
+    modules: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'schemas', 'testing', 'test'],
+    packages: ['*'],
+  },
   test: {
-    modules: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'console', 'testing', 'scripts'],
+    modules: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'console', 'schemas', 'testing', 'scripts'],
     packages: ['*'],
   },
 }
@@ -52,6 +57,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'topics',
   'records',
   'coordinator',
+  'schemas',
   'transactions',
   'groups',
   'queues',
@@ -172,7 +178,7 @@ const RESTRICTIONS: readonly Restriction[] = [
   },
   {
     from: /^console\//,
-    to: /^(protocol\/|@grpc)/,
+    to: /^(protocol\/|schemas\/|@grpc)/,
     unless: ({ isTypeOnly }) => isTypeOnly,
     why: 'the browser must not load this code; import types only',
   },

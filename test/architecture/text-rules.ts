@@ -69,7 +69,7 @@ export function checkLinks(path: string, text: string, exists: (path: string) =>
 }
 
 const NAMED_FILE =
-  /`((?:runtime|protocol|log|controller|broker|client|cli|testing|test|scripts|docs)\/[\w./-]+\.(?:ts|mjs|md|json|proto))`/g
+  /`((?:runtime|protocol|log|controller|broker|client|cli|schemas|testing|test|scripts|docs)\/[\w./-]+\.(?:ts|mjs|md|json|proto))`/g
 
 /** Every repository path that a page or a comment quotes in backticks must exist. */
 export function checkNamedFiles(path: string, text: string, exists: (path: string) => boolean): Finding[] {

@@ -8,12 +8,14 @@
  * 4. users, ACLs, group settings, webhooks and routes.
  */
 import { enableFeature } from '../../../controller/enable-feature.ts'
+import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
+import { idAfterLoss } from '../../../controller/metadata/schema-ids.ts'
 import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
 import type { RequestOf } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { AUDIT_TOPIC, isInternalTopic, SCHEDULED_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC, isInternalTopic, SCHEDULED_TOPIC, SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
@@ -96,6 +98,7 @@ export async function restoreCluster(
   if (archived.access.values().some(({ $case, value }) => $case === 'token' && value.keySalt !== undefined))
     await enableFeature(broker, 'sqs', context.signal)
   if (image.topics.values().every(({ internal }) => internal)) await noteClusterPoint(services, catalog, point, context.signal)
+  await skipSchemaIds(restore)
   const { records } = imageToSnapshot(archived)
   const nextProducerId = Math.max(archived.nextProducerId, catalog.image.nextProducerId) + PRODUCER_ID_MARGIN
   await send(restore, { records: records.filter(({ record }) => record?.$case === 'nodeConfig'), nextProducerId })
@@ -117,6 +120,7 @@ export async function restoreCluster(
     ),
     ...(done && archived.version === 0 ? ['the archive has no metadata snapshot, so users, ACLs and settings are missing'] : []),
     ...(done && point === undefined ? [request.latest ? NOT_ONE_MOMENT : `the archive has no restore point; ${NOT_ONE_MOMENT}`] : []),
+    ...(done ? schemaWarnings(restore, image, step) : []),
     ...(done && reusesOffsets ? [OFFSETS_REUSED] : []),
     ...(done ? await laterTopicWarnings(restore) : []),
     ...(done ? await divergedWarnings(restore) : []),
@@ -135,6 +139,23 @@ export async function restoreCluster(
     pointMs: point?.name.timeMs ?? 0,
     laterOffsets: restored.reduce((sum, { info, laterCount }) => sum + (isInternalTopic(info.name) ? 0 : laterCount), 0),
   }
+}
+
+/** Running producers and restored records can use schema ids that the archive does not know. */
+async function skipSchemaIds({ services: { node }, catalog, archived, context }: Restore): Promise<void> {
+  if (Math.max(archived.featureLevel, catalog.image.featureLevel) < levelOf('schemas') && !allNodesSupport(node.view.image, 'schemas'))
+    return
+  await enableFeature(node, 'schemas', context.signal)
+  const highestId = Math.max(archived.highestSchemaId, catalog.image.highestSchemaId)
+  const atLeast = idAfterLoss(highestId, node.time.atMost())
+  if (atLeast > node.view.image.highestSchemaId) await node.controller.send('allocateSchemaId', { atLeast }, context)
+}
+
+function schemaWarnings({ archived, catalog }: Restore, before: MetadataImage, restored: readonly ArchivedTopic[]): string[] {
+  const isReplaced = before.topics.has(SCHEMAS_TOPIC) && restored.some(({ name }) => name === SCHEMAS_TOPIC)
+  return isReplaced || catalog.image.highestSchemaId > archived.highestSchemaId
+    ? ['schemas that were registered after the restored state are missing; restart their producers, which still use the old ids']
+    : []
 }
 
 async function laterTopicWarnings({ catalog, point, context }: Restore): Promise<string[]> {
@@ -163,6 +184,10 @@ function checkTarget({ catalog, context, replicasMax }: Restore, image: Metadata
   const example = own.find(({ name }) => visibleTo(context.access)(name))?.name
   if (own.length > 0)
     throw refusal(catalog, `this cluster must be empty, but has topics of its own${example === undefined ? '' : `, such as ${example}`}`)
+  const registry = image.topics.get(SCHEMAS_TOPIC)
+  // A restore that has begun has already moved new schema ids beyond the archived ones.
+  const mayShareIds = image.highestSchemaId > 0 && image.topics.values().every(({ topicId }) => !ids.has(topicId))
+  if (registry !== undefined && mayShareIds) throw refusal(catalog, 'this cluster must be empty, but has schemas of its own')
   const needed = Math.min(
     replicasMax,
     topics.reduce((max, { replicas }) => Math.max(max, replicas), 0),

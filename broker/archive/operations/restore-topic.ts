@@ -8,7 +8,7 @@ import { pausedByRestore } from '../../../controller/metadata/restore.ts'
 import { targetIn } from '../../../protocol/dead-letter-targets.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { encodeUuid } from '../../../protocol/ids.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { isInternalTopic, SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { ambiguityRefusal } from '../../../protocol/setting-spellings.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
 import { authorize } from '../../access/access.ts'
@@ -96,6 +96,10 @@ export async function restoreTopic(
     response.warnings.push(`this is the last deleted topic named ${source.name}; --topic-id selects an earlier one: ${otherIds.join(', ')}`)
   for (const [key, value] of Object.entries(relaxed))
     response.warnings.push(`${name} has ${key}=${value}, because the earlier limit would soon delete the restored records again`)
+  if (catalog.clusterId !== broker.view.image.clusterId && catalog.image.topics.has(SCHEMAS_TOPIC))
+    response.warnings.push(
+      `schema ids in the records of ${name} belong to the registry of cluster ${catalog.clusterId}, and may name other schemas here`,
+    )
   response.warnings.push(...continuityWarnings(context, broker.view.image, restore))
   await broker.controller.send('restoreMetadata', { topics: [topic], records: [], nextProducerId: 0 }, context)
   if (restorable !== undefined && (broker.view.image.topics.get(name)?.restoreId ?? restoreId) !== restoreId)

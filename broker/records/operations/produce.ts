@@ -5,10 +5,11 @@
  * All batches are appended synchronously, in request order, before `produce` returns. The requests of one stream therefore reach a
  * partition in the order in which they were sent.
  */
+import { isReservedTopic } from '../../../controller/metadata/lookup.ts'
 import { checkTimestampUnit } from '../../../log/append-checks.ts'
 import { hasNodeProducerId, isTransactionalBatch } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { AUDIT_TOPIC, isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
 import { isCompacted } from '../../../protocol/topic-config.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -144,7 +145,8 @@ function appendOne(
   try {
     context.access.check('write', 'topic', entry.topic)
     // Internal topics reject produce requests, except for the audit records that nodes forward to the leader of the audit topic.
-    if (isInternalTopic(entry.topic) && !(context.isForwarded && entry.topic === AUDIT_TOPIC)) throw internalTopicError(entry.topic)
+    if (isReservedTopic(broker.view.image, entry.topic) && !(context.isForwarded && entry.topic === AUDIT_TOPIC))
+      throw internalTopicError(entry.topic)
     // Clients may not use the producer ids reserved for nodes. A forwarded batch may, because it is always built by a node, never by a
     // client.
     if (hasNodeProducerId(entry.batch) && !isFromNode && !context.isForwarded) throw reservedProducerId()

@@ -33,6 +33,7 @@ export function createControllerService({ controllerNode, probeNode }: ClusterMe
     commitArchives: handle('commitArchives', version),
     restoreMetadata: handle('restoreMetadata', version),
     raiseFeatureLevel: handle('raiseFeatureLevel', version),
+    allocateSchemaId: handle('allocateSchemaId', version),
     probeNode: unary(probeNode),
     fetchMetadata: unary(async (request, call) => {
       const { log, controller } = existing()

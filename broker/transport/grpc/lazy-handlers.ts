@@ -34,6 +34,7 @@ const UNARY_HANDLERS: Readonly<Record<LazyServiceName, Loader<LoadedService['imp
     (await loadWith(broker.lazyGroups, import('./route-services.ts'))).createRouteCoordinatorService(broker),
   Routes: async (broker) => (await loadWith(broker.lazyGroups, import('./route-services.ts'))).createRoutesService(broker),
   Schedules: async (broker) => (await loadWith(broker.lazySchedules, import('./schedules-service.ts'))).createSchedulesService(broker),
+  Schemas: async (broker) => (await import('./schemas-service.ts')).createSchemasService(broker),
   TransactionAdmin: async (broker) => (await import('./transaction-admin-service.ts')).createTransactionAdminService(broker),
   TransactionCoordinator: async (broker) =>
     (await loadWith(broker.lazyTransactions, import('./transaction-services.ts'))).createTransactionCoordinatorService(broker),

@@ -40,6 +40,7 @@ export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels:
     clearRoutePositions: (name) => call('RouteCoordinator', 'clearRoutePositions', { name }),
     reportRoutes: (request) => call('RouteCoordinator', 'reportRoutes', request),
     describeBacklog: async (topic) => (await call('Backlogs', 'describeBacklog', { topic })).partitions,
+    callRegistry: (request) => call('Schemas', 'callRegistry', request),
     advancePoint: (request) => call('ArchiveReports', 'advancePoint', request),
     sealPartitions: (request) => call('ArchiveReports', 'sealPartitions', request),
     async reportArchive(request) {

@@ -14,7 +14,7 @@ import { stillStarting } from '../grpc/status.ts'
 import { ConnectCalls } from './connect-calls.ts'
 import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
-import { accessOf, contextOf, type Exchange, pathOf, replyError, replyJson } from './exchange.ts'
+import { accessOf, contextOf, type Exchange, isRegistryRequest, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
 import { cancel, result, status } from './job-status.ts'
 import { NodeGateway } from './node-gateway.ts'
@@ -63,6 +63,7 @@ export class Api {
   readonly #node: HttpNode
   readonly #descriptors = new ApiDescriptors()
   readonly #sqs = new Lazy(() => import('../sqs/api.ts'))
+  readonly #registry = new Lazy(() => import('./schema-registry.ts'))
   readonly #bodyMemoryOf = ({ config, runtime }: Broker): BodyMemory => (this.#bodyMemory ??= new BodyMemory(config.limits, runtime))
   #bodyMemory: BodyMemory | undefined
   #calls: ConnectCalls | undefined
@@ -124,6 +125,7 @@ export class Api {
       await this.#calls.handle(exchange)
       return
     }
+    if (isRegistryRequest(request)) return (await this.#registry.load()).handleRegistry(exchange, broker)
     if (await this.#handleConsole(exchange, broker)) return
     const { route, name } = routeOf(request.method, path)
     broker.checkServing()

@@ -141,7 +141,17 @@ export function replyJson(exchange: Exchange, status: number, body: unknown): vo
 /** Responds with the HTTP status and the JSON body of an error. `extraFields` are added to the body. */
 export function replyError(exchange: Exchange, error: TidemarkError, extraFields: Readonly<Record<string, unknown>> = {}): void {
   setErrorHeaders(exchange, error)
-  replyJson(exchange, httpStatusOf(error), { ...errorBody(error), ...extraFields })
+  const status = httpStatusOf(error)
+  replyJson(exchange, status, { ...errorBody(error), ...registryFields(exchange, status), ...extraFields })
+}
+
+export function isRegistryRequest({ url = '' }: http.IncomingMessage): boolean {
+  return /^\/+(subjects|schemas|compatibility|config|mode|contexts|associations)([/?]|$)/.test(url)
+}
+
+/** Clients of the schema registry need `error_code` in every error. */
+export function registryFields({ request }: Exchange, status: number): { readonly error_code?: number } {
+  return isRegistryRequest(request) ? { error_code: status } : {}
 }
 
 /** Sets the headers that HTTP clients act on automatically. */

@@ -9,7 +9,7 @@ import type http from 'node:http'
 import { isIP } from 'node:net'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { accessOf, type Exchange, pathOf, replyJson } from './exchange.ts'
+import { accessOf, type Exchange, isRegistryRequest, pathOf, registryFields, replyJson } from './exchange.ts'
 import { errorBody } from './status.ts'
 
 /** Names that cannot be registered in public DNS. */
@@ -61,7 +61,7 @@ function handleCors(exchange: Exchange, { config: { corsOrigins } }: Broker): bo
   response.setHeader('vary', 'origin')
   if (request.method !== 'OPTIONS') return false
   response.writeHead(204, {
-    'access-control-allow-methods': 'GET, POST',
+    'access-control-allow-methods': isRegistryRequest(request) ? 'GET, POST, PUT, DELETE' : 'GET, POST',
     'access-control-allow-headers': ALLOWED_HEADERS,
     'access-control-max-age': String(PREFLIGHT_MAX_AGE_SECONDS),
   })
@@ -70,7 +70,7 @@ function handleCors(exchange: Exchange, { config: { corsOrigins } }: Broker): bo
 }
 
 function replyForbidden(exchange: Exchange, problem: string): void {
-  replyJson(exchange, 403, errorBody(invalidRequest(problem)))
+  replyJson(exchange, 403, { ...errorBody(invalidRequest(problem)), ...registryFields(exchange, 403) })
 }
 
 /** Whether the request cannot be the result of DNS rebinding. With TLS, the node's certificate would not match the attacker's host name. */

@@ -117,6 +117,7 @@ function grpcSteps(receiver: string): Step[] {
     schedule('RUN_NOW', 'run-now'),
     schedule('DELETE', 'delete'),
     ['Schedules/CancelDelayedRecords', { topic: 'orders', filter: { key: btoa(SECRET) } }, 'cancel-delayed topic orders'],
+    ['Schemas/CallRegistry', { method: 'PUT', path: '/config/a-value', body: '{"compatibility":"FULL"}' }, 'alter subject a-value'],
     ['Quotas/AlterQuotas', { quotas: [{ user: 'bob', set: { producer_byte_rate: 1000 } }] }, 'alter quota user bob'],
     ['Access/AlterPasswords', { set: [password] }, 'alter user bob'],
     ['Access/CreateToken', { user: 'bob', name: 'ci' }, 'create token ci'],

@@ -23,6 +23,7 @@ import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
 import * as routes from '../../../protocol/gen/tidemark/v1/routes.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import * as schemas from '../../../protocol/gen/tidemark/v1/schemas.ts'
 import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
@@ -60,6 +61,7 @@ const SERVICES: Readonly<Record<string, object>> = {
   Groups: groups.GroupsService,
   Log: log.LogService,
   Schedules: schedules.SchedulesService,
+  Schemas: schemas.SchemasService,
   Push: push.PushService,
   Routes: routes.RoutesService,
   Queues: queues.QueuesService,
@@ -109,6 +111,7 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Log/ProduceStream': { request: (topic) => ({ partitions: [partition(topic)] }) },
   'Log/Fetch': { request: (topic) => ({ partitions: [partition(topic)] }) },
   'Log/FetchStream': { request: (topic) => ({ partitions: [partition(topic)] }) },
+  'Schemas/CallRegistry': { request: (_, subject) => ({ method: 'GET', path: `/subjects/${subject}/versions/1` }) },
   'Backlogs/DescribeBacklog': { request: (topic) => ({ topic }) },
   'Log/ListOffsets': { request: (topic) => ({ partitions: [partition(topic)] }) },
   'Log/DeleteRecords': { request: (topic) => ({ partitions: [partition(topic)] }) },

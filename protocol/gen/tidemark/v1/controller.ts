@@ -45,6 +45,17 @@ export interface RaiseFeatureLevelRequest {
 export interface RaiseFeatureLevelResponse {
 }
 
+/** Requests a schema id. */
+export interface AllocateSchemaIdRequest {
+  /** The lowest acceptable id. The ids below it are never allocated afterwards. */
+  atLeast: number;
+}
+
+/** The allocated id. */
+export interface AllocateSchemaIdResponse {
+  id: number;
+}
+
 /** Requests the current metadata version. The active controller confirms its leadership with a majority before it responds. */
 export interface ReadMetadataVersionRequest {
 }
@@ -678,6 +689,116 @@ export const RaiseFeatureLevelResponse: MessageFns<RaiseFeatureLevelResponse> = 
   },
   fromPartial<I extends Exact<DeepPartial<RaiseFeatureLevelResponse>, I>>(_: I): RaiseFeatureLevelResponse {
     const message = createBaseRaiseFeatureLevelResponse();
+    return message;
+  },
+};
+
+function createBaseAllocateSchemaIdRequest(): AllocateSchemaIdRequest {
+  return { atLeast: 0 };
+}
+
+export const AllocateSchemaIdRequest: MessageFns<AllocateSchemaIdRequest> = {
+  encode(message: AllocateSchemaIdRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.atLeast !== 0) {
+      writer.uint32(8).int32(message.atLeast);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AllocateSchemaIdRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAllocateSchemaIdRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.atLeast = reader.int32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<AllocateSchemaIdRequest>, I>>(base?: I): AllocateSchemaIdRequest {
+    return AllocateSchemaIdRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<AllocateSchemaIdRequest>, I>>(object: I): AllocateSchemaIdRequest {
+    const message = createBaseAllocateSchemaIdRequest();
+    message.atLeast = object.atLeast ?? 0;
+    return message;
+  },
+};
+
+function createBaseAllocateSchemaIdResponse(): AllocateSchemaIdResponse {
+  return { id: 0 };
+}
+
+export const AllocateSchemaIdResponse: MessageFns<AllocateSchemaIdResponse> = {
+  encode(message: AllocateSchemaIdResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== 0) {
+      writer.uint32(8).int32(message.id);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AllocateSchemaIdResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAllocateSchemaIdResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.id = reader.int32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<AllocateSchemaIdResponse>, I>>(base?: I): AllocateSchemaIdResponse {
+    return AllocateSchemaIdResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<AllocateSchemaIdResponse>, I>>(object: I): AllocateSchemaIdResponse {
+    const message = createBaseAllocateSchemaIdResponse();
+    message.id = object.id ?? 0;
     return message;
   },
 };
@@ -4154,6 +4275,18 @@ export const ControllerService = {
       Buffer.from(RaiseFeatureLevelResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RaiseFeatureLevelResponse => RaiseFeatureLevelResponse.decode(value),
   },
+  /** Returns a schema id that is higher than all earlier ones. */
+  allocateSchemaId: {
+    path: "/tidemark.v1.Controller/AllocateSchemaId" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: AllocateSchemaIdRequest): Buffer =>
+      Buffer.from(AllocateSchemaIdRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): AllocateSchemaIdRequest => AllocateSchemaIdRequest.decode(value),
+    responseSerialize: (value: AllocateSchemaIdResponse): Buffer =>
+      Buffer.from(AllocateSchemaIdResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): AllocateSchemaIdResponse => AllocateSchemaIdResponse.decode(value),
+  },
   /** Reads the committed metadata log from an offset. Long polls at the end of the log. */
   fetchMetadata: {
     path: "/tidemark.v1.Controller/FetchMetadata" as const,
@@ -4205,6 +4338,8 @@ export interface ControllerServer extends UntypedServiceImplementation {
   restoreMetadata: handleUnaryCall<RestoreMetadataRequest, RestoreMetadataResponse>;
   /** Raises the feature level of the cluster. Fails with UPGRADE_REQUIRED unless every registered node supports the level. */
   raiseFeatureLevel: handleUnaryCall<RaiseFeatureLevelRequest, RaiseFeatureLevelResponse>;
+  /** Returns a schema id that is higher than all earlier ones. */
+  allocateSchemaId: handleUnaryCall<AllocateSchemaIdRequest, AllocateSchemaIdResponse>;
   /** Reads the committed metadata log from an offset. Long polls at the end of the log. */
   fetchMetadata: handleUnaryCall<FetchMetadataRequest, FetchMetadataResponse>;
   /**

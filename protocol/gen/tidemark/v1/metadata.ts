@@ -31,7 +31,13 @@ export interface MetadataRecord {
     | { $case: "nodeConfig"; value: NodeConfigRecord }
     | { $case: "route"; value: RouteRecord }
     | { $case: "archive"; value: ArchiveRecord }
+    | { $case: "schemaId"; value: SchemaIdRecord }
     | undefined;
+}
+
+/** The highest schema id that may be in use. */
+export interface SchemaIdRecord {
+  highest: number;
 }
 
 /** The records of one proposal, applied atomically. */
@@ -509,6 +515,9 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       case "archive":
         ArchiveRecord.encode(message.record.value, writer.uint32(130).fork()).join();
         break;
+      case "schemaId":
+        SchemaIdRecord.encode(message.record.value, writer.uint32(138).fork()).join();
+        break;
     }
     return writer;
   },
@@ -654,6 +663,14 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
             message.record = { $case: "archive", value: ArchiveRecord.decode(reader, reader.uint32()) };
             continue;
           }
+          case 17: {
+            if (tag !== 138) {
+              break;
+            }
+
+            message.record = { $case: "schemaId", value: SchemaIdRecord.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -768,7 +785,68 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
         }
         break;
       }
+      case "schemaId": {
+        if (object.record?.value !== undefined && object.record?.value !== null) {
+          message.record = { $case: "schemaId", value: SchemaIdRecord.fromPartial(object.record.value) };
+        }
+        break;
+      }
     }
+    return message;
+  },
+};
+
+function createBaseSchemaIdRecord(): SchemaIdRecord {
+  return { highest: 0 };
+}
+
+export const SchemaIdRecord: MessageFns<SchemaIdRecord> = {
+  encode(message: SchemaIdRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.highest !== 0) {
+      writer.uint32(8).int32(message.highest);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SchemaIdRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSchemaIdRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.highest = reader.int32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<SchemaIdRecord>, I>>(base?: I): SchemaIdRecord {
+    return SchemaIdRecord.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<SchemaIdRecord>, I>>(object: I): SchemaIdRecord {
+    const message = createBaseSchemaIdRecord();
+    message.highest = object.highest ?? 0;
     return message;
   },
 };

@@ -129,7 +129,9 @@ async function runOriginal(directory: string): Promise<Original> {
 
 async function takeCopies({ tm, nodes }: SecuredProcesses, store: string, directory: string): Promise<Copy[]> {
   const chance = streamOf(SEED, 'copies')
-  for (const topic of COMPACTED_INTERNAL_TOPICS) await expect.poll(() => isCompacted(tm, topic), { interval: 500 }).toBe(true)
+  // The application uses no schemas. `schemas/kills-and-restore.test.ts` compacts and restores their topic.
+  for (const topic of COMPACTED_INTERNAL_TOPICS.filter((name) => name !== '__schemas'))
+    await expect.poll(() => isCompacted(tm, topic), { interval: 500 }).toBe(true)
   const copies: Copy[] = []
   let requestedMs = 0
   const createPoint = async (): Promise<void> => {

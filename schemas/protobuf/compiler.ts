@@ -1,0 +1,147 @@
+/** Loads a schema and its imports from text or descriptors, resolves their names and options, and validates them. */
+import { clearField, createFileRegistry, createMutableRegistry, type DescFile, fromBinary, type Registry } from '@bufbuild/protobuf'
+import { nestedTypes } from '@bufbuild/protobuf/reflect'
+import { type FileDescriptorProto, FileDescriptorProtoSchema, FieldDescriptorProto_Type as Type } from '@bufbuild/protobuf/wkt'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { SchemaSource } from '../format.ts'
+import { builtInFile, META_FILE } from './built-in-files.ts'
+import { canonicalDefault } from './defaults.ts'
+import { defaultJsonName, messagesOf, qualify, scopesOf } from './descriptors.ts'
+import { applyOptions, isCustom } from './options.ts'
+import { type ParsedFile, parseProto } from './parser.ts'
+import { type SymbolKind, Symbols } from './symbols.ts'
+import { validate, validateMapEntry } from './validation.ts'
+
+/** A registered schema has no file name, but a descriptor needs one. */
+const ROOT_NAME = 'default'
+
+export interface CompiledSchema {
+  readonly file: DescFile
+  /** The types of the file and of all its imports. */
+  readonly registry: Registry
+}
+
+/** Converts any error of `action` to `INVALID_SCHEMA`. */
+export function orInvalidSchema<T>(action: () => T): T {
+  try {
+    return action()
+  } catch (cause) {
+    if (cause instanceof TidemarkError) throw cause
+    throw new TidemarkError('INVALID_SCHEMA', `invalid Protobuf schema: ${(cause as Error).message}`, { cause })
+  }
+}
+
+/** Custom options do not affect the wire format, and other registries accept undeclared ones, so a decoder does without them. */
+export function compile(source: SchemaSource, { customOptions = true }: { readonly customOptions?: boolean } = {}): CompiledSchema {
+  const compiler = new Compiler(source, customOptions)
+  return { file: orInvalidSchema(() => compiler.load(ROOT_NAME, source.text)), registry: compiler.registry }
+}
+
+class Compiler {
+  readonly registry = createMutableRegistry()
+  readonly #symbols = new Symbols()
+  /** A file is undefined while its imports are loading. */
+  readonly #files = new Map<string, DescFile | undefined>()
+  readonly #texts: ReadonlyMap<string, string>
+  readonly #hasCustomOptions: boolean
+
+  constructor({ dependencies }: SchemaSource, hasCustomOptions: boolean) {
+    this.#texts = new Map(dependencies.map(({ name, text }) => [name, text]))
+    this.#hasCustomOptions = hasCustomOptions
+  }
+
+  load(name: string, text: string): DescFile {
+    const { proto, options } = read(text)
+    proto.name = name
+    for (const path of proto.dependency) this.#import(path)
+    this.#symbols.add(proto)
+    // Schemas from Kafka Connect can use these options without importing them.
+    const usesMeta = options.some(({ path }) => /^\(confluent\.\w+_meta\)$/.test(path[0] ?? ''))
+    if (usesMeta && this.#symbols.kindOf('confluent.Meta', this.#visibleFrom(proto)) === undefined) {
+      proto.dependency.push(META_FILE)
+      this.#import(META_FILE)
+    }
+    const visible = this.#visibleFrom(proto)
+    const resolve = (option: string, scope: string) =>
+      this.#symbols.resolve(option, scope === '' ? proto.package : qualify(proto.package, scope), ['extension'], visible)
+    this.#link(proto, visible)
+    applyOptions(
+      options.filter((option) => !isCustom(option)),
+      this.registry,
+      resolve,
+    )
+    for (const [path, message] of messagesOf(proto)) if (message.options?.mapEntry) validateMapEntry(path, message)
+    const file = createFileRegistry(proto, (path) => this.#files.get(path)).getFile(name) as DescFile
+    for (const type of nestedTypes(file)) this.registry.add(type)
+    if (this.#hasCustomOptions) applyOptions(options.filter(isCustom), this.registry, resolve)
+    validate(file, this.registry)
+    return file
+  }
+
+  #import(name: string): void {
+    if (this.#files.get(name) !== undefined) return
+    if (this.#files.has(name) || name === ROOT_NAME) throw new Error(`the import of "${name}" is circular`)
+    this.#files.set(name, undefined)
+    const builtIn = builtInFile(name)
+    if (typeof builtIn === 'object') {
+      for (const { proto } of builtIn.dependencies) this.#import(proto.name)
+      this.#symbols.add(builtIn.proto)
+      for (const type of nestedTypes(builtIn)) this.registry.add(type)
+      this.#files.set(name, builtIn)
+      return
+    }
+    const text = this.#texts.get(name) ?? builtIn
+    if (text === undefined) throw new Error(`the import "${name}" is not among the schema's references`)
+    try {
+      this.#files.set(name, this.load(name, text))
+    } catch (cause) {
+      throw new Error(`${name}: ${(cause as Error).message}`, { cause })
+    }
+  }
+
+  /** The file itself, its imports, and their public imports. */
+  #visibleFrom(file: FileDescriptorProto): Set<string> {
+    const visible = new Set(file.dependency)
+    for (const name of visible) {
+      const { proto } = this.#files.get(name) as DescFile
+      for (const index of proto.publicDependency) visible.add(proto.dependency[index] as string)
+    }
+    return visible.add(file.name)
+  }
+
+  #link(file: FileDescriptorProto, visible: ReadonlySet<string>): void {
+    const resolve = (name: string, scope: string, ...kinds: SymbolKind[]) => `.${this.#symbols.resolve(name, scope, kinds, visible)}`
+    for (const [scope, parent] of scopesOf(file)) {
+      for (const field of parent.extension) field.extendee = resolve(field.extendee, scope, 'message')
+      for (const field of [...('field' in parent ? parent.field : []), ...parent.extension]) {
+        const path = qualify(scope, field.name)
+        if (field.typeName !== '') {
+          field.typeName = resolve(field.typeName, path, 'message', 'enum')
+          if (this.#symbols.kindOf(field.typeName.slice(1), visible) === 'enum') field.type = Type.ENUM
+          else if (field.type !== Type.GROUP) field.type = Type.MESSAGE
+        } else if (!Object.hasOwn(field, 'type')) throw new Error(`${path}: the field has no type`)
+        if (!Object.hasOwn(field, 'jsonName')) field.jsonName = defaultJsonName(field.name)
+        if (Object.hasOwn(field, 'defaultValue')) field.defaultValue = canonicalDefault(field, path)
+      }
+    }
+    for (const method of file.service.flatMap((service) => service.method)) {
+      method.inputType = resolve(method.inputType, file.package, 'message')
+      method.outputType = resolve(method.outputType, file.package, 'message')
+    }
+  }
+}
+
+/** Every `.proto` statement has punctuation that base64 lacks, so the two forms cannot be confused. */
+function read(text: string): ParsedFile {
+  if (text.trim() === '') throw new Error('it is empty')
+  if (!/^[A-Za-z\d+/\r\n]+={0,2}$/.test(text.trim())) return parseProto(text)
+  try {
+    const proto = fromBinary(FileDescriptorProtoSchema, Buffer.from(text, 'base64'))
+    if (proto.$unknown !== undefined || Buffer.byteLength(text, 'base64') < 2) throw new Error('it has unknown fields')
+    if (proto.syntax === 'proto2') clearField(proto, FileDescriptorProtoSchema.field.syntax)
+    clearField(proto, FileDescriptorProtoSchema.field.sourceCodeInfo)
+    return { proto, options: [] }
+  } catch (cause) {
+    throw new Error('it is neither .proto text nor a base64 FileDescriptorProto', { cause })
+  }
+}

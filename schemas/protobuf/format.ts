@@ -1,0 +1,35 @@
+/** The Protobuf schema format. Text and descriptors are stored as the same `.proto` text, without comments. */
+import { toBinary } from '@bufbuild/protobuf'
+import { reflect } from '@bufbuild/protobuf/reflect'
+import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt'
+import type { SchemaFormat } from '../format.ts'
+import { incompatibilities } from './compatibility.ts'
+import { compile, orInvalidSchema } from './compiler.ts'
+import { messageJson } from './json.ts'
+import { normalize } from './normalization.ts'
+import { decodeMessage, selectMessage } from './payload.ts'
+import { printProto } from './printer.ts'
+
+export const protobufFormat: Required<SchemaFormat> = {
+  prepare: (source) =>
+    orInvalidSchema(() => {
+      const input = compile(source)
+      const text = printProto(input.file.proto, input.registry)
+      // A descriptor can express things that text cannot. Never store text that would be refused or read differently later.
+      const { file, registry } = text === source.text ? input : compile({ ...source, text })
+      if (printProto(file.proto, registry) !== text) throw new Error('it has no equivalent .proto text')
+      return { text, normalized: printProto(normalize(file.proto), registry) }
+    }),
+
+  incompatibilities: (reader, writer) => incompatibilities(compile(reader), compile(writer)),
+
+  jsonDecoder(source) {
+    const { file, registry } = compile(source, { customOptions: false })
+    return (payload) => {
+      const { type, bytes } = selectMessage(file, payload)
+      return messageJson(reflect(type, decodeMessage(type, bytes)), registry)
+    }
+  },
+
+  serialized: (source) => Buffer.from(toBinary(FileDescriptorProtoSchema, compile(source).file.proto)).toString('base64'),
+}

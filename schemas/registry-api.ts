@@ -1,0 +1,40 @@
+/** The requests and responses of the Confluent Schema Registry REST API, independent of the connection that carries them. */
+import type { SchemaType } from './format.ts'
+
+export interface RegistryRequest {
+  readonly method: string
+  /** The percent-encoded path and query, such as `/subjects/orders-value/versions?deleted=true`. */
+  readonly path: string
+  /** JSON text, or empty. */
+  readonly body: string
+}
+
+export interface RegistryResponse {
+  /** The HTTP status. The body of an error is `{ error_code, message }`. */
+  readonly status: number
+  readonly body: string
+}
+
+/** Sends a request to a registry. Rejects if there is no response. */
+export type RegistryTransport = (request: RegistryRequest) => Promise<RegistryResponse>
+
+export interface SchemaReference {
+  readonly name: string
+  readonly subject: string
+  readonly version: number
+}
+
+export interface RegistrySchema {
+  readonly schema: string
+  /** Default: `AVRO`. */
+  readonly schemaType?: SchemaType | undefined
+  readonly references?: readonly SchemaReference[] | undefined
+  readonly guid?: string | undefined
+}
+
+export interface SubjectVersion extends RegistrySchema {
+  readonly subject: string
+  readonly version: number
+  readonly id: number
+  readonly deleted?: boolean | undefined
+}
