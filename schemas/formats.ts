@@ -1,0 +1,35 @@
+/** Loads a format and its library on first use, and checks the limits that all formats share. */
+import { TidemarkError } from '../protocol/errors.ts'
+import { SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX, type SchemaFormat, type SchemaSource, type SchemaType, SOURCE_BYTES_MAX } from './format.ts'
+
+const LOADERS: Readonly<Record<SchemaType, () => Promise<SchemaFormat>>> = {
+  AVRO: async () => (await import('./avro/format.ts')).avroFormat,
+  JSON: async () => (await import('./json/format.ts')).jsonFormat,
+  PROTOBUF: async () => (await import('./protobuf/format.ts')).protobufFormat,
+}
+
+/** Strings, comments and brackets. A missing terminator also matches, so that the scan takes linear time. */
+const TOKENS = /"(?:[^"\\\n]|\\.)*"?|'(?:[^'\\\n]|\\.)*'?|\/\/.*|\/\*[\s\S]*?(?:\*\/|$)|([[{])|([\]}])/g
+
+export function loadFormat(type: SchemaType): Promise<SchemaFormat> {
+  return LOADERS[type]()
+}
+
+export function checkLimits({ text, dependencies }: SchemaSource): void {
+  let totalBytes = 0
+  for (const one of [text, ...dependencies.map((dependency) => dependency.text)]) {
+    const bytes = Buffer.byteLength(one)
+    totalBytes += bytes
+    if (bytes > SCHEMA_BYTES_MAX) refuse(`has ${bytes} bytes, which exceeds the limit of ${SCHEMA_BYTES_MAX}`)
+    if (totalBytes > SOURCE_BYTES_MAX) refuse(`and its references exceed the limit of ${SOURCE_BYTES_MAX} bytes`)
+    let depth = 0
+    for (const [, opening, closing] of one.matchAll(TOKENS)) {
+      if (closing !== undefined) depth--
+      if (opening !== undefined && ++depth > SCHEMA_DEPTH_MAX) refuse(`is nested more than ${SCHEMA_DEPTH_MAX} levels deep`)
+    }
+  }
+}
+
+function refuse(problem: string): never {
+  throw new TidemarkError('INVALID_SCHEMA', `the schema ${problem}`)
+}

@@ -1,0 +1,43 @@
+/**
+ * How a key or value names its schema. Either it starts with a zero byte and a big-endian 32-bit id, or a record header holds that prefix.
+ * A header can instead hold the byte 1 and a 16-byte GUID.
+ */
+
+export const SCHEMA_ID_HEADERS = { key: '__key_schema_id', value: '__value_schema_id' } as const
+
+/** A number is an id, and a string a GUID. */
+export type SchemaId = number | string
+
+export interface Frame {
+  readonly id: SchemaId
+  readonly payload: Buffer
+}
+
+export const FRAME_PREFIX_BYTES = 5
+const GUID_PREFIX_BYTES = 17
+
+export function framePrefix(id: number): Buffer {
+  const prefix = Buffer.alloc(FRAME_PREFIX_BYTES)
+  prefix.writeInt32BE(id, 1)
+  return prefix
+}
+
+/** A result does not prove that the bytes were framed: a big-endian integer can also start with a zero. */
+export function frameOf(bytes: Buffer, headerValue?: Buffer | null): Frame | undefined {
+  const header = headerValue === undefined || headerValue === null ? undefined : (guidFrame(headerValue) ?? idFrame(headerValue))
+  if (header === undefined) return idFrame(bytes)
+  // The header also holds the message indexes of Protobuf.
+  return { id: header.id, payload: header.payload.length === 0 ? bytes : Buffer.concat([header.payload, bytes]) }
+}
+
+function idFrame(bytes: Buffer): Frame | undefined {
+  if (bytes.length < FRAME_PREFIX_BYTES || bytes[0] !== 0) return undefined
+  const id = bytes.readInt32BE(1)
+  return id > 0 ? { id, payload: bytes.subarray(FRAME_PREFIX_BYTES) } : undefined
+}
+
+function guidFrame(bytes: Buffer): Frame | undefined {
+  if (bytes.length < GUID_PREFIX_BYTES || bytes[0] !== 1) return undefined
+  const id = bytes.toString('hex', 1, GUID_PREFIX_BYTES).replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
+  return { id, payload: bytes.subarray(GUID_PREFIX_BYTES) }
+}
