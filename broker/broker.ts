@@ -60,6 +60,7 @@ import type { RemoteRoutes } from './routes/services.ts'
 import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
 import type { RemoteRegistry } from './schemas/operations/registry.ts'
 import type { Registry } from './schemas/registry.ts'
+import type { SchemaThreads } from './schemas/threads.ts'
 import type { RemoteTransactionAdmin } from './transactions/operations/admin.ts'
 import type { GroupParticipant, QueueParticipant } from './transactions/participants.ts'
 import type { RemoteTransactions } from './transactions/remote-transactions.ts'
@@ -168,6 +169,10 @@ export class Broker implements PartitionServices {
   readonly lazyArchive: LazyCoordinator<Archive> = new LazyCoordinator(async () => {
     const { Archive } = await import('./archive/archive.ts')
     return new Archive(this, this.#openStore)
+  })
+  readonly lazySchemaThreads: LazyCoordinator<SchemaThreads> = new LazyCoordinator(async () => {
+    const { SchemaThreads } = await import('./schemas/threads.ts')
+    return new SchemaThreads(this.runtime.timers)
   })
   readonly router: Router<RemoteBroker>
   readonly purgatory: Purgatory
@@ -326,6 +331,7 @@ export class Broker implements PartitionServices {
     this.lazyGroups.close(reason)
     this.lazyQueues.close(reason)
     this.lazyRegistry.close(reason)
+    this.lazySchemaThreads.close(reason)
     this.lazySchedules.close(reason)
     this.lazyTransactions.close(reason)
     this.lazyWebhooks.close(reason)

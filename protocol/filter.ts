@@ -95,11 +95,17 @@ export class Filter {
     return this.conditions.length === 0
   }
 
-  matches(record: Content): boolean {
+  /** Whether a condition tests a field of the value. */
+  get needsFields(): boolean {
+    return this.#jsonTests.length > 0
+  }
+
+  /** `json` is the value as decoded with its schema. Only the conditions on fields use it. */
+  matches(record: Content, json?: string): boolean {
     for (const test of this.#textTests) if (!test(record)) return false
     if (this.#jsonTests.length === 0) return true
     if (record.value === null) return false
-    const document = documentOf(withoutPrefix(record.value))
+    const document = documentOf(json === undefined ? withoutPrefix(record.value) : Buffer.from(json))
     if (document === undefined) this.#onUndecodable()
     return document !== undefined && this.#jsonTests.every((test) => document.matches(test))
   }

@@ -1,0 +1,128 @@
+/** Runs the schema libraries off the event loop. They generate code from schemas, so their time and memory must be bounded from outside. */
+import { fileURLToPath } from 'node:url'
+import workerpool from 'workerpool'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Timer, Timers } from '../../runtime/runtime.ts'
+import { Semaphore } from '../../runtime/semaphore.ts'
+import type { PreparedSchema, SchemaSource } from '../../schemas/format.ts'
+import type { SchemaParser } from './registry-call.ts'
+import type { ThreadTasks } from './thread-main.ts'
+
+export interface ThreadLimits {
+  /** The time limit of one task. It excludes the wait for other tasks, the start of the thread and the loading of libraries. */
+  readonly taskMs: number
+  readonly heapMiB: number
+  /** A thread ends after this time without a task. */
+  readonly idleMs: number
+}
+
+export const THREAD_LIMITS: ThreadLimits = { taskMs: 10_000, heapMiB: 512, idleMs: 60_000 }
+
+const WAITING_TASKS_MAX = 10_000
+
+export class SchemaThreads implements SchemaParser {
+  readonly #parsing: SchemaThread
+
+  constructor(timers: Timers, limits: ThreadLimits = THREAD_LIMITS) {
+    this.#parsing = new SchemaThread(timers, limits)
+  }
+
+  prepare(source: SchemaSource): Promise<PreparedSchema> {
+    return this.#parsing.run('prepare', source)
+  }
+
+  incompatibilities(reader: SchemaSource, writer: SchemaSource): Promise<readonly string[]> {
+    return this.#parsing.run('incompatibilities', reader, writer)
+  }
+
+  serialized(source: SchemaSource): Promise<string> {
+    return this.#parsing.run('serialized', source)
+  }
+
+  close(reason: TidemarkError): void {
+    this.#parsing.close(reason)
+  }
+}
+
+type ResultOf<Name extends keyof ThreadTasks> = Awaited<ReturnType<ThreadTasks[Name]>>
+
+/** One thread, which starts on demand and runs one task at a time. A task that exceeds a limit ends the thread, and fails alone. */
+class SchemaThread {
+  readonly #timers: Timers
+  readonly #limits: ThreadLimits
+  readonly #turn = new Semaphore(1)
+  #pool: workerpool.Pool | undefined
+  /** Ends the thread, at the time limit of a task or when it is idle. */
+  #timer: Timer | undefined
+  #waitingCount = 0
+  #closed: TidemarkError | undefined
+
+  constructor(timers: Timers, limits: ThreadLimits) {
+    this.#timers = timers
+    this.#limits = limits
+  }
+
+  async run<Name extends keyof ThreadTasks>(name: Name, ...args: Parameters<ThreadTasks[Name]>): Promise<ResultOf<Name>> {
+    if (this.#waitingCount >= WAITING_TASKS_MAX)
+      throw new TidemarkError('BUSY', `${this.#waitingCount} tasks are waiting for the schema thread`, {
+        retryAfterMs: 200,
+        outcome: 'failed',
+      })
+    this.#waitingCount++
+    await this.#turn.acquire()
+    try {
+      if (this.#closed !== undefined) throw this.#closed
+      this.#timer?.cancel()
+      this.#pool ??= createPool(this.#limits)
+      return (await this.#pool.exec(name, args, { on: () => this.#endAfter(this.#limits.taskMs) })) as ResultOf<Name>
+    } catch (error) {
+      throw this.#closed ?? this.#errorOf(error)
+    } finally {
+      if (this.#pool !== undefined) this.#endAfter(this.#limits.idleMs)
+      this.#waitingCount--
+      this.#turn.release()
+    }
+  }
+
+  close(reason: TidemarkError): void {
+    this.#closed ??= reason
+    this.#end()
+  }
+
+  #endAfter(delayMs: number): void {
+    this.#timer?.cancel()
+    this.#timer = this.#timers.after(delayMs, () => this.#end())
+  }
+
+  #end(): void {
+    this.#timer?.cancel()
+    void this.#pool?.terminate(true)
+    this.#pool = undefined
+  }
+
+  #errorOf(error: unknown): TidemarkError {
+    const { taskMs, heapMiB } = this.#limits
+    // An error from the thread has lost its class.
+    if (TidemarkError.is(error)) return new TidemarkError(error.code, error.message)
+    const { message } = TidemarkError.from(error)
+    if (this.#pool === undefined) return exceeded(`the time limit of ${taskMs} ms`)
+    if (message.includes('memory limit')) return exceeded(`the memory limit of ${heapMiB} MiB`)
+    if (message.includes('call stack size')) return exceeded('the stack limit, because its types are nested too deeply')
+    return new TidemarkError('INTERNAL', `the schema thread failed: ${message}`, { cause: error })
+  }
+}
+
+function exceeded(limit: string): TidemarkError {
+  return new TidemarkError('INVALID_SCHEMA', `processing the schema exceeded ${limit}`)
+}
+
+function createPool({ heapMiB }: ThreadLimits): workerpool.Pool {
+  const url = import.meta.url
+  return workerpool.pool(fileURLToPath(new URL(`./thread-main.${url.endsWith('.ts') ? 'ts' : 'js'}`, url)), {
+    workerType: 'thread',
+    maxWorkers: 1,
+    workerTerminateTimeout: 1,
+    // A thread cannot start with some options of the process, such as `--input-type`.
+    workerThreadOpts: { execArgv: [], resourceLimits: { maxOldGenerationSizeMb: heapMiB } },
+  })
+}
