@@ -11,6 +11,7 @@ export interface RuleFlags {
   readonly topic?: readonly string[]
   readonly group?: readonly string[]
   readonly transactionalId?: readonly string[]
+  readonly subject?: readonly string[]
   readonly cluster?: boolean
   readonly deny?: boolean
   readonly host?: string
@@ -26,11 +27,12 @@ export function operationOf(text: string): RuleOperation {
   )
 }
 
-export function resourcesOf({ topic = [], group = [], transactionalId = [], cluster = false }: RuleFlags): RuleResource[] {
+export function resourcesOf({ topic = [], group = [], transactionalId = [], subject = [], cluster = false }: RuleFlags): RuleResource[] {
   return [
     ...topic.map((name) => ({ topic: name })),
     ...group.map((name) => ({ group: name })),
     ...transactionalId.map((name) => ({ transactionalId: name })),
+    ...subject.map((name) => ({ subject: name })),
     ...(cluster ? [{ cluster: true as const }] : []),
   ]
 }
@@ -48,7 +50,7 @@ export function rulesOf(user: string, flags: RuleFlags): Rule[] {
   const resources = resourcesOf(flags)
   const operations = operationsOf(flags)
   if (resources.length === 0)
-    throw new TidemarkError('USAGE', 'no resource specified: pass --topic, --group, --transactional-id or --cluster')
+    throw new TidemarkError('USAGE', 'no resource specified: pass --topic, --group, --transactional-id, --subject or --cluster')
   const common = { user, ...(flags.host !== undefined && { host: flags.host }), denied: flags.deny ?? false }
   const rules = resources.flatMap((resource): Rule[] => {
     const kind = kindOf(resource)

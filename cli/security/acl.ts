@@ -56,6 +56,7 @@ function withResources(command: Command): Command {
     .option('--topic <name>', 'topic name, or a prefix followed by * (repeatable)', collect)
     .option('--group <name>', 'group name, or a prefix followed by * (repeatable)', collect)
     .option('--transactional-id <name>', 'transactional id, or a prefix followed by * (repeatable)', collect)
+    .option('--subject <name>', 'schema registry subject, or a prefix followed by * (repeatable)', collect)
     .option('--cluster', 'the cluster resource')
 }
 
@@ -108,7 +109,7 @@ async function check(user: string, operationText: string, flags: RuleFlags, opti
   const operation = operationOf(operationText)
   const resource = singleResource(flags)
   if (resource === undefined)
-    throw new TidemarkError('USAGE', 'no resource specified: pass a topic, --group, --transactional-id or --cluster')
+    throw new TidemarkError('USAGE', 'no resource specified: pass a topic, --group, --transactional-id, --subject or --cluster')
   await withClient(options, async ({ admin }) => {
     const {
       allowed,

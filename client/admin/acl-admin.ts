@@ -29,6 +29,7 @@ export type RuleResource =
   | { readonly topic: string }
   | { readonly group: string }
   | { readonly transactionalId: string }
+  | { readonly subject: string }
   | { readonly cluster: true }
 
 /**
@@ -124,15 +125,16 @@ function errorOf({ results }: { readonly results: readonly { readonly error: Err
 /** Kafka's name for the cluster resource. */
 const CLUSTER_NAME = 'kafka-cluster'
 
-const RESOURCE_FIELDS = { topic: true, group: true, transactionalId: true, cluster: true }
+const RESOURCE_FIELDS = { topic: true, group: true, transactionalId: true, subject: true, cluster: true }
 const RULE_FIELDS = { ...RESOURCE_FIELDS, user: true, operation: true, host: true, denied: true }
 
 function wireName(resource: RuleResource): Pick<AccessRule, 'resourceType' | 'resourceName'> {
   if ('topic' in resource) return { resourceType: 'topic', resourceName: resource.topic }
   if ('group' in resource) return { resourceType: 'group', resourceName: resource.group }
   if ('transactionalId' in resource) return { resourceType: 'transactional-id', resourceName: resource.transactionalId }
+  if ('subject' in resource) return { resourceType: 'subject', resourceName: resource.subject }
   if ('cluster' in resource) return { resourceType: 'cluster', resourceName: CLUSTER_NAME }
-  throw new TidemarkError('USAGE', 'a rule must specify topic, group, transactionalId or cluster')
+  throw new TidemarkError('USAGE', 'a rule must specify topic, group, transactionalId, subject or cluster')
 }
 
 /** Converts a user name to a principal such as `User:app`. A name that already starts with `User:` is returned unchanged. */
@@ -167,12 +169,12 @@ const PATTERN = { any: 0, exact: 1, prefixed: 2, matching: 3 } as const
  * Converts a filter to its gRPC message. TypeScript also accepts a `Rule` as a filter, so the resource fields of a `Rule` are used too. If
  * they were ignored, `remove` would also delete the user's rules for all other resources.
  */
-function wireFilter(filter: RuleFilter): WireFilter {
+export function wireFilter(filter: RuleFilter): WireFilter {
   checkKnown<object>(filter, { ...RULE_FIELDS, resource: true, matching: true }, 'a rule filter')
   const { user, operation, host, denied, matching = false } = filter
   const isRule = Object.keys(RESOURCE_FIELDS).some((name) => name in filter)
   const resource = filter.resource ?? (isRule ? (filter as RuleResource) : undefined)
-  const common = { principal: user === undefined ? undefined : principalOf(user), operation, host, denied }
+  const common = { principal: user === undefined ? undefined : principalOf(user), operation, host, denied, includeSubjects: true }
   if (resource === undefined) return { ...common, resourceType: undefined, resourceName: undefined, pattern: PATTERN.any }
   if (matching) return { ...common, ...wireName(resource), pattern: PATTERN.matching }
   const { prefixed, ...named } = patternOf(resource)
@@ -188,5 +190,6 @@ export function ruleOf({ principal, host, operation, resourceType, resourceName,
 function resourceOf(type: string, name: string): RuleResource {
   if (type === 'topic') return { topic: name }
   if (type === 'group') return { group: name }
+  if (type === 'subject') return { subject: name }
   return type === 'cluster' ? { cluster: true } : { transactionalId: name }
 }

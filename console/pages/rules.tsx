@@ -44,7 +44,7 @@ export function textOf(rule: Rule): string {
 
 /** Lists the ACLs of `user`, or all ACLs. */
 export function Rules({ user, searchText = '' }: { readonly user?: string; readonly searchText?: string }) {
-  const filter = user === undefined ? {} : { principal: `User:${user}` }
+  const filter = { includeSubjects: true, ...(user !== undefined && { principal: `User:${user}` }) }
   const { value, error, reload } = useLoaded((signal) => call('Access', 'listRules', { filter }, { signal }), [user], 0)
   const { canChange } = usePermissions()
   const [removed, setRemoved] = useState<Rule>()
@@ -119,7 +119,7 @@ const OPERATIONS = [
   'cluster-action',
   'all',
 ]
-const TYPES = { topic: 'topic', group: 'group', cluster: 'cluster', 'transactional-id': 'transactional id' } as const
+const TYPES = { topic: 'topic', group: 'group', cluster: 'cluster', 'transactional-id': 'transactional id', subject: 'subject' } as const
 /** The fixed name of the cluster resource. */
 const CLUSTER_NAME = 'kafka-cluster'
 

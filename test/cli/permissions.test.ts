@@ -140,6 +140,14 @@ describe('tidemark acl', () => {
     expect(granted.stderr).toContain('streams may write transactional id billing-*\n')
   })
 
+  it('grants, checks and revokes permissions on subjects', async () => {
+    expect((await as(ADMIN, 'acl grant registrar --write --subject orders-*')).stderr).toContain('registrar may write subject orders-*\n')
+    expect(JSON.parse((await as(ADMIN, 'acl check registrar describe --subject orders-key -o json')).stdout)).toMatchObject({
+      allowed: true,
+    })
+    expect((await as(ADMIN, 'acl revoke registrar --yes')).stderr).toContain('removed: registrar may write subject orders-*\n')
+  })
+
   it('warns about a principal without credentials, and accepts the Kafka `User:` prefix', async () => {
     const granted = (user: string) => as(ADMIN, `acl grant ${user} --read --topic misspelt`)
     expect((await granted('User:ap')).stderr).toContain('ap has no password or token')

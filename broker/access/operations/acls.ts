@@ -1,5 +1,6 @@
 /** The operations that list, create, delete and evaluate ACLs. */
 import { type Acl, accessKey } from '../../../controller/metadata/access.ts'
+import { checkAllNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
@@ -23,6 +24,8 @@ export interface AclFilter {
   /** The pattern type to select. `matching` selects every ACL that applies to the named resource, including prefixed and wildcard ACLs. */
   readonly pattern?: 'exact' | 'prefixed' | 'matching' | undefined
   readonly denied?: boolean | undefined
+  /** Whether a filter without a resource type selects ACLs on subjects. Kafka's protocol and older clients cannot represent them. */
+  readonly includeSubjects?: boolean | undefined
 }
 
 export interface AclResult {
@@ -64,6 +67,10 @@ export async function createAcls(context: RequestContext, broker: AclsDeps, acls
   const records = results.flatMap(({ acl, error }) =>
     error === undefined ? [{ entry: { $case: 'acl' as const, value: acl }, removed: false }] : [],
   )
+  if (records.some(({ entry }) => entry.value.resourceType === 'subject')) {
+    checkAllNodesSupport(broker.view.image, 'schemas')
+    await broker.controller.send('raiseFeatureLevel', { level: levelOf('schemas') }, context)
+  }
   if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
   return results.map(({ error }) => ({ error }))
 }
@@ -115,9 +122,15 @@ function allAcls(broker: AclsDeps): Acl[] {
   return [...broker.view.image.access.values()].flatMap(({ $case, value }) => ($case === 'acl' ? [value] : []))
 }
 
-function matching(acls: readonly Acl[], { pattern, resourceName, ...fields }: AclFilter): Acl[] {
+function matching(acls: readonly Acl[], { pattern, resourceName, includeSubjects, ...fields }: AclFilter): Acl[] {
   const same = Object.entries(fields).filter(([, value]) => value !== undefined)
-  return acls.filter((acl) => same.every(([key, value]) => acl[key as keyof Acl] === value) && namesResource(acl, resourceName, pattern))
+  const hidesSubjects = includeSubjects !== true && fields.resourceType === undefined
+  return acls.filter(
+    (acl) =>
+      !(hidesSubjects && acl.resourceType === 'subject') &&
+      same.every(([key, value]) => acl[key as keyof Acl] === value) &&
+      namesResource(acl, resourceName, pattern),
+  )
 }
 
 function namesResource({ resourceName, prefixed }: Acl, name: string | undefined, pattern: AclFilter['pattern']): boolean {

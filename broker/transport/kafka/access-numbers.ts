@@ -18,7 +18,12 @@ export const OPERATIONS: Readonly<Record<AclOperation, number>> = {
   'idempotent-write': 12,
 }
 
-export const RESOURCE_TYPES: Readonly<Record<ResourceType, number>> = { topic: 2, group: 3, cluster: 4, 'transactional-id': 5 }
+export const RESOURCE_TYPES: Readonly<Record<Exclude<ResourceType, 'subject'>, number>> = {
+  topic: 2,
+  group: 3,
+  cluster: 4,
+  'transactional-id': 5,
+}
 
 /**
  * Returns the name for a Kafka code. For an unknown code it returns an invalid name such as `number 99`, which later validation rejects.

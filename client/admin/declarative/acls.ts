@@ -2,7 +2,7 @@
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import type { AccessRule } from '../../../protocol/gen/tidemark/v1/access.ts'
-import { type Rule, RuleAdmin, type RuleResource, ruleOf, wireRule } from '../acl-admin.ts'
+import { type Rule, RuleAdmin, type RuleResource, ruleOf, wireFilter, wireRule } from '../acl-admin.ts'
 import { ALL_OPERATIONS, formatRule, kindOf, OPERATIONS } from '../acl-text.ts'
 import type { Field } from './field.ts'
 import { inRequests } from '../../transport/transport.ts'
@@ -10,7 +10,7 @@ import { SECTION_LIMITS } from './limits.ts'
 import type { Planner, Stage } from './planner.ts'
 import type { PlannedChange } from './types.ts'
 
-const RESOURCES = ['topic', 'group', 'transactionalId', 'cluster'] as const
+const RESOURCES = ['topic', 'group', 'transactionalId', 'subject', 'cluster'] as const
 const SYNONYMS = { principal: 'user', deny: 'denied', operations: 'operation' }
 const TEXT_LENGTH_MAX = 1024
 
@@ -75,7 +75,7 @@ function resourceOf(field: Field): RuleResource | undefined {
 export async function planAcls(planner: Planner, section: Field, desired: readonly Rule[], users: ReadonlySet<string>): Promise<Stage[]> {
   if (users.size === 0) return []
   const { client, call } = planner
-  const listing = client.call('listRules', { filter: undefined }, call).then(({ rules }) => rules)
+  const listing = client.call('listRules', { filter: wireFilter({}) }, call).then(({ rules }) => rules)
   const current = await (desired.length > 0 ? listing : planner.listExtras(section, listing))
   const added = new Map(desired.map((rule) => [JSON.stringify(rule), rule]))
   const admins = new Set(desired.filter(grantsAclChanges).map(({ user, host }) => JSON.stringify([user, host])))

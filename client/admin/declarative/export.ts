@@ -6,7 +6,7 @@ import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster
 import type { ClusterClient } from '../../cluster-client.ts'
 import { checkKnown } from '../../known-options.ts'
 import { metadataRequest } from '../../topic-metadata.ts'
-import { ruleOf } from '../acl-admin.ts'
+import { ruleOf, wireFilter } from '../acl-admin.ts'
 import { formatRule } from '../acl-text.ts'
 import type { AdminCall } from '../admin-call.ts'
 import { QuotaAdmin } from '../quota-admin.ts'
@@ -39,7 +39,7 @@ class Exporter {
 
   async run(): Promise<ExportedConfiguration> {
     const [client, call] = [this.#client, this.#call]
-    const listRules = async (): Promise<AccessRule[]> => (await client.call('listRules', { filter: undefined }, call)).rules
+    const listRules = async (): Promise<AccessRule[]> => (await client.call('listRules', { filter: wireFilter({}) }, call)).rules
     const rules = await this.#list('ACLs', listRules())
     const quotas = await this.#list('quotas', new QuotaAdmin(client).list(call))
     const schedules = await this.#schedules()

@@ -16,6 +16,15 @@ it('an ACL that is used as a filter selects no other ACL, and a misspelt field i
   expect(await rules.list({ user: 'ann' })).toMatchObject([payroll])
 })
 
+it('ACLs on subjects are applied, listed, exported and pruned', async () => {
+  const { admin } = (await SECURED_CLUSTER.deploy()).admin
+  const read = { user: 'ann', operation: 'read', subject: 'orders-*' } as const
+  await admin.apply({ acls: [read, { ...read, operation: 'write' }] })
+  expect(await admin.apply({ acls: [read] }, { prune: true })).toMatchObject([{ action: 'delete', name: 'ann may write subject orders-*' }])
+  expect(await admin.rules.list({ user: 'ann' })).toMatchObject([read])
+  expect((await admin.export()).configuration.acls).toContainEqual(read)
+})
+
 it('a user lists its groups without any permission on internal topics, and errors do not suggest a grant that a deny would override', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   await cluster.createTopic('orders')

@@ -19,6 +19,7 @@ import { CONSUMER_GROUP_DESCRIBE, DESCRIBE_GROUPS, OFFSET_COMMIT } from '../../.
 import { DESCRIBE_CLUSTER, METADATA } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import { LIST_TRANSACTIONS } from '../../../broker/transport/kafka/schemas/transactions.ts'
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
+import { AccessService } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { saltPassword } from '../../../protocol/scram.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { nodes, type TestNode } from '../cluster-support.ts'
@@ -144,7 +145,7 @@ function requestOf(api: string, topic: string, topicId: string, group: string): 
   }
 }
 
-const REFUSED: Readonly<Record<RequiredPermission['type'], number>> = { topic: 29, group: 30, cluster: 31, 'transactional-id': 53 }
+const REFUSED: Readonly<Partial<Record<RequiredPermission['type'], number>>> = { topic: 29, group: 30, cluster: 31, 'transactional-id': 53 }
 
 function codesIn(value: unknown): number[] {
   if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return []
@@ -175,7 +176,7 @@ describe('S06 a Kafka client', () => {
         expect(refusals).not.toEqual([])
         expect(possible).toEqual(expect.arrayContaining(refusals))
       }
-      const named = { topic, group, cluster: CLUSTER_NAME, 'transactional-id': group }
+      const named = { topic, group, cluster: CLUSTER_NAME, 'transactional-id': group, subject: topic }
       await access.alterAccess(
         rights.map(({ operation, type }) => rule(user, { operation, resourceType: type, resourceName: named[type] })),
       )
@@ -251,6 +252,22 @@ describe('ACLs managed through Kafka requests', () => {
     const { filterResults } = await admin.ask(DELETE_ACLS, 3, { filters: [about, { ...ANY, resourceTypeFilter: 5 }] })
     expect(filterResults.map(({ matchingAcls }) => matchingAcls.length)).toEqual([2, 0])
     expect((await admin.ask(DESCRIBE_ACLS, 3, ANY)).resources).toHaveLength(1)
+  })
+
+  it('exclude ACLs on subjects, as do the requests of older clients', async () => {
+    await access.alterAccess([rule('registrar', { resourceType: 'subject', resourceName: 'orders-value' })])
+    const principal = 'User:registrar'
+    const filter = { ...ANY, principalFilter: principal }
+    expect(await admin.ask(DESCRIBE_ACLS, 3, filter)).toMatchObject({ errorCode: 0, resources: [] })
+    expect(await admin.ask(DELETE_ACLS, 3, { filters: [filter] })).toMatchObject({ filterResults: [{ errorCode: 0, matchingAcls: [] }] })
+    await access.alterAccess([
+      tokenOf('lister', 'tmk_lister'),
+      rule('lister', { operation: 'describe', resourceType: 'cluster', resourceName: CLUSTER_NAME }),
+    ])
+    const list = (fields: object) =>
+      access.call(AccessService.listRules, { filter: { principal, pattern: 0, ...fields } }, { authorization: 'Bearer tmk_lister' })
+    expect(await list({})).toEqual({ rules: [] })
+    expect(await list({ includeSubjects: true })).toMatchObject({ rules: [{ resourceType: 'subject' }] })
   })
 
   it('are rejected individually if they are invalid', async () => {

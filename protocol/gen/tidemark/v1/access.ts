@@ -207,7 +207,7 @@ export interface AccessRule {
   host: string;
   /** read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs, idempotent-write or all. */
   operation: string;
-  /** topic, group, cluster or transactional-id. */
+  /** topic, group, cluster, transactional-id or subject. */
   resourceType: string;
   /** The resource name, or `*` for all resources of the type. The cluster resource is named `kafka-cluster`. */
   resourceName: string;
@@ -224,7 +224,11 @@ export interface RuleFilter {
   resourceType?: string | undefined;
   resourceName?: string | undefined;
   pattern: RulePattern;
-  denied?: boolean | undefined;
+  denied?:
+    | boolean
+    | undefined;
+  /** Without a resource_type, ACLs on subjects match only if this is true, because older clients mistake them for another type. */
+  includeSubjects?: boolean | undefined;
 }
 
 /** The ACLs to list. */
@@ -2069,6 +2073,7 @@ function createBaseRuleFilter(): RuleFilter {
     resourceName: undefined,
     pattern: 0,
     denied: undefined,
+    includeSubjects: undefined,
   };
 }
 
@@ -2094,6 +2099,9 @@ export const RuleFilter: MessageFns<RuleFilter> = {
     }
     if (message.denied !== undefined) {
       writer.uint32(56).bool(message.denied);
+    }
+    if (message.includeSubjects !== undefined) {
+      writer.uint32(64).bool(message.includeSubjects);
     }
     return writer;
   },
@@ -2167,6 +2175,14 @@ export const RuleFilter: MessageFns<RuleFilter> = {
             message.denied = reader.bool();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.includeSubjects = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2191,6 +2207,7 @@ export const RuleFilter: MessageFns<RuleFilter> = {
     message.resourceName = object.resourceName ?? undefined;
     message.pattern = object.pattern ?? 0;
     message.denied = object.denied ?? undefined;
+    message.includeSubjects = object.includeSubjects ?? undefined;
     return message;
   },
 };

@@ -432,7 +432,7 @@ export interface Acl {
   host: string;
   /** read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs, idempotent-write or all. */
   operation: string;
-  /** topic, group, cluster or transactional-id. */
+  /** topic, group, cluster, transactional-id or subject. */
   resourceType: string;
   /** `*` matches all resources of the type. */
   resourceName: string;
