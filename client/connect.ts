@@ -57,6 +57,8 @@ export class Tidemark implements AsyncDisposable {
 
   constructor(client: ClusterClient) {
     this.#client = client
+    // For `tidemark/schemas`, which can be another copy of the library.
+    Object.defineProperty(this, Symbol.for('tidemark.client'), { value: client })
     this.admin = withArgumentChecks(new Admin(client), client.warnings)
   }
 

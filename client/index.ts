@@ -161,6 +161,8 @@ export type { TableChange, TableEvents, TableListener, TableOptions, TableWriteO
 export {
   bytesCodec,
   type Codec,
+  type CodecContext,
+  type ContextCodec,
   json,
   type JsonOptions,
   type ReadTopic,

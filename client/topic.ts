@@ -15,6 +15,30 @@ export interface Codec<T, Written = T> {
   decode(bytes: Buffer): T | Promise<T>
 }
 
+/** Where a key, value or job result is encoded or decoded. */
+export interface CodecContext {
+  /** Identifies the connection. Its properties are not public. */
+  readonly client: object
+  readonly topic: string
+  readonly part: 'key' | 'value' | 'result'
+  /** The headers of a record that is being decoded. */
+  readonly headers?: readonly (readonly [name: string, value: Buffer | null])[] | undefined
+}
+
+/**
+ * A codec that receives a context, such as those of `tidemark/schemas`. Its `TidemarkError`s keep their codes, and only
+ * `SERIALIZATION_FAILED` makes a record undecodable.
+ */
+export interface ContextCodec<T, Written = T> extends Codec<T, Written> {
+  readonly usesContext: true
+  encode(value: Written, context?: CodecContext): Buffer | Promise<Buffer>
+  decode(bytes: Buffer, context?: CodecContext): T | Promise<T>
+  /** Loads the state that `encode` needs to be synchronous. Returns undefined if it is already loaded. */
+  prepare?(context: CodecContext): Promise<unknown> | undefined
+  /** Converts a value to the JSON text that field filters test. */
+  jsonText?(bytes: Buffer, context: CodecContext): string | Promise<string>
+}
+
 /** A validator that follows Standard Schema, such as those of zod, valibot and arktype. See standardschema.dev. */
 export interface StandardSchema<T, Input = unknown> {
   readonly '~standard': {

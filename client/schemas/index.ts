@@ -1,0 +1,4 @@
+/** The entry point `tidemark/schemas`: codecs whose schemas are stored in a schema registry. */
+export type { ExternalRegistry } from '../../schemas/http-transport.ts'
+export type { SchemaReference } from '../../schemas/registry-api.ts'
+export type { SchemaCodec, SchemaOptions } from './codec.ts'
