@@ -7,7 +7,7 @@ import { nestedTypes } from '@bufbuild/protobuf/reflect'
 import { FeatureSet_FieldPresence as Presence, type FieldDescriptorProto_Type as Type } from '@bufbuild/protobuf/wkt'
 import type { CompiledSchema } from './compiler.ts'
 import { keywordOf } from './descriptors.ts'
-import { escapeBytes } from './tokens.ts'
+import { escapeBytes } from './literals.ts'
 
 type Field = DescField | DescExtension
 
@@ -46,13 +46,14 @@ class Comparison {
   }
 
   run(reader: CompiledSchema, writer: CompiledSchema): string[] {
+    const embedded = embeddedMessages(reader, writer)
     for (const written of nestedTypes(writer.file)) {
       const path = written.typeName
       const read = reader.registry.get(path)
       if (written.kind === 'enum' && read?.kind === 'enum') this.#enums(path, read, written)
       if (written.kind !== 'message') continue
       if (read?.kind === 'message') this.#enqueue(path, read, written)
-      else this.#problems.push(`${path}: the reader has no message with this name`)
+      else if (!embedded.has(written)) this.#problems.push(`${path}: a record can have this type, but the reader has no such message`)
     }
     for (const pair of this.#pairs.values()) this.#messages(...pair)
     return this.#problems
@@ -122,6 +123,18 @@ class Comparison {
         this.#problems.push(`${path}: the reader's closed enum has no value ${number} (${name})`)
     }
   }
+}
+
+/**
+ * The writer's messages that are reachable from those that the reader also has. They count as field types, not as record types, so they
+ * can be added and removed with their fields. The first message is the default record type, and is never among them.
+ */
+function embeddedMessages(reader: CompiledSchema, { file }: CompiledSchema): Set<DescMessage> {
+  const messages = [...nestedTypes(file)].filter((type) => type.kind === 'message')
+  const reachable = new Set(messages.filter(({ typeName }) => reader.registry.getMessage(typeName) !== undefined))
+  for (const { fields } of reachable) for (const { message } of fields) if (message !== undefined) reachable.add(message)
+  reachable.delete(file.messages[0] as DescMessage)
+  return reachable
 }
 
 /** Returns a function that lists a message's fields and known extensions. */

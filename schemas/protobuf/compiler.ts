@@ -5,7 +5,7 @@ import { type FileDescriptorProto, FileDescriptorProtoSchema, FieldDescriptorPro
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { SchemaSource } from '../format.ts'
 import { builtInFile, META_FILE } from './built-in-files.ts'
-import { canonicalDefault } from './defaults.ts'
+import { canonicalDefault } from './literals.ts'
 import { defaultJsonName, messagesOf, qualify, scopesOf } from './descriptors.ts'
 import { applyOptions, isCustom } from './options.ts'
 import { type ParsedFile, parseProto } from './parser.ts'
@@ -62,8 +62,7 @@ class Compiler {
       this.#import(META_FILE)
     }
     const visible = this.#visibleFrom(proto)
-    const resolve = (option: string, scope: string) =>
-      this.#symbols.resolve(option, scope === '' ? proto.package : qualify(proto.package, scope), ['extension'], visible)
+    const resolve = (option: string, scope: string) => this.#symbols.resolve(option, scope, ['extension'], visible)
     this.#link(proto, visible)
     applyOptions(
       options.filter((option) => !isCustom(option)),

@@ -11,22 +11,19 @@ import {
 } from '@bufbuild/protobuf'
 import { fromText, toText } from '@bufbuild/protobuf/txtpb'
 import { file_google_protobuf_descriptor } from '@bufbuild/protobuf/wkt'
+import type { Option } from './masking.ts'
 
-export interface OptionStatement {
+export interface OptionStatement extends Option {
   readonly owner: { options?: Message | undefined }
   /** The type of `owner.options`. */
   readonly schema: DescMessage
-  /** The enclosing message, without the package. */
+  /** The full name of the enclosing message or package. */
   readonly scope: string
-  /** The parts of the option's name. Extensions are in parentheses. */
-  readonly path: readonly string[]
-  /** In the text format. */
-  readonly value: string
 }
 
 /** Whether an option uses an extension, so that it can be interpreted only after the file is linked. */
 export function isCustom({ path, value }: OptionStatement): boolean {
-  return path.some((part) => part.startsWith('(')) || /^ \{.*\[/.test(value)
+  return path.some((part) => part.startsWith('(')) || /^\{.*\[/s.test(value)
 }
 
 /** Stores each option in its owner. `resolve` returns the full name of an extension. */

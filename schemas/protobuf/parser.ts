@@ -1,19 +1,17 @@
 /**
- * Converts `.proto` text to a descriptor whose type names and options are not resolved yet. Map entries and groups get the positions that
- * protoc gives them among the nested messages, because records select a message by its position.
+ * Parses `.proto` text with protobufjs, and converts the result to a descriptor whose type names and options are not resolved yet. Map
+ * entries and groups get the positions that protoc gives them among the nested messages, because records select a message by its position.
  */
 import { create, type DescMessage } from '@bufbuild/protobuf'
 import * as pb from '@bufbuild/protobuf/wkt'
 import { FieldDescriptorProto_Label as Label, FieldDescriptorProto_Type as Type } from '@bufbuild/protobuf/wkt'
+import protobufjs from 'protobufjs'
 import { ENUM_NUMBER_MAX, FIELD_NUMBER_MAX, mapEntryName, qualify, type Range, SCALAR_TYPES } from './descriptors.ts'
+import { bytesOf, escapeBytes, int32Of, stringOf } from './literals.ts'
+import { type Mask, MaskedText, type Option, positionOf } from './masking.ts'
 import type { OptionStatement } from './options.ts'
-import { escapeBytes, Tokens } from './tokens.ts'
 
-const LABELS = new Map([
-  ['optional', Label.OPTIONAL],
-  ['required', Label.REQUIRED],
-  ['repeated', Label.REPEATED],
-])
+const GROUP_PROBLEM = 'groups are supported only as fields of proto2 messages'
 
 export interface ParsedFile {
   readonly proto: pb.FileDescriptorProto
@@ -21,239 +19,179 @@ export interface ParsedFile {
 }
 
 export function parseProto(text: string): ParsedFile {
-  return new Parser(text).parse()
+  const masked = new MaskedText(text)
+  return new Conversion(masked).file(parse(masked))
 }
 
-class Parser {
-  readonly #tokens: Tokens
-  readonly #file = create(pb.FileDescriptorProtoSchema)
-  readonly #options: OptionStatement[] = []
-  /** The name of the current message, without the package. */
-  #scope = ''
+function parse(masked: MaskedText): protobufjs.IParserResult {
+  // protobufjs would make such a group a field of the enclosing message.
+  if (/\bextend\s+[\w.]+\s*\{[^{}]*\sgroup\s/.test(masked.text)) throw new Error(GROUP_PROBLEM)
+  try {
+    return protobufjs.parse(masked.text, { keepCase: true })
+  } catch (cause) {
+    throw new Error(
+      (cause as Error).message.replace(/Mask_\d+|(?<=')\d+(?=')/g, (mask) => masked.original(mask)),
+      { cause },
+    )
+  }
+}
 
-  constructor(text: string) {
-    this.#tokens = new Tokens(text)
+function syntaxOf(masked: MaskedText): { syntax?: string; edition?: pb.Edition } {
+  const version = `${masked.original(0)} ${masked.original(2).replaceAll("'", '"')}`
+  if (version === 'syntax "proto3"') return { syntax: 'proto3' }
+  if (version === 'edition "2023"') return { syntax: 'editions', edition: pb.Edition.EDITION_2023 }
+  if (version === 'syntax "proto2"' || !/^(syntax|edition) /.test(version)) return {}
+  throw new Error(`${version} is not supported: use proto2, proto3 or edition 2023`)
+}
+
+class Conversion {
+  readonly #masked: MaskedText
+  readonly #file: pb.FileDescriptorProto
+  readonly #options: OptionStatement[] = []
+
+  constructor(masked: MaskedText) {
+    this.#masked = masked
+    this.#file = create(pb.FileDescriptorProtoSchema, syntaxOf(masked))
   }
 
-  parse(): ParsedFile {
-    const [tokens, file] = [this.#tokens, this.#file]
-    if (tokens.current === 'syntax' || tokens.current === 'edition') this.#syntax()
-    while (tokens.current !== '') {
-      if (tokens.accept('import')) {
-        if (tokens.accept('public')) file.publicDependency.push(file.dependency.length)
-        else if (tokens.accept('weak')) file.weakDependency.push(file.dependency.length)
-        file.dependency.push(tokens.string())
-        tokens.expect(';')
-      } else if (file.package === '' && tokens.accept('package')) {
-        file.package = tokens.qualifiedName()
-        tokens.expect(';')
-      } else if (tokens.accept('option')) {
-        this.#option(file, pb.FileOptionsSchema)
-        tokens.expect(';')
-      } else if (tokens.accept('service')) file.service.push(this.#service())
-      else if (!this.#declaration(file, file.messageType) && !tokens.accept(';')) tokens.unexpected('a declaration such as "message"')
+  file({ root, package: scope = '', imports = [], weakImports = [] }: protobufjs.IParserResult): ParsedFile {
+    const file = this.#file
+    const namespace = scope === '' ? root : root.define(scope)
+    if (scope !== '') file.package = scope
+    for (const position of [...imports, ...weakImports].map(positionOf).sort((a, b) => a - b)) {
+      const modifier = this.#masked.original(position - 1)
+      if (modifier === 'public' || modifier === 'weak') file[`${modifier}Dependency`].push(file.dependency.length)
+      file.dependency.push(stringOf(this.#masked.original(position)))
     }
+    this.#withOptions(file, pb.FileOptionsSchema, { ...root.options, ...namespace.options }, scope)
+    for (const node of namespace.nestedArray) {
+      if (node instanceof protobufjs.Type) file.messageType.push(this.#message(node, scope))
+      else if (node instanceof protobufjs.Enum) file.enumType.push(this.#enum(node, scope))
+      else if (node instanceof protobufjs.Field) file.extension.push(this.#field(node, scope))
+      else if (node instanceof protobufjs.Service) file.service.push(this.#service(node, scope))
+    }
+    const [dropped] = this.#masked.options.values()
+    if (dropped !== undefined) throw new Error(`option ${dropped.path.join('.')}: options on ranges of field numbers are not supported`)
     return { proto: file, options: this.#options }
   }
 
-  #syntax(): void {
-    const keyword = this.#tokens.take()
-    this.#tokens.expect('=')
-    const version = `${keyword} "${this.#tokens.string()}"`
-    if (version === 'syntax "proto3"') this.#file.syntax = 'proto3'
-    else if (version === 'edition "2023"') Object.assign(this.#file, { syntax: 'editions', edition: pb.Edition.EDITION_2023 })
-    else if (version !== 'syntax "proto2"') this.#tokens.fail(`${version} is not supported: use proto2, proto3 or edition 2023`)
-    this.#tokens.expect(';')
-  }
-
-  /** Parses a message, enum or extension if one is next. */
-  #declaration(parent: pb.FileDescriptorProto | pb.DescriptorProto, messages: pb.DescriptorProto[]): boolean {
-    const tokens = this.#tokens
-    if (tokens.accept('message')) messages.push(this.#message(tokens.identifier()))
-    else if (tokens.accept('enum')) parent.enumType.push(this.#enum())
-    else if (tokens.accept('extend')) {
-      const extendee = tokens.qualifiedName()
-      tokens.expect('{')
-      while (!tokens.accept('}')) if (!tokens.accept(';')) parent.extension.push(Object.assign(this.#field(undefined), { extendee }))
-    } else return false
-    return true
-  }
-
-  /** Parses the statements in braces, and calls `statement` for those that are not options. */
-  #block(owner: OptionStatement['owner'], schema: DescMessage, statement: () => void): void {
-    this.#tokens.expect('{')
-    while (!this.#tokens.accept('}')) {
-      if (this.#tokens.accept('option')) {
-        this.#option(owner, schema)
-        this.#tokens.expect(';')
-      } else if (!this.#tokens.accept(';')) statement()
-    }
-  }
-
-  #message(name: string): pb.DescriptorProto {
-    const [tokens, outerScope] = [this.#tokens, this.#scope]
-    const message = create(pb.DescriptorProtoSchema, { name })
-    this.#scope = qualify(outerScope, name)
-    this.#block(message, pb.MessageOptionsSchema, () => {
-      if (tokens.accept('oneof')) {
-        const oneof = create(pb.OneofDescriptorProtoSchema, { name: tokens.identifier() })
-        const index = message.oneofDecl.push(oneof) - 1
-        this.#block(oneof, pb.OneofOptionsSchema, () => message.field.push(this.#field(message, index)))
-      } else if (tokens.accept('reserved')) {
-        for (const { start, end } of this.#reserved(message.reservedName, FIELD_NUMBER_MAX))
-          message.reservedRange.push(create(pb.DescriptorProto_ReservedRangeSchema, { start, end: end + 1 }))
-      } else if (tokens.accept('extensions')) this.#extensionRanges(message)
-      else if (!this.#declaration(message, message.nestedType)) message.field.push(this.#field(message))
+  #message(node: protobufjs.Type, outerScope: string): pb.DescriptorProto {
+    const name = this.#masked.original(node.name)
+    const scope = qualify(outerScope, name)
+    const exclusive = ({ start, end }: Range): Range => ({ start, end: end + 1 })
+    const message = create(pb.DescriptorProtoSchema, {
+      name,
+      extensionRange: this.#ranges(node.extensions, FIELD_NUMBER_MAX).map(exclusive),
+      reservedRange: this.#ranges(node.reserved, FIELD_NUMBER_MAX).map(exclusive),
+      reservedName: this.#reservedNames(node.reserved),
     })
-    this.#scope = outerScope
+    const oneofs = node.oneofsArray.filter(({ fieldsArray }) => !fieldsArray.some(isProto3Optional))
+    for (const member of [...oneofs, ...node.fieldsArray, ...node.nestedArray].sort((a, b) => positionOf(a.name) - positionOf(b.name))) {
+      if (member instanceof protobufjs.Type) message.nestedType.push(this.#message(member, scope))
+      else if (member instanceof protobufjs.Enum) message.enumType.push(this.#enum(member, scope))
+      else if (member instanceof protobufjs.OneOf) {
+        const oneof = create(pb.OneofDescriptorProtoSchema, { name: this.#masked.original(member.name) })
+        message.oneofDecl.push(this.#withOptions(oneof, pb.OneofOptionsSchema, member.options, scope))
+      } else if (member instanceof protobufjs.Field) {
+        const field = this.#field(member, scope)
+        if (member.partOf !== null && !field.proto3Optional) field.oneofIndex = message.oneofDecl.length - 1
+        message[member.extend === undefined ? 'field' : 'extension'].push(field)
+        if (member instanceof protobufjs.MapField) message.nestedType.push(mapEntry(field.typeName, member))
+      } else throw new Error(`${scope}: a message cannot contain a service`)
+    }
     addSyntheticOneofs(message)
-    return message
+    return this.#withOptions(message, pb.MessageOptionsSchema, node.options, outerScope)
   }
 
-  #extensionRanges(message: pb.DescriptorProto): void {
-    const ranges = this.#list(() => this.#range(FIELD_NUMBER_MAX))
-    const first = this.#options.length
-    this.#bracketed(() => this.#option({}, pb.ExtensionRangeOptionsSchema))
-    this.#tokens.expect(';')
-    const shared = this.#options.splice(first)
-    for (const { start, end } of ranges) {
-      const owner = create(pb.DescriptorProto_ExtensionRangeSchema, { start, end: end + 1 })
-      message.extensionRange.push(owner)
-      for (const option of shared) this.#options.push({ ...option, owner })
+  #field(node: protobufjs.Field, scope: string): pb.FieldDescriptorProto {
+    const name = this.#masked.original(node.name)
+    const field = newField(name, this.#number(node.id), node.map ? mapEntryName(name) : node.type)
+    if (node.repeated || node.map) field.label = Label.REPEATED
+    else if ('rule' in node && node.rule === 'required') field.label = Label.REQUIRED
+    if (isProto3Optional(node)) field.proto3Optional = true
+    if (node.extend !== undefined) field.extendee = node.extend
+    if (this.#masked.original(positionOf(node.name) - 1) === 'group') {
+      if (this.#file.syntax !== '') throw new Error(GROUP_PROBLEM)
+      Object.assign(field, { name: name.toLowerCase(), type: Type.GROUP, typeName: name })
     }
-  }
-
-  /** `message` is undefined for an extension. */
-  #field(message: pb.DescriptorProto | undefined, oneofIndex?: number): pb.FieldDescriptorProto {
-    const tokens: Tokens = this.#tokens
-    const { syntax } = this.#file
-    const label = LABELS.has(tokens.current) ? LABELS.get(tokens.take()) : undefined
-    const type = tokens.qualifiedName()
-    const entryFields =
-      type === 'map' && tokens.accept('<') ? [this.#entryField('key', 1, ','), this.#entryField('value', 2, '>')] : undefined
-    const name = tokens.identifier()
-    const isUnlabeled = entryFields !== undefined || oneofIndex !== undefined
-    if (label === undefined && !isUnlabeled && syntax === '') tokens.fail(`the proto2 field ${name} must be optional, required or repeated`)
-    if (label !== undefined && (isUnlabeled || (syntax === 'editions' && label !== Label.REPEATED)))
-      tokens.fail(`the field ${name} cannot be declared ${Label[label].toLowerCase()}`)
-    tokens.expect('=')
-    const field = newField(name, tokens.int32(), type, label)
-    if (oneofIndex !== undefined) field.oneofIndex = oneofIndex
-    if (label === Label.OPTIONAL && syntax === 'proto3') field.proto3Optional = true
-    this.#bracketed(() => this.#fieldOption(field))
-    if (type === 'group' && tokens.current === '{') {
-      if (message === undefined || syntax !== '') tokens.fail('groups are supported only as fields of proto2 messages')
-      message.nestedType.push(this.#message(name))
-      return Object.assign(field, { name: name.toLowerCase(), type: Type.GROUP, typeName: name })
+    for (const { path, value } of this.#takeOptions(node.options)) {
+      if (path.join() === 'json_name' && !Object.hasOwn(field, 'jsonName')) field.jsonName = stringOf(value)
+      else if (path.join() === 'default' && !Object.hasOwn(field, 'defaultValue'))
+        field.defaultValue = field.type === Type.BYTES ? escapeBytes(bytesOf(value)) : field.type === Type.STRING ? stringOf(value) : value
+      else this.#options.push({ owner: field, schema: pb.FieldOptionsSchema, scope, path, value })
     }
-    if (entryFields !== undefined) {
-      if (message === undefined || oneofIndex !== undefined) tokens.fail(`the map ${name} cannot be an extension or part of a oneof`)
-      Object.assign(field, { label: Label.REPEATED, typeName: mapEntryName(name) })
-      message.nestedType.push(create(pb.DescriptorProtoSchema, { name: field.typeName, field: entryFields, options: { mapEntry: true } }))
-    }
-    tokens.expect(';')
     return field
   }
 
-  #entryField(name: string, number: number, terminator: string): pb.FieldDescriptorProto {
-    const field = newField(name, number, this.#tokens.qualifiedName())
-    this.#tokens.expect(terminator)
-    return field
-  }
-
-  #fieldOption(field: pb.FieldDescriptorProto): void {
-    const tokens = this.#tokens
-    if (!Object.hasOwn(field, 'jsonName') && tokens.accept('json_name')) {
-      tokens.expect('=')
-      field.jsonName = tokens.string()
-    } else if (!Object.hasOwn(field, 'defaultValue') && tokens.accept('default')) {
-      tokens.expect('=')
-      if (field.type === Type.BYTES) field.defaultValue = escapeBytes(tokens.bytes())
-      else field.defaultValue = field.type === Type.STRING ? tokens.string() : tokens.literal()
-    } else this.#option(field, pb.FieldOptionsSchema)
-  }
-
-  #enum(): pb.EnumDescriptorProto {
-    const tokens = this.#tokens
-    const type = create(pb.EnumDescriptorProtoSchema, { name: tokens.identifier() })
-    this.#block(type, pb.EnumOptionsSchema, () => {
-      if (tokens.accept('reserved')) {
-        for (const range of this.#reserved(type.reservedName, ENUM_NUMBER_MAX))
-          type.reservedRange.push(create(pb.EnumDescriptorProto_EnumReservedRangeSchema, range))
-        return
-      }
-      const value = create(pb.EnumValueDescriptorProtoSchema, { name: tokens.identifier() })
-      tokens.expect('=')
-      value.number = tokens.int32()
-      this.#bracketed(() => this.#option(value, pb.EnumValueOptionsSchema))
-      tokens.expect(';')
-      type.value.push(value)
+  #enum(node: protobufjs.Enum, scope: string): pb.EnumDescriptorProto {
+    const type = create(pb.EnumDescriptorProtoSchema, {
+      name: this.#masked.original(node.name),
+      reservedRange: this.#ranges(node.reserved, ENUM_NUMBER_MAX),
+      reservedName: this.#reservedNames(node.reserved),
     })
-    return type
+    for (const [name, number] of Object.entries(node.values)) {
+      const value = create(pb.EnumValueDescriptorProtoSchema, { name: this.#masked.original(name), number: this.#number(number) })
+      type.value.push(this.#withOptions(value, pb.EnumValueOptionsSchema, node.valuesOptions?.[name], scope))
+    }
+    return this.#withOptions(type, pb.EnumOptionsSchema, node.options, scope)
   }
 
-  #service(): pb.ServiceDescriptorProto {
-    const tokens = this.#tokens
-    const service = create(pb.ServiceDescriptorProtoSchema, { name: tokens.identifier() })
-    this.#block(service, pb.ServiceOptionsSchema, () => {
-      tokens.expect('rpc')
-      const method = create(pb.MethodDescriptorProtoSchema, { name: tokens.identifier() })
-      tokens.expect('(')
-      if (tokens.accept('stream')) method.clientStreaming = true
-      method.inputType = tokens.qualifiedName()
-      for (const token of [')', 'returns', '(']) tokens.expect(token)
-      if (tokens.accept('stream')) method.serverStreaming = true
-      method.outputType = tokens.qualifiedName()
-      tokens.expect(')')
-      if (!tokens.accept(';')) this.#block(method, pb.MethodOptionsSchema, () => tokens.unexpected('"option"'))
-      service.method.push(method)
+  #service(node: protobufjs.Service, scope: string): pb.ServiceDescriptorProto {
+    const service = create(pb.ServiceDescriptorProtoSchema, { name: this.#masked.original(node.name) })
+    if (node.nestedArray.length > 0) throw new Error(`${service.name}: a service can contain only methods and options`)
+    for (const { name, requestType: inputType, requestStream, responseType: outputType, responseStream, options } of node.methodsArray) {
+      const method = create(pb.MethodDescriptorProtoSchema, { name: this.#masked.original(name), inputType, outputType })
+      if (requestStream) method.clientStreaming = true
+      if (responseStream) method.serverStreaming = true
+      service.method.push(this.#withOptions(method, pb.MethodOptionsSchema, options, scope))
+    }
+    return this.#withOptions(service, pb.ServiceOptionsSchema, node.options, scope)
+  }
+
+  /** The ends are inclusive. */
+  #ranges(entries: readonly (number[] | string)[] | undefined, max: number): Range[] {
+    return (entries ?? [])
+      .filter((entry) => typeof entry !== 'string')
+      .map(([start = 0, end = 0]) => ({ start: this.#number(start), end: this.#masked.original(end) === 'max' ? max : this.#number(end) }))
+  }
+
+  #reservedNames(entries: readonly (number[] | string)[] = []): string[] {
+    const names = entries.filter((entry) => typeof entry === 'string')
+    return this.#file.syntax === 'editions' ? names : names.map((mask) => stringOf(this.#masked.original(mask)))
+  }
+
+  /** The only number without a mask is a misplaced `max`. */
+  #number(mask: Mask): number {
+    return int32Of(this.#masked.original(mask) || 'max')
+  }
+
+  #withOptions<T extends OptionStatement['owner']>(owner: T, schema: DescMessage, masks: object | undefined, scope: string): T {
+    for (const option of this.#takeOptions(masks)) this.#options.push({ ...option, owner, schema, scope })
+    return owner
+  }
+
+  /** Removes the options that it returns, so that only those remain that protobufjs has dropped. */
+  #takeOptions(masks: object | undefined): Option[] {
+    return Object.keys(masks ?? {}).flatMap((mask) => {
+      const option = this.#masked.options.get(mask)
+      this.#masked.options.delete(mask)
+      return option ?? []
     })
-    return service
-  }
-
-  /** Adds the reserved names to `names`, and returns the reserved ranges with inclusive ends. */
-  #reserved(names: string[], max: number): Range[] {
-    const tokens = this.#tokens
-    const ranges = /^[-\d]/.test(tokens.current) ? this.#list(() => this.#range(max)) : []
-    if (ranges.length === 0) this.#list(() => names.push(this.#file.syntax === 'editions' ? tokens.identifier() : tokens.string()))
-    tokens.expect(';')
-    return ranges
-  }
-
-  #range(max: number): Range {
-    const start = this.#tokens.int32()
-    if (!this.#tokens.accept('to')) return { start, end: start }
-    return { start, end: this.#tokens.accept('max') ? max : this.#tokens.int32() }
-  }
-
-  #option(owner: OptionStatement['owner'], schema: DescMessage): void {
-    const tokens = this.#tokens
-    const path = this.#list(() => {
-      if (!tokens.accept('(')) return tokens.identifier()
-      const name = tokens.qualifiedName()
-      tokens.expect(')')
-      return `(${name})`
-    }, '.')
-    tokens.expect('=')
-    this.#options.push({ owner, schema, scope: this.#scope, path, value: tokens.literal() })
-  }
-
-  #bracketed(item: () => void): void {
-    if (!this.#tokens.accept('[')) return
-    this.#list(item)
-    this.#tokens.expect(']')
-  }
-
-  #list<T>(item: () => T, separator = ','): T[] {
-    const items = [item()]
-    while (this.#tokens.accept(separator)) items.push(item())
-    return items
   }
 }
 
-function newField(name: string, number: number, typeName: string, label = Label.OPTIONAL): pb.FieldDescriptorProto {
+function isProto3Optional({ options }: protobufjs.Field): boolean {
+  return options?.['proto3_optional'] === true
+}
+
+function newField(name: string, number: number, typeName: string): pb.FieldDescriptorProto {
   const type = SCALAR_TYPES.get(typeName)
-  return create(pb.FieldDescriptorProtoSchema, { name, number, label, ...(type === undefined ? { typeName } : { type }) })
+  return create(pb.FieldDescriptorProtoSchema, { name, number, label: Label.OPTIONAL, ...(type === undefined ? { typeName } : { type }) })
+}
+
+function mapEntry(name: string, { keyType, type }: protobufjs.MapField): pb.DescriptorProto {
+  const field = [newField('key', 1, keyType), newField('value', 2, type)]
+  return create(pb.DescriptorProtoSchema, { name, field, options: { mapEntry: true } })
 }
 
 /** A descriptor represents each `optional` field of proto3 as a oneof with one member. */

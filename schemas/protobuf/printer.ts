@@ -10,7 +10,7 @@ import type {
 import { FieldDescriptorProto_Label as Label, FieldDescriptorProto_Type as Type } from '@bufbuild/protobuf/wkt'
 import { defaultJsonName, ENUM_NUMBER_MAX, FIELD_NUMBER_MAX, keywordOf, mapEntryName, qualify } from './descriptors.ts'
 import { printOptions } from './options.ts'
-import { quote } from './tokens.ts'
+import { quote } from './literals.ts'
 
 export function printProto(file: FileDescriptorProto, registry: Registry): string {
   return new Printer(file, registry).print()

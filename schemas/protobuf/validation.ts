@@ -14,6 +14,7 @@ export function validate(file: DescFile, registry: Registry): void {
     else if (type.kind === 'extension') {
       const { typeName, extendee, number } = type
       validateField(type, typeName, file)
+      check(type.proto.label !== Label.REQUIRED, typeName, 'an extension cannot be required')
       const isInRange = extendee.proto.extensionRange.some(({ start, end }) => start <= number && number < end)
       check(isInRange, typeName, `${extendee.typeName} has no extension number ${number}`)
       check(registry.getExtensionFor(extendee, number) === type, typeName, `the extension number ${number} is used twice`)

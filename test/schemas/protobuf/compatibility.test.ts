@@ -11,6 +11,7 @@ function problems(writer: string, reader: string, head = PROTO3): string[] {
 describe('Protobuf compatibility', () => {
   it.each([
     ['bool a = 1;', 'reserved 1; string b = 2;'],
+    ['message B { map<bool, C> c = 1; } message C {} B added = 1;', ''],
     ['A a = 1;', 'A renamed = 1;'],
     ['string a = 1;', 'repeated bytes a = 1;'],
     ['bool a = 1; bool b = 2;', 'optional bool a = 1; oneof o { bool b = 2; bool c = 3; }'],
@@ -29,7 +30,8 @@ describe('Protobuf compatibility', () => {
     ['map<int32, A> a = 1;', 'map<string, A> a = 1;', 'A.a.key:'],
     ['map<int32, A> a = 1;', 'map<int32, bool> a = 1;', 'A.a.value:'],
     ['bool a = 1; bool b = 2;', 'oneof o { bool a = 1; bool b = 2; }', 'A.o: the writer can set both a and b'],
-    ['message B {}', '', 'A.B: the reader has no message'],
+    ['message B {}', '', 'A.B: a record can have this type'],
+    ['message B { B b = 1; }', '', 'A.B: a record can have this type'],
     ['enum E { X = 0; Y = 1; }', 'enum E { X = 0; Y = 2; }', 'A.E: Y is 1 for the writer'],
   ])('does not read %s as %s', (writer, reader, problem) => expect(problems(writer, reader)).toEqual([expect.stringContaining(problem)]))
 
@@ -40,10 +42,18 @@ describe('Protobuf compatibility', () => {
     ['enum E { X = 0; Y = 1; }', 'enum E { X = 0; }', 'closed enum has no value 1'],
     ['optional group G = 1 {}', 'message G {} optional G g = 1;', 'A.g: written as group'],
     ['extensions 1; extend A { optional bool a = 1; }', 'optional string a = 1;', 'A.a: written as bool'],
-  ])('does not read %s as %s in proto2', (writer, reader, problem) => expect(problems(writer, reader, '')).toEqual([expect.stringContaining(problem)]))
+  ])('does not read %s as %s in proto2', (writer, reader, problem) =>
+    expect(problems(writer, reader, '')).toEqual([expect.stringContaining(problem)]),
+  )
+
+  it('requires the first message even if it is also the type of a field', () => {
+    const [reader, writer] = [sourceOf(`${PROTO3} message A {}`), sourceOf(`${PROTO3} message B {} message A { B b = 1; }`)]
+    expect(format.incompatibilities(reader, writer)).toEqual([expect.stringContaining('B: a record can have this type')])
+  })
 
   it('compares imported types', () => {
-    const source = (type: string) => sourceOf(`${PROTO3} import "b.proto"; message A { B b = 1; }`, { 'b.proto': `${PROTO3} message B { ${type} n = 1; }` })
+    const source = (type: string) =>
+      sourceOf(`${PROTO3} import "b.proto"; message A { B b = 1; }`, { 'b.proto': `${PROTO3} message B { ${type} n = 1; }` })
     expect(format.incompatibilities(source('int32'), source('int64'))).toEqual(['A.b.n: written as int64, but read as int32'])
     const head = `${PROTO3} import "google/protobuf/timestamp.proto"; import "google/protobuf/duration.proto";`
     expect(problems('google.protobuf.Timestamp a = 1;', 'google.protobuf.Duration a = 1;', head)).toHaveLength(1)

@@ -1,5 +1,5 @@
 /** Conversion between `.proto` text and descriptors, with `buf` as the oracle. */
-import { create, createFileRegistry, fromBinary, toBinary, toJson } from '@bufbuild/protobuf'
+import { create, createFileRegistry, fromBinary, toBinary, toJsonString } from '@bufbuild/protobuf'
 import { type FileDescriptorProto, FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
@@ -13,7 +13,7 @@ const FILES = {
     enum Level { LOW = 1; HIGH = -2; }
     extend Rule { optional double extra = 9; }
     extend google.protobuf.FieldOptions { optional Rule rule = 5000; repeated Level level = 5001; }
-    ${['File', 'Message', 'Oneof', 'Enum', 'EnumValue', 'Service', 'Method', 'ExtensionRange']
+    ${['File', 'Message', 'Oneof', 'Enum', 'EnumValue', 'Service', 'Method']
       .map((target) => `extend google.protobuf.${target}Options { optional bytes on${target} = 5000; }`)
       .join('\n')}`,
   'facade.proto': `${PROTO3} import public "options.proto";`,
@@ -42,8 +42,8 @@ const FILES = {
       optional opt.Level f = 6 [default = HIGH]; optional bool g = 7 [default = true]; optional string h = 8 [default = ""];
       message First {}
       repeated group Item = 10 { optional int32 n = 1; }
-      oneof choice { group Picked = 9 {} }
-      extensions 100 to 199, 300 to max [(opt.onExtensionRange) = "x"];
+      optional bool __proto__ = 11;; optional bool option = 12; optional bool max = 13;
+      extensions 100 to 199, 300 to max;
       extend Legacy { repeated First more = 100; }
     }`,
   'edition.proto': `edition = "2023"; package ed; option features.field_presence = IMPLICIT; option features.utf8_validation = NONE;
@@ -55,10 +55,13 @@ const positionsOf = (file: FileDescriptorProto) => messagesOf(file).map(([name, 
 
 function expectAgreementWithBuf(files: Record<string, string>): void {
   const prepared = Object.entries(files).map(([name, text]) => ({ name, input: text, ...format.prepare(sourceOf(text, files)) }))
-  const build = (key: 'input' | 'text' | 'normalized') => createFileRegistry(bufBuild(Object.fromEntries(prepared.map((file) => [file.name, file[key]]))))
+  const build = (key: 'input' | 'text' | 'normalized') =>
+    createFileRegistry(bufBuild(Object.fromEntries(prepared.map((file) => [file.name, file[key]]))))
   const [registry, printed, sorted] = [build('input'), build('text'), build('normalized')]
   const descriptors = Object.fromEntries([...registry.files].map(({ proto }) => [proto.name, base64Of(proto)]))
-  const json = (file: FileDescriptorProto) => toJson(FileDescriptorProtoSchema, { ...file, name: '' }, { registry })
+  // A float default has the shortest spelling, but buf spells it as a double.
+  const json = (file: FileDescriptorProto): unknown =>
+    JSON.parse(toJsonString(FileDescriptorProtoSchema, { ...file, name: '' }, { registry }).replace(`"${Math.fround(0.1)}"`, '"0.1"'))
   for (const { name, input, text, normalized } of prepared) {
     const protoIn = (built: typeof registry) => built.getFile(name)?.proto as FileDescriptorProto
     const serialized = fromBinary(FileDescriptorProtoSchema, Buffer.from(format.serialized(sourceOf(input, files)), 'base64'))
@@ -72,16 +75,28 @@ function expectAgreementWithBuf(files: Record<string, string>): void {
 }
 
 function messageBodies(depth: number): fc.Arbitrary<string> {
-  const member = fc.tuple(fc.integer({ min: 1, max: 99 }), fc.nat(7), fc.constantFrom(...SCALAR_TYPES.keys(), 'Root'), depth === 0 ? fc.constant('') : messageBodies(depth - 1))
+  const member = fc.tuple(
+    fc.integer({ min: 1, max: 99 }),
+    fc.nat(7),
+    fc.constantFrom(...SCALAR_TYPES.keys(), 'Root'),
+    depth === 0 ? fc.constant('') : messageBodies(depth - 1),
+  )
   return fc.uniqueArray(member, { selector: ([n]) => n, maxLength: 8 }).map((members) =>
-    members.map(([n, kind, type, body]) => {
-      const field = `f_${n} = ${n};`
-      return [
-        `${type} ${field}`, `optional ${type} ${field}`, `repeated ${type} ${field}`, `map<string, ${type}> ${field}`,
-        `oneof o${n} { bool g${n} = ${n + 100}; ${type} ${field} }`, `message M${n} { ${body} } M${n} ${field}`,
-        `enum E${n} { V${n} = 0; } map<int32, E${n}> ${field}`, `reserved ${n};`,
-      ][kind]
-    }).join(' '),
+    members
+      .map(([n, kind, type, body]) => {
+        const field = `f_${n} = ${n};`
+        return [
+          `${type} ${field}`,
+          `optional ${type} ${field}`,
+          `repeated ${type} ${field}`,
+          `map<string, ${type}> ${field}`,
+          `oneof o${n} { bool g${n} = ${n + 100}; ${type} ${field} }`,
+          `message M${n} { ${body} } M${n} ${field}`,
+          `enum E${n} { V${n} = 0; } map<int32, E${n}> ${field}`,
+          `reserved ${n};`,
+        ][kind]
+      })
+      .join(' '),
   )
 }
 
@@ -90,7 +105,9 @@ describe('Protobuf conversion', () => {
 
   it('agrees with buf on random schemas', () => {
     const bodies = fc.sample(messageBodies(2), { seed: 1, numRuns: 60 })
-    expectAgreementWithBuf(Object.fromEntries(bodies.map((body, at) => [`${at}.proto`, `${PROTO3} package p${at}; message Root { ${body} }`])))
+    expectAgreementWithBuf(
+      Object.fromEntries(bodies.map((body, at) => [`${at}.proto`, `${PROTO3} package p${at}; message Root { ${body} }`])),
+    )
   })
 
   it('normalizes the order of fields and reservations, but not of messages', () => {
@@ -119,8 +136,16 @@ describe('Protobuf conversion', () => {
   })
 
   it.each([
-    ['message A {\n int32 a = 1 }', 'line 2: expected ";", got "}"'],
-    ['message A {', 'got the end of the schema'],
+    ['message A {\n int32 a = 1 }', "illegal token '}', ';' expected (line 2)"],
+    ['message A {', "a '}' is missing"],
+    ['message A { bool a = 1 2; }', "illegal token '2'"],
+    ['message A { bool a = 4294967297; }', '4294967297 is not a 32-bit integer'],
+    ['message A { bool a = 1 [deprecated]; }', 'an option must be NAME = VALUE'],
+    ['message A { extensions 1 [verification = UNVERIFIED]; }', 'options on ranges'],
+    ['message A { extend A { repeated group G = 1 {} } }', 'groups are supported only'],
+    ['message A { service S {} }', 'cannot contain a service'],
+    ['service S { message A {} }', 'only methods'],
+    ['syntax = "proto2";', "illegal token 'syntax'"],
     ['/* open', 'unterminated comment'],
     ['import "b.proto";', 'the import "b.proto" is not among'],
     ['import "loop.proto";', 'is circular'],
@@ -130,9 +155,9 @@ describe('Protobuf conversion', () => {
     ['message A { bool a = 2; reserved 1 to 3; }', 'number 2 is already used or reserved'],
     ['message A { bool a = 2; reserved "a"; }', 'name a is reserved'],
     ['message A { bool a = 536870912; }', 'A.a: the field number'],
-    ['message A { required bool a = 1; }', 'no required fields'],
+    ['message A { required bool a = 1; }', "illegal token 'required'"],
     ['message A { bool a = 1 [default = true]; }', 'cannot have a default'],
-    ['message A { map<float, A> a = 1; }', 'a map key must be'],
+    ['message A { map<float, A> a = 1; }', "illegal type 'float'"],
     ['message A { oneof o {} }', 'a oneof has no fields'],
     ['message A { bool a_b = 1; bool aB = 2; }', 'JSON name aB'],
     ['enum E { X = 1; }', 'first value must be 0'],
@@ -141,7 +166,9 @@ describe('Protobuf conversion', () => {
     ['option go_package = "a"; option go_package = "b";', 'set twice'],
   ])('refuses %s', (text, problem) => {
     const source = sourceOf(PROTO3 + text, { ...FILES, 'loop.proto': 'import "loop.proto";', 'private.proto': 'import "options.proto";' })
-    expect(() => format.prepare(source)).toThrow(expect.objectContaining({ code: 'INVALID_SCHEMA', message: expect.stringContaining(problem) }))
+    expect(() => format.prepare(source)).toThrow(
+      expect.objectContaining({ code: 'INVALID_SCHEMA', message: expect.stringContaining(problem) }),
+    )
   })
 
   it.each(['', 'x', 'nonsense', '{"type":"string"}'])('refuses "%s", which is not Protobuf', (text) => {

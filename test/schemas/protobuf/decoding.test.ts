@@ -12,14 +12,30 @@ const decode = (schema: string, hex: string): string => format.jsonDecoder(sourc
 describe('Protobuf decoding', () => {
   it.each([
     ['int32 a_b = 1; string s = 2; optional bool o = 3; A m = 4; repeated A r = 5;', '', '{"a_b":0,"s":"","r":[]}'],
-    ['uint64 a = 1 [jstype = JS_STRING]; repeated sint64 b = 2;', 'a: 18446744073709551615 b: -9007199254740993', '{"a":18446744073709551615,"b":[-9007199254740993]}'],
+    [
+      'uint64 a = 1 [jstype = JS_STRING]; repeated sint64 b = 2;',
+      'a: 18446744073709551615 b: -9007199254740993',
+      '{"a":18446744073709551615,"b":[-9007199254740993]}',
+    ],
     ['repeated float a = 1; bytes b = 2;', 'a: [0.1, nan, -inf, -0.0] b: "hi"', '{"a":[0.1,"NaN","-Infinity",-0],"b":"aGk="}'],
     ['enum E { X = 0; } repeated E a = 1; oneof o { bool b = 2; bool c = 3; }', 'a: [X, 7] c: false', '{"a":["X",7],"c":false}'],
     ['map<string, A> constructor = 1;', 'constructor { key: "__proto__" }', '{"constructor":{"__proto__":{"constructor":{}}}}'],
     ['string a = 1;', 'a: "\\357\\273\\277x"', '{"a":"\ufeffx"}'],
-    ['repeated google.protobuf.Timestamp a = 1;', 'a { nanos: 1 } a { seconds: 999999999999 }', '{"a":["1970-01-01T00:00:00.000000001Z",{"seconds":999999999999,"nanos":0}]}'],
-    ['google.protobuf.Int64Value a = 1; google.protobuf.Struct b = 2;', 'a {} b { fields { key: "k" value { bool_value: true } } }', '{"a":0,"b":{"k":true}}'],
-    ['repeated google.protobuf.Any a = 1;', 'a { type_url: "x/A" } a { type_url: "x/B" value: "hi" }', '{"a":[{"@type":"x/A","a":[]},{"type_url":"x/B","value":"aGk="}]}'],
+    [
+      'repeated google.protobuf.Timestamp a = 1;',
+      'a { nanos: 1 } a { seconds: 999999999999 }',
+      '{"a":["1970-01-01T00:00:00.000000001Z",{"seconds":999999999999,"nanos":0}]}',
+    ],
+    [
+      'google.protobuf.Int64Value a = 1; google.protobuf.Struct b = 2;',
+      'a {} b { fields { key: "k" value { bool_value: true } } }',
+      '{"a":0,"b":{"k":true}}',
+    ],
+    [
+      'repeated google.protobuf.Any a = 1;',
+      'a { type_url: "x/A" } a { type_url: "x/B" value: "hi" }',
+      '{"a":[{"@type":"x/A","a":[]},{"type_url":"x/B","value":"aGk="}]}',
+    ],
   ])('decodes %s', (fields, value, json) => {
     const schema = `${PROTO3} ${IMPORTS} message A { ${fields} }`
     const type = compile(sourceOf(schema)).file.messages[0] as DescMessage
@@ -28,12 +44,18 @@ describe('Protobuf decoding', () => {
 
   it('selects the message by its indexes, or the first one if there are none', () => {
     const schema = `${PROTO3} message A { int32 a = 1; } message B { map<bool, A> m = 1; message C { int32 c = 1; } }`
-    expect(['000805', '02000805', '0402020805', '0805'].map((hex) => decode(schema, hex))).toEqual(['{"a":5}', '{"a":5}', '{"c":5}', '{"a":5}'])
+    expect(['000805', '02000805', '0402020805', '0805'].map((hex) => decode(schema, hex))).toEqual([
+      '{"a":5}',
+      '{"a":5}',
+      '{"c":5}',
+      '{"a":5}',
+    ])
     for (const hex of ['0204', '040200', '04']) expect(() => decode(schema, hex)).toThrow('select no message')
   })
 
   it('keeps groups, extensions and undeclared fields, and needs no custom options', () => {
-    const schema = 'option (x) = 1; message A { optional group G = 1 { optional bool b = 1; } extensions 2; } extend A { optional int32 e = 2; }'
+    const schema =
+      'option (x) = 1; message A { optional group G = 1 { optional bool b = 1; } extensions 2; } extend A { optional int32 e = 2; }'
     expect(decode(schema, '000b08010c10051807')).toBe('{"g":{"b":true},"[e]":5,"$unknown":"GAc="}')
   })
 
