@@ -2,6 +2,8 @@
 declare module 'snappyjs'
 declare module 'lz4js'
 declare module 'lz4js/xxh32.js'
+declare module 'avsc/lib/types.js'
+declare module 'avsc/lib/utils.js'
 
 // The declarations of workerpool refer to this type of the DOM library.
 interface WorkerOptions {

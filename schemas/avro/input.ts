@@ -1,0 +1,96 @@
+/** A strict cursor for Avro's binary encoding. avsc's own cursor trusts block counts, rounds longs and replaces invalid UTF-8. */
+import { isUtf8 } from 'node:buffer'
+import { Tap } from './avsc.ts'
+
+/** Nulls and records occupy no bytes, so the size of a payload does not bound the number of its array items and record fields. */
+const VALUES_BASE = 100_000
+const VALUES_PER_BYTE = 16
+const LONG_BYTES_MAX = 10
+/** Below this magnitude, the zigzag encoding of an integer is exact as a double. */
+export const ZIGZAG_EXACT: number = 2 ** 52
+
+export type Read = (input: Input) => unknown
+
+export class Input extends Tap {
+  private values = 0
+
+  countValues(count: number): void {
+    this.values += count
+    this.checkBounds()
+    const limit = VALUES_BASE + VALUES_PER_BYTE * this.buf.length
+    if (!(this.values <= limit)) throw new Error(`the Avro payload declares more than ${limit} values in ${this.buf.length} bytes`)
+  }
+
+  checkBounds(): void {
+    if (!(this.pos <= this.buf.length)) throw new Error('the Avro payload is truncated')
+  }
+
+  override readBoolean(): boolean {
+    if ((this.buf[this.pos] ?? 0) > 1) throw new Error('an Avro boolean is neither 0 nor 1')
+    return super.readBoolean()
+  }
+
+  override readInt(): number {
+    const value = this.readLong()
+    if (value !== (value | 0)) throw new Error('an Avro int exceeds 32 bits')
+    return value
+  }
+
+  /** Returns a number if the value is a safe integer. */
+  readExactLong(): number | bigint {
+    const start = this.pos
+    const rounded = this.readLong()
+    if (Math.abs(rounded) < ZIGZAG_EXACT) return rounded
+    if (this.pos - start >= LONG_BYTES_MAX && (this.buf[start + LONG_BYTES_MAX - 1] ?? 0) > 1)
+      throw new Error('an Avro long exceeds 64 bits')
+    this.pos = start
+    return narrowLong(this.unpackLongBytes().readBigInt64LE())
+  }
+
+  override readString(): string {
+    const start = this.pos
+    const text = super.readString()
+    this.checkBounds()
+    if (!text.includes('\ufffd')) return text
+    const length = new Tap(this.buf, start).readLong()
+    if (!isUtf8(this.buf.subarray(this.pos - length, this.pos))) throw new Error('an Avro string is not valid UTF-8')
+    return text
+  }
+
+  readArray(items: { _read: Read }): unknown[] {
+    const array: unknown[] = []
+    for (let count = this.readBlockCount(); count > 0; count = count - 1 || this.readBlockCount()) array.push(items._read(this))
+    return array
+  }
+
+  readMap(values: { _read: Read }): object {
+    let map: Record<string, unknown> = {}
+    for (let count = this.readBlockCount(); count > 0; count = count - 1 || this.readBlockCount()) {
+      const key = this.readString()
+      // An assignment would set the prototype, unless the map already has this key.
+      if (key === '__proto__' && !Object.hasOwn(map, key)) map = { ...map, [key]: null }
+      map[key] = values._read(this)
+    }
+    return map
+  }
+
+  /** Reads the index of a union branch or an enum symbol. */
+  readChoice<T>(choices: readonly T[]): T {
+    const index = this.readLong()
+    const choice = choices[index]
+    if (choice === undefined) throw new Error(`the Avro union or enum index ${index} is out of range`)
+    return choice
+  }
+
+  private readBlockCount(): number {
+    const count = this.readLong()
+    // A negative count is followed by the size of the block.
+    if (count < 0) this.readLong()
+    this.countValues(Math.abs(count))
+    return Math.abs(count)
+  }
+}
+
+export function narrowLong(value: bigint): number | bigint {
+  return Number.isSafeInteger(Number(value)) ? Number(value) : value
+}
