@@ -42,8 +42,9 @@ function wildcardSession(): Promise<Session> {
 async function loadCluster(signal: AbortSignal) {
   const [nodes, health, topics, { allowed }] = await Promise.all([nodesOf(), healthOfAll(signal), allTopics(), wildcardSession()])
   const partitions = topics.flatMap((topic) => topic.partitions)
-  const topicCount = topics.filter(({ internal }) => !internal).length
-  return { nodes, health, allowed, topicCount, partitionCount: partitions.length, partitionTrouble: replicaProblemOf(partitions) }
+  const counted = topics.filter(({ internal }) => !internal)
+  const partitionCount = counted.reduce((sum, topic) => sum + topic.partitions.length, 0)
+  return { nodes, health, allowed, topicCount: counted.length, partitionCount, partitionTrouble: replicaProblemOf(partitions) }
 }
 
 async function loadDeadLetters(signal: AbortSignal): Promise<ReadonlyMap<string, number>> {

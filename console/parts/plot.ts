@@ -1,6 +1,7 @@
 /** Creates and styles the uPlot instance of a chart. */
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
+import { clusterNow } from '../api/clock.ts'
 
 interface PlotOptions {
   readonly labels: readonly string[]
@@ -62,6 +63,6 @@ function clockOf(seconds: number, stepS: number): string {
 }
 
 function timesShown({ data: [times] }: uPlot): [number, number] {
-  const last = times.at(-1) ?? 0
+  const last = times.at(-1) ?? clusterNow() / 1000
   return [Math.min(times[0] ?? last, last - SECONDS_MIN), last]
 }

@@ -155,5 +155,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       .getByText(/Only 1,000 of the 1,00\d consumer groups on node \d are included/)
       .waitFor()
     expect(await page.getByText('Everything is fine').count()).toBe(0)
+    // The partitions of `__consumer_offsets` are not counted.
+    await page.getByText(/1 topic, 1 partition$/).waitFor()
   })
 })
