@@ -7,6 +7,8 @@ import { createHash } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import { brotliDecompress, gzip } from 'node:zlib'
 import type { ConsoleFiles } from '../broker/transport/node-network.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
@@ -14,11 +16,22 @@ const root = fileURLToPath(new URL('..', import.meta.url))
 const consoleDirectory = join(root, 'console')
 const isClone = existsSync(join(consoleDirectory, 'main.tsx'))
 
+let loaded: { readonly directory: string; readonly files: ConsoleFiles } | undefined
+
 export async function openConsole(): Promise<ConsoleFiles> {
   const directory = isClone ? await build() : consoleDirectory
-  const names = filesIn(directory).flatMap((name) => (name.endsWith('.gz') ? [name.slice(0, -'.gz'.length)] : []))
-  const read = (name: string): Buffer => readFileSync(join(directory, name))
-  return new Map(names.map((name) => [name.replaceAll('\\', '/'), { brotli: read(`${name}.br`), gzip: read(`${name}.gz`) }]))
+  if (loaded?.directory !== directory) loaded = { directory, files: await load(directory) }
+  return loaded.files
+}
+
+async function load(directory: string): Promise<ConsoleFiles> {
+  const names = filesIn(directory).flatMap((name) => (name.endsWith('.br') ? [name.slice(0, -'.br'.length)] : []))
+  const read = async (name: string) => {
+    const brotli = readFileSync(join(directory, `${name}.br`))
+    // Browsers accept Brotli only over HTTPS and from localhost.
+    return [name.replaceAll('\\', '/'), { brotli, gzip: await promisify(gzip)(await promisify(brotliDecompress)(brotli)) }] as const
+  }
+  return new Map(await Promise.all(names.map(read)))
 }
 
 function filesIn(directory: string): string[] {

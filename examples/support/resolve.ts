@@ -1,8 +1,9 @@
-/** Resolves `tidemark` and `tidemark/testing` to the sources of this clone, so that the examples run without a build. */
+/** Resolves the entry points of `tidemark` to the sources of this clone, so that the examples run without a build. */
 import { registerHooks } from 'node:module'
 
 const SOURCES = new Map([
   ['tidemark', import.meta.resolve('../../client/index.ts')],
+  ['tidemark/schemas', import.meta.resolve('../../client/schemas/index.ts')],
   ['tidemark/testing', import.meta.resolve('../../testing/index.ts')],
 ])
 

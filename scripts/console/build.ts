@@ -1,10 +1,10 @@
 /**
  * Builds the console's static files: `build.ts DIRECTORY`. Files get maximum compression, because they are built once and served often.
- * Uncompressed files are not kept; the node decompresses them for clients that do not accept compression.
+ * Only the Brotli files are kept; the node converts them for clients that do not accept Brotli.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { brotliCompressSync, constants, gzipSync } from 'node:zlib'
+import { brotliCompressSync, constants } from 'node:zlib'
 import { build } from 'vite'
 import { root } from '../tools.ts'
 
@@ -46,6 +46,5 @@ try {
 function compress(path: string): void {
   const bytes = readFileSync(path)
   writeFileSync(`${path}.br`, brotliCompressSync(bytes, { params: { [constants.BROTLI_PARAM_SIZE_HINT]: bytes.length } }))
-  writeFileSync(`${path}.gz`, gzipSync(bytes, { level: 9 }))
   rmSync(path)
 }

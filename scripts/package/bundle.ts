@@ -3,6 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { isAbsolute, join, relative, sep } from 'node:path'
 import { type CodeSplittingGroup, type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import { root } from '../tools.ts'
+import { SHORT_NAMES } from './short-names.ts'
 
 /** The compiler's output, which is the input of the bundler. */
 export const compiled = join(root, 'dist.pieces')
@@ -10,6 +11,18 @@ export const output = join(root, 'dist')
 
 /** Large modules without imports or state. Both bundles write them to the same files, so the package has one copy. */
 const SHARED_DATA = ['protocol/gen/comments', 'protocol/gen/descriptors']
+
+/** The entry point of schema threads. It is part of the library, and the CLI uses that copy too. */
+export const SCHEMA_THREAD = 'broker/schemas/thread-main'
+
+/** Makes the module that starts schema threads look for their entry point in its original directory, not beside its chunk. */
+const THREAD_LOCATION: Plugin = {
+  name: 'thread-location',
+  transform: {
+    filter: { id: /broker\/schemas\/threads\.js$/ },
+    handler: (code) => code.replaceAll('import.meta.url', `new URL('../${SCHEMA_THREAD}.js', import.meta.url).href`),
+  },
+}
 
 /** Returns a test for the named modules and everything that they import statically. */
 type LoadedBy = (names: readonly string[]) => (id: string) => boolean
@@ -41,7 +54,12 @@ export async function bundle({ entries, bundled, directory, plugins = [], groups
     platform: 'node',
     // After bundling, a dynamically imported module may be in a chunk that is already loaded.
     checks: { ineffectiveDynamicImport: false, pluginTimings: false },
-    plugins: [{ name: 'imports', moduleParsed: ({ id, importedIds }) => void imports.set(id, importedIds) }, ...plugins],
+    plugins: [
+      { name: 'imports', moduleParsed: ({ id, importedIds }) => void imports.set(id, importedIds) },
+      THREAD_LOCATION,
+      ...plugins,
+      SHORT_NAMES,
+    ],
   })
   const written = await build.write({
     dir: output,
@@ -55,6 +73,11 @@ export async function bundle({ entries, bundled, directory, plugins = [], groups
     codeSplitting: { groups: groups(loadedBy) },
   })
   return written.output.filter((file) => file.type === 'chunk')
+}
+
+/** The expression with which the chunk `fileName` loads the entry point `entry`. */
+export function requireOf(entry: string, fileName: string): string {
+  return `require("${'../'.repeat(fileName.split('/').length - 1)}${entry}.cjs")`
 }
 
 /** The transitive closure of `start`. */

@@ -6,15 +6,16 @@ import { cpSync, writeFileSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { join } from 'node:path'
 import type { OutputChunk, Plugin } from 'rolldown'
-import { bundle, compiled, licensesOf, output } from './bundle.ts'
+import { bundle, compiled, licensesOf, output, requireOf, SCHEMA_THREAD } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
 import { REAL_TIMERS, USE_REAL_TIMERS } from './real-timers.ts'
 
 export const CLIENT = 'client/index'
+export const SCHEMAS = 'client/schemas/index'
 /** The entry point of handler threads. It stays an ES module, because it imports the application's handler. */
 export const THREAD_MAIN = 'library/thread-main.js'
 const VERSION_CHECK = 'runtime/node-prerequisites'
-const ENTRIES = [CLIENT, 'testing/index']
+const ENTRIES = [CLIENT, SCHEMAS, 'testing/index']
 
 const BUNDLED = [
   // As a dependency, grpc-js would install protobufjs, which has an install script, and add it to the application's bundle.
@@ -37,12 +38,12 @@ const PORTABLE_REQUIRES: Plugin = {
         // grpc-js loads .proto files only for its channelz and ORCA services, which tidemark does not use.
         .replaceAll("require('@grpc/proto-loader')", '({})'),
   },
-  renderChunk(code, { name }) {
+  renderChunk(code, { name, fileName }) {
     // In an application that esbuild bundles as an ES module, `require` cannot load built-in modules.
     const portable = code.replaceAll(/\brequire\("([^"]+)"\)/g, (call, id: string) =>
       isBuiltin(id) ? `process.getBuiltinModule("${id}")` : call,
     )
-    return ENTRIES.includes(name) ? portable.replace('"use strict";', `$&\nrequire("../${VERSION_CHECK}.cjs");`) : portable
+    return ENTRIES.includes(name) ? portable.replace('"use strict";', `$&\n${requireOf(VERSION_CHECK, fileName)};`) : portable
   },
 }
 
@@ -86,7 +87,7 @@ const SHARED_PROLOGUE: Plugin = {
 
 export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
-    entries: [...ENTRIES, VERSION_CHECK, REAL_TIMERS],
+    entries: [...ENTRIES, SCHEMA_THREAD, VERSION_CHECK, REAL_TIMERS],
     bundled: BUNDLED,
     directory: 'library',
     plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE],
@@ -98,6 +99,7 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
   })
   for (const { name, exports } of chunks)
     if (ENTRIES.includes(name)) writeFileSync(join(output, `${name}.js`), `export { ${exports.join(', ')} } from './index.cjs'\n`)
+  writeFileSync(join(output, `${SCHEMA_THREAD}.js`), "import './thread-main.cjs'\n")
   cpSync(join(compiled, 'client/queue/threads/thread-main.js'), join(output, THREAD_MAIN))
   writeFileSync(join(output, 'library/licenses.txt'), licensesOf(chunks))
   writeDeclarations(ENTRIES, output)

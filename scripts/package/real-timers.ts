@@ -3,6 +3,7 @@
  * build step because grpc-js has no option for its timers.
  */
 import type { Plugin } from 'rolldown'
+import { requireOf } from './bundle.ts'
 
 export const REAL_TIMERS = 'runtime/real-timers'
 
@@ -11,7 +12,7 @@ const SHADOWED_GLOBALS =
 
 export const USE_REAL_TIMERS: Plugin = {
   name: 'real-timers',
-  renderChunk(code, { name }) {
+  renderChunk(code, { name, fileName }) {
     if (name === REAL_TIMERS) return null
     const replaced = code
       // The lookahead skips an error message that ends with this call.
@@ -21,6 +22,6 @@ export const USE_REAL_TIMERS: Plugin = {
       .replaceAll(/(?<![\w.])process\.nextTick\(/g, '__real.nextTick(')
       .replaceAll(/\b(?:require|process\.getBuiltinModule)(?=\("(?:node:)?(?:net|tls|https?|http2)"\))/g, '__real.builtin')
     if (!/\b(__real|(set|clear)(Timeout|Interval)|setImmediate|queueMicrotask)\b/.test(replaced)) return null
-    return `"use strict";\nconst __real = require("../${REAL_TIMERS}.cjs"), { ${SHADOWED_GLOBALS} } = __real;\n${replaced}`
+    return `"use strict";\nconst __real = ${requireOf(REAL_TIMERS, fileName)}, { ${SHADOWED_GLOBALS} } = __real;\n${replaced}`
   },
 }

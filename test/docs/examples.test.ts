@@ -48,7 +48,11 @@ it('the examples of the documentation compile', () => {
       extends: '../tsconfig.json',
       compilerOptions: {
         noUnusedLocals: false,
-        paths: { tidemark: [join(root, 'client/index.ts')], 'tidemark/testing': [join(root, 'testing/index.ts')] },
+        paths: {
+          tidemark: [join(root, 'client/index.ts')],
+          'tidemark/schemas': [join(root, 'client/schemas/index.ts')],
+          'tidemark/testing': [join(root, 'testing/index.ts')],
+        },
       },
       include: ['*.ts', '../protocol/untyped-packages.d.ts'],
     }

@@ -86,7 +86,7 @@ describe('the packed package', () => {
       expect(files).toContain(file)
     }
     const expected =
-      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|deploy\/.+|package\.json|dist\/.+\.(js|d\.c?ts|mjs|cjs)|dist\/(cli|library)\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
+      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|deploy\/.+|package\.json|dist\/.+\.(js|d\.c?ts|mjs|cjs)|dist\/(cli|library)\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.br|protocol\/proto\/.+\.(proto|yaml))$/
     expect(files.filter((file) => !expected.test(file))).toEqual([])
     expect((await stat(tarball)).size).toBeLessThan(PACKED_MAX_BYTES)
   })

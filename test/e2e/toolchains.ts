@@ -138,7 +138,7 @@ export function describeToolchains(packed: () => Packed): void {
       const own = files.filter((file) => /^tidemark-client\/.*\.c[jt]s$/.test(file))
       const code = (await Promise.all(own.map((file) => readFile(path('client/node_modules', file), 'utf8')))).join('\n')
       // The bundler marks each source file with a comment.
-      expect(new Set(code.match(/(?<=^\/\/ )\w+(?=\/\S+\.js$)/gm))).toEqual(new Set(['client', 'protocol', 'runtime']))
+      expect(new Set(code.match(/(?<=^\/\/ )\w+(?=\/\S+\.js$)/gm))).toEqual(new Set(['client', 'protocol', 'runtime', 'schemas']))
       expect(code.match(/^(import|export) .* from ["'](?!\.|node:).*/gm)).toBeNull()
       await writeFile(path('client/application.mjs'), application('tidemark-client'))
       expect(files).toContain('workerpool')

@@ -95,7 +95,10 @@ export class Terminal {
 /** Redirects the imports of `tidemark` to this source tree. */
 function importingSources(program: string): string {
   const source = (path: string): string => `from '${pathToFileURL(join(ROOT, path)).href}'`
-  return program.replace("from 'tidemark'", source('client/index.ts')).replace("from 'tidemark/testing'", source('testing/index.ts'))
+  return program
+    .replace("from 'tidemark'", source('client/index.ts'))
+    .replace("from 'tidemark/schemas'", source('client/schemas/index.ts'))
+    .replace("from 'tidemark/testing'", source('testing/index.ts'))
 }
 
 /** Signals the whole process group of a script, as a terminal does. */
