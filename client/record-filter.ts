@@ -1,6 +1,9 @@
 /** The `filter` option of consumers and tables, which warns about values that it cannot decode. */
+import type { RecordView } from '../protocol/batch-reader.ts'
 import { Filter, NOT_JSON } from '../protocol/filter.ts'
 import type { Warner } from './arguments.ts'
+import { decodeField, usesContext } from './serialization.ts'
+import type { ContextCodec, TopicRef } from './topic.ts'
 
 /** Throws `INVALID_REQUEST` for an invalid filter. Repeated warnings are suppressed and counted. */
 export function recordFilter(option: string | readonly string[] | undefined, warnings: Warner | undefined): Filter {
@@ -11,3 +14,22 @@ export function recordFilter(option: string | readonly string[] | undefined, war
 }
 
 const PROBLEM = `it skips records whose values ${NOT_JSON}`
+
+/** Fails like `decodeField`. */
+export type SchemaFilter = (partition: number, record: RecordView) => boolean | Promise<boolean>
+
+/** Replaces `filter.matches` if the filter tests fields that only the value codec can read. Otherwise returns undefined. */
+export function schemaFilter(
+  client: object,
+  { name, value }: TopicRef<unknown, unknown, never, never>,
+  filter: Filter | undefined,
+): SchemaFilter | undefined {
+  if (filter?.needsFields !== true || !usesContext(value) || value.jsonText === undefined) return undefined
+  const asJson = { usesContext: true, encode: value.encode, decode: value.jsonText.bind(value) } as ContextCodec<string, never>
+  // A record that these conditions exclude needs no schema, and may have another format.
+  const others = new Filter(filter.conditions.filter((condition) => !condition.startsWith('value.')))
+  return (partition, record) => {
+    const json = others.matches(record) ? decodeField(asJson, record.value, client, name, partition, record, 'value') : null
+    return json instanceof Promise ? json.then((text) => filter.matches(record, text)) : json !== null && filter.matches(record, json)
+  }
+}

@@ -2,39 +2,68 @@
 import { isUint8Array } from 'node:util/types'
 import { type RecordPlace, TidemarkError } from '../protocol/errors.ts'
 import { thrownMessage } from '../runtime/identity.ts'
-import { type Codec, codecKind, looseCodec } from './topic.ts'
+import { type Codec, type CodecContext, codecKind, type ContextCodec, looseCodec } from './topic.ts'
 import { describeType, type Warner } from './arguments.ts'
 
-type Part = 'key' | 'value' | 'result'
+type Part = CodecContext['part']
+
+/** Other codecs never get a second argument, which a function such as `JSON.stringify` would misinterpret. */
+export function usesContext<T, Written>(codec: Codec<T, Written> | undefined): codec is ContextCodec<T, Written> {
+  return (codec as Partial<ContextCodec<T, Written>> | undefined)?.usesContext === true
+}
+
+/** Whether a codec could not get a schema. That is not the record's fault, so a reader must try the record again. */
+export function isSchemaMissing({ code }: TidemarkError): boolean {
+  return code === 'UNKNOWN_SCHEMA' || code === 'REGISTRY_UNAVAILABLE' || code === 'SUBJECT_AUTHORIZATION_FAILED'
+}
+
+/** See `ContextCodec.prepare`. */
+export function prepareCodec(
+  codec: Codec<unknown, never> | undefined,
+  client: object,
+  topic: string,
+  part: Part,
+): Promise<unknown> | undefined {
+  return usesContext(codec) ? codec.prepare?.({ client, topic, part }) : undefined
+}
 
 /** Encodes a key or value. Null stays null. Throws `SERIALIZATION_FAILED`, or rejects with it if the codec is asynchronous. */
 export function encodeField<T>(
   codec: Codec<unknown, T>,
   field: T | null | undefined,
+  client: object,
   topic: string,
   part: Part,
+  isReadOnly = false,
 ): Buffer | null | Promise<Buffer> {
   if (field === null || field === undefined) return null
   if (isPassThrough(codec) && field instanceof Buffer) return field
   try {
-    const encoded: unknown = codec.encode(isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T))
+    const own = isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T)
+    const encoded: unknown = usesContext(codec) ? codec.encode(own, { client, topic, part, isReadOnly }) : codec.encode(own)
     if (encoded instanceof Buffer) return encoded
     if (isPassThrough(codec) && !isUint8Array(encoded) && !isThenable(encoded))
       throw new TidemarkError('SERIALIZATION_FAILED', `got ${typeof field}, expected bytes; use a codec such as json() or 'string'`)
-    return isThenable(encoded) ? mapAsync(encoded, bytesOf, encodingFailure(topic, part)) : bytesOf(encoded)
+    return isThenable(encoded) ? mapAsync(encoded, bytesOf, encodingFailure(codec, topic, part)) : bytesOf(encoded)
   } catch (error) {
-    throw encodingFailure(topic, part)(error)
+    throw encodingFailure(codec, topic, part)(error)
   }
 }
 
 /** Resolves with the encoded value if the codec can decode it, and otherwise rejects with `SERIALIZATION_FAILED`. */
-export async function checkDecodable(codec: Codec<unknown, never>, encoded: Buffer | Promise<Buffer>, topic: string): Promise<Buffer> {
+export async function checkDecodable(
+  codec: Codec<unknown, never>,
+  encoded: Buffer | Promise<Buffer>,
+  client: object,
+  topic: string,
+): Promise<Buffer> {
   const bytes = await encoded
   try {
-    await codec.decode(Buffer.from(bytes))
+    const copy = Buffer.from(bytes)
+    await (usesContext(codec) ? codec.decode(copy, { client, topic, part: 'value' }) : codec.decode(copy))
     return bytes
   } catch (error) {
-    throw serializationError(error, `a value for ${topic} could not be read back`)
+    throw serializationError(codec, error, `a value for ${topic} could not be read back`)
   }
 }
 
@@ -52,17 +81,18 @@ export function warnIfLossy(warnings: Warner, codec: unknown, value: unknown, to
 export function decodeField<T>(
   codec: Codec<T, never>,
   bytes: Buffer | null,
+  client: object,
   topic: string,
   partition: number,
-  offset: number,
+  { offset, headers }: { readonly offset: number; readonly headers?: CodecContext['headers'] },
   part: Part,
 ): T | null | Promise<T> {
   if (bytes === null) return null
   try {
-    const decoded = codec.decode(bytes)
-    return isThenable(decoded) ? mapAsync(decoded, identity, decodingFailure(placeOf(topic, partition, offset), part)) : decoded
+    const decoded = usesContext(codec) ? codec.decode(bytes, { client, topic, part, headers }) : codec.decode(bytes)
+    return isThenable(decoded) ? mapAsync(decoded, identity, decodingFailure(codec, placeOf(topic, partition, offset), part)) : decoded
   } catch (error) {
-    throw decodingFailure(placeOf(topic, partition, offset), part)(error)
+    throw decodingFailure(codec, placeOf(topic, partition, offset), part)(error)
   }
 }
 
@@ -71,13 +101,13 @@ export function placeOf(topic: string, partition: number, offset: number): Recor
 }
 
 // The error mappers are created here because a closure in `encodeField` or `decodeField` would cost an allocation for every record.
-function encodingFailure(topic: string, part: Part): (error: unknown) => TidemarkError {
-  return (error) => serializationError(error, `a ${part} for ${topic}`)
+function encodingFailure(codec: Codec<unknown, never>, topic: string, part: Part): (error: unknown) => TidemarkError {
+  return (error) => serializationError(codec, error, `a ${part} for ${topic}`)
 }
 
-function decodingFailure(record: RecordPlace, part: Part): (error: unknown) => TidemarkError {
+function decodingFailure(codec: Codec<unknown, never>, record: RecordPlace, part: Part): (error: unknown) => TidemarkError {
   return (error) =>
-    serializationError(error, `the ${part} of record ${record.topic}-${record.partition} at offset ${record.offset}`, record)
+    serializationError(codec, error, `the ${part} of record ${record.topic}-${record.partition} at offset ${record.offset}`, record)
 }
 
 function identity<T>(value: T): T {
@@ -112,7 +142,8 @@ function isThenable<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
   return typeof value === 'object' && value !== null && 'then' in value && typeof value.then === 'function'
 }
 
-function serializationError(error: unknown, location: string, record?: RecordPlace): TidemarkError {
+function serializationError(codec: Codec<unknown, never>, error: unknown, location: string, record?: RecordPlace): TidemarkError {
   const reason = thrownMessage(error)
-  return new TidemarkError('SERIALIZATION_FAILED', `${location}: ${reason}`, { cause: error, outcome: 'failed', record })
+  const code = usesContext(codec) && TidemarkError.is(error) ? error.code : 'SERIALIZATION_FAILED'
+  return new TidemarkError(code, `${location}: ${reason}`, { cause: error, outcome: 'failed', record })
 }

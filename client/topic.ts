@@ -23,6 +23,8 @@ export interface CodecContext {
   readonly part: 'key' | 'value' | 'result'
   /** The headers of a record that is being decoded. */
   readonly headers?: readonly (readonly [name: string, value: Buffer | null])[] | undefined
+  /** True for a lookup or a plan, which must not register a schema. */
+  readonly isReadOnly?: boolean | undefined
 }
 
 /**

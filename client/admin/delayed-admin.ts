@@ -178,7 +178,8 @@ export class DelayedAdmin {
     const ref = refOf(key === undefined ? nameOf(topic) : topic)
     const nowMs = this.#client.runtime.clock.now()
     const msOf = (time: Time | undefined): number | undefined => (time === undefined ? undefined : parseTime(time, nowMs))
-    return { key: (await encodeField(ref.key, key, ref.name, 'key')) ?? undefined, dueFromMs: msOf(dueFrom), dueBeforeMs: msOf(dueBefore) }
+    const encoded = await encodeField(ref.key, key, this.#client, ref.name, 'key', true)
+    return { key: encoded ?? undefined, dueFromMs: msOf(dueFrom), dueBeforeMs: msOf(dueBefore) }
   }
 }
 

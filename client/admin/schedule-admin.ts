@@ -74,7 +74,7 @@ export class ScheduleAdmin {
     const { to, cron, zone = '', signal, ...record } = options
     const topic = refOf(to)
     checkRecords(this.#client.warnings, topic, { value: record.value, headers: record.headers })
-    const { key, value, headers, partition } = await encodeRecord(topic, record, this.#client.runtime.clock.now())
+    const { key, value, headers, partition } = await encodeRecord(this.#client, topic, record, this.#client.runtime.clock.now())
     const stored = toRecordMessage({ timestampMs: 0, key, value, headers })
     const schedule = {
       name,

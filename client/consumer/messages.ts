@@ -1,10 +1,11 @@
 /** Decodes record batches into messages for the application. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
+import { type RecordPlace, TidemarkError } from '../../protocol/errors.ts'
 import type { Filter } from '../../protocol/filter.ts'
 import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
 import { recordJson } from '../../protocol/record-json.ts'
 import { RecordScanner } from '../../protocol/record-scanner.ts'
+import { schemaFilter } from '../record-filter.ts'
 import { decodeField, isPassThrough, placeOf } from '../serialization.ts'
 import type { TimeSlice } from '../time-slice.ts'
 import type { TopicRef } from '../topic.ts'
@@ -83,9 +84,10 @@ async function readPart<T>(
 
 /**
  * Decodes the next messages of a batch with offsets in `[from, end)`. Throws `CORRUPT_BATCH`, or `SERIALIZATION_FAILED` if the first record
- * is undecodable and `onDecodeError` is `fail`.
+ * is undecodable and `onDecodeError` is `fail`. Other errors of a codec, such as a missing schema, never reach `onDecodeError`.
  */
 export async function decodeBatch<K, V>(
+  client: object,
   ref: TopicRef<K, V, never, never>,
   partition: number,
   scanner: RecordScanner,
@@ -101,20 +103,21 @@ export async function decodeBatch<K, V>(
   const { onDecodeError, slice } = options
   const messages: Message<K, V>[] = []
   const undecodable = new Map<Message<K, V>, UndecodableHandler>()
-  const { records, restOffset } = await readPart(scanner, options, (record) => record)
+  const matches = schemaFilter(client, ref, options.filter)
+  const { records, restOffset } = await readPart(scanner, matches ? { ...options, filter: undefined } : options, (record) => record)
   const isSpent = slice.sampler()
   for (const record of records) {
     if (isSpent()) await slice.next()
     try {
-      const message = decodeRecord(ref, partition, record)
+      const isMatch = matches === undefined || matches(partition, record)
+      if (isMatch !== true && (isMatch === false || !(await isMatch))) continue
+      const message = decodeRecord(client, ref, partition, record)
       messages.push(message instanceof Promise ? await message : message)
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      if (onDecodeError === 'fail') {
+      if (onDecodeError === 'fail' || error.code !== 'SERIALIZATION_FAILED') {
         if (messages.length > 0) return { messages, undecodable, restOffset: record.offset }
-        const { code, message, cause, outcome } = error
-        const detail = `${message}; the option \`onDecodeError\` skips such records`
-        throw new TidemarkError(code, detail, { cause, outcome, record: placeOf(ref.name, partition, record.offset) })
+        throw withSkipAdvice(error, placeOf(ref.name, partition, record.offset))
       }
       if (onDecodeError === 'skip') continue
       const message = new StoredMessage<K, V>(ref.name, partition, record, null, null)
@@ -125,14 +128,21 @@ export async function decodeBatch<K, V>(
   return { messages, undecodable, restOffset }
 }
 
+function withSkipAdvice(error: TidemarkError, record: RecordPlace): TidemarkError {
+  const { code, message, cause, outcome } = error
+  if (code !== 'SERIALIZATION_FAILED') return error
+  return new TidemarkError(code, `${message}; the option \`onDecodeError\` skips such records`, { cause, outcome, record })
+}
+
 /** Decodes one record. Throws `SERIALIZATION_FAILED`, or rejects with it if a codec is asynchronous. */
 export function decodeRecord<K, V>(
+  client: object,
   ref: TopicRef<K, V, never, never>,
   partition: number,
   record: RecordView,
 ): Message<K, V> | Promise<Message<K, V>> {
-  const key = decodeField(ref.key, record.key, ref.name, partition, record.offset, 'key')
-  const value = decodeField(ref.value, record.value, ref.name, partition, record.offset, 'value')
+  const key = decodeField(ref.key, record.key, client, ref.name, partition, record, 'key')
+  const value = decodeField(ref.value, record.value, client, ref.name, partition, record, 'value')
   if (key instanceof Promise || value instanceof Promise) return whenDecoded(ref.name, partition, record, key, value)
   return new StoredMessage(ref.name, partition, record, key, value)
 }

@@ -53,6 +53,8 @@ export class PartitionFetch {
   failureCount = 0
   /** The last fetch error. Only meaningful while `failureCount` is above 0. */
   lastError: TidemarkError | undefined
+  /** Set while the schema of the next record is missing. The record is not decoded again until `isDue`. */
+  schemaRetry: { readonly error: TidemarkError; isDue: boolean } | undefined
   /** Monotonic time at which the application last received a batch or the partition was caught up. */
   progressMs: number
 
@@ -79,6 +81,7 @@ export class PartitionFetch {
     this.#skipToEnd()
     this.deliveredOffset = this.position
     this.isSuspect = false
+    this.schemaRetry = undefined
   }
 
   /**
@@ -105,6 +108,7 @@ export class PartitionFetch {
     this.buffered = []
     this.bufferedBytes = 0
     this.withinBatch = undefined
+    this.schemaRetry = undefined
     this.generation++
     this.readFrom(offset, nowMs)
     return droppedBytes

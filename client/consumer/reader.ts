@@ -9,7 +9,9 @@ import type { TopicPartition } from '../../protocol/ids.ts'
 import type { RecordScanner } from '../../protocol/record-scanner.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { cancelled } from '../../protocol/retry.ts'
+import { BACKOFF_MAX_MS, cancelled, untilAborted } from '../../protocol/retry.ts'
+import { summaryOf } from '../reason.ts'
+import { isSchemaMissing, usesContext } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Message, PartitionPosition, PositionLike } from '../types.ts'
 import { Fetcher } from './fetcher.ts'
@@ -62,6 +64,8 @@ export class Reader<K, V> {
   #failure: TidemarkError | undefined
   #isClosed = false
   #isHeld = false
+  /** Ends the wait for a schema when the reader closes or fails. */
+  readonly #ended = new AbortController()
   readonly #aborted = (): void => this.fail(cancelled(this.#options.signal))
   /** Set while the application is waiting for a batch. */
   #pendingRead: PendingRead | undefined
@@ -177,6 +181,7 @@ export class Reader<K, V> {
   /** Fails the reader: `next` throws from now on. If this is called several times, the first error is kept. */
   fail(error: TidemarkError): void {
     this.#failure ??= error
+    this.#ended.abort(error)
     this.wake()
   }
 
@@ -228,12 +233,13 @@ export class Reader<K, V> {
     const { stallTimeoutMs } = this.#options.settings
     const nowMs = this.#client.runtime.clock.monotonic()
     for (const partition of this.#partitions) {
-      const { topic, position, highWatermark, endOffset, isPaused, failureCount, lastError } = partition
+      const { topic, position, highWatermark, endOffset, isPaused, failureCount } = partition
       const isBehind = position < Math.min(highWatermark, endOffset) || failureCount > 0
       if (!isBehind || isPaused || this.#isHeld || !canAccept(partition)) partition.progressMs = nowMs
       if (nowMs - Math.max(partition.progressMs, sinceMs) <= stallTimeoutMs) continue
       const where = `${topic}-${partition.partition} is stalled at offset ${position} of ${highWatermark}`
-      const reason = failureCount > 0 && lastError !== undefined ? `; last error: ${lastError.message} (${lastError.code})` : ''
+      const lastError = partition.schemaRetry?.error ?? (failureCount > 0 ? partition.lastError : undefined)
+      const reason = lastError !== undefined ? `; last error: ${lastError.message} (${lastError.code})` : ''
       return new TidemarkError('STALLED', `${where}: no records for ${stallTimeoutMs} ms${reason}`, { cause: lastError })
     }
     return undefined
@@ -246,6 +252,7 @@ export class Reader<K, V> {
 
   close(): void {
     this.#isClosed = true
+    this.#ended.abort()
     this.#options.signal?.removeEventListener('abort', this.#aborted)
     this.#fetcher.close()
     this.wake()
@@ -254,7 +261,9 @@ export class Reader<K, V> {
   /** Picks the next eligible partition that has a batch, and moves it to the end of the round-robin order. */
   #nextPartition(canAccept: (partition: PartitionFetch) => boolean): PartitionFetch | undefined {
     if (this.#isHeld) return undefined
-    const at = this.#partitions.findIndex((partition) => partition.buffered.length > 0 && !partition.isPaused && canAccept(partition))
+    const at = this.#partitions.findIndex(
+      (partition) => partition.buffered.length > 0 && !partition.isPaused && partition.schemaRetry?.isDue !== false && canAccept(partition),
+    )
     if (at < 0) return undefined
     const [partition] = this.#partitions.splice(at, 1)
     if (partition !== undefined) this.#partitions.push(partition)
@@ -267,15 +276,17 @@ export class Reader<K, V> {
 
   /**
    * Removes the partition's next batch from the buffer and decodes it. Returns undefined if the batch was invalidated or its partition was
-   * paused in the meantime, or if the batch is corrupt and is being refetched.
+   * paused in the meantime, or if the batch is corrupt and is being refetched, or if a schema is missing.
    */
   async #take(partition: PartitionFetch): Promise<TakenBatch<K, V> | undefined> {
     const { topic, generation } = partition
     const raw = partition.buffered.shift()
     if (raw === undefined) throw new TidemarkError('INTERNAL', 'the selected partition has no buffered batch')
     this.#fetcher.release(raw, partition)
-    const decoded = await this.#decode(partition, raw).catch((error: unknown) => {
-      if (generation === partition.generation) this.#fetcher.refetchCorrupt(partition, raw.from, error)
+    const decoded = await this.#decode(partition, raw).catch((error: TidemarkError) => {
+      if (generation !== partition.generation) return
+      if (isSchemaMissing(error)) this.#retryLater(partition, raw, error)
+      else if (error.code !== 'CANCELLED' || !this.#ended.signal.aborted) this.#fetcher.refetchCorrupt(partition, raw.from, error)
     })
     if (this.#client.slice.isSpent()) await this.#client.slice.next()
     if (decoded === undefined || !this.isCurrent({ partition, generation })) return undefined
@@ -297,6 +308,19 @@ export class Reader<K, V> {
     return { partition, generation, batch, undecodable, nextOffset, leaderEpoch: readLeaderEpoch(raw.buffer), raw }
   }
 
+  /** Returns a batch whose schema is missing to the buffer. The other partitions continue during the backoff. */
+  #retryLater(partition: PartitionFetch, raw: FetchedBatch, error: TidemarkError): void {
+    const { warnings, runtime } = this.#client
+    const retry = { error, isDue: false }
+    partition.schemaRetry = retry
+    this.#fetcher.putBack(raw, partition, raw.from)
+    warnings.warn('TIDEMARK_RETRYING', `topic ${partition.topic}`, `cannot decode a record yet, and keeps trying: ${summaryOf(error)}`)
+    runtime.timers.after(BACKOFF_MAX_MS, () => {
+      retry.isDue = true
+      this.wake()
+    })
+  }
+
   /** Decodes the next part of a batch. */
   async #decode(partition: PartitionFetch, raw: FetchedBatch): Promise<Decoded<K, V>> {
     const { checkCrc, onDecodeError, filter } = this.#options.settings
@@ -306,7 +330,8 @@ export class Reader<K, V> {
     try {
       if (scanner?.isBefore(raw.from) !== true) scanner = scannerOf(raw.buffer, checkCrc)
       const options = { from: raw.from, end: partition.endOffset, onDecodeError, filter, slice: this.#client.slice }
-      const decoded = await decodeBatch(ref, partition.partition, scanner, options)
+      const decoding = decodeBatch(this.#client, ref, partition.partition, scanner, options)
+      const decoded = await (usesContext(ref.key) || usesContext(ref.value) ? untilAborted(decoding, this.#ended.signal) : decoding)
       if (decoded.restOffset !== undefined) this.#scanners.set(raw.buffer, scanner)
       return decoded
     } catch (error) {

@@ -16,7 +16,7 @@ import type { Operation } from '../tracing/operation.ts'
 import { withinSizeLimit } from '../tracing/record-headers.ts'
 import type { OutgoingRecord, ProducerOptions, Receipt } from '../types.ts'
 import { Pipeline } from './pipeline.ts'
-import { type EncodedRecord, encodeRecord, encodeRecords, isEncoded, isMany } from './record-encoding.ts'
+import { type EncodedRecord, encodeRecord, encodeRecords, isEncoded, isMany, prepareRecord } from './record-encoding.ts'
 import { SendGroup } from './send-group.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
@@ -38,6 +38,8 @@ interface EnqueueCondition {
   /** The metadata must have been requested at or after this monotonic time. */
   readonly sinceMs: number
   readonly bytes: number
+  /** Resolves when the codecs have their schemas. */
+  readonly schemas?: Promise<unknown> | undefined
 }
 
 const DEFAULT_CONDITION: EnqueueCondition = { topic: undefined, sinceMs: Number.NEGATIVE_INFINITY, bytes: 1 }
@@ -115,8 +117,8 @@ export class Producer implements AsyncDisposable {
   }
 
   /**
-   * Buffers a record without waiting. Returns false if the buffer is full or the topic's metadata is not loaded yet; await `ready` and try
-   * again.
+   * Buffers a record without waiting. Returns false if the buffer is full or the topic's metadata or schemas are not loaded yet; await
+   * `ready` and try again.
    *
    * Delivery failures are reported to `onFailure` and by the next `flush`. The topic's codecs must be synchronous.
    */
@@ -128,11 +130,12 @@ export class Producer implements AsyncDisposable {
     checkRecords(this.#client.warnings, ref, record)
     if (options !== undefined) checkSendOptions(this.#client.warnings, 'enqueue', options, {})
     const info = this.#client.lastKnownTopic(ref.name)
-    if (info === undefined || this.#pipeline.blocked.mustWait(ref.name)) {
-      this.#enqueueCondition = { ...DEFAULT_CONDITION, topic: ref.name }
+    const schemas = prepareRecord(this.#client, ref, record)
+    if (info === undefined || schemas !== undefined || this.#pipeline.blocked.mustWait(ref.name)) {
+      this.#enqueueCondition = { ...DEFAULT_CONDITION, topic: ref.name, schemas }
       return false
     }
-    const encoded = encodeRecord(ref, record, this.#client.runtime.clock.now())
+    const encoded = encodeRecord(this.#client, ref, record, this.#client.runtime.clock.now())
     if (encoded instanceof Promise) throw new TidemarkError('USAGE', 'enqueue requires synchronous codecs; use send instead')
     const validationError = this.#pipeline.accumulator.validate(info, encoded)
     if (validationError !== undefined) {
@@ -161,6 +164,7 @@ export class Producer implements AsyncDisposable {
     const condition = this.#enqueueCondition
     this.#enqueueCondition = DEFAULT_CONDITION
     if (this.#pipeline.blocked.codecLoading !== undefined) await untilAborted(this.#pipeline.blocked.codecLoading, signal)
+    if (condition.schemas !== undefined) await untilAborted(condition.schemas, signal)
     const names = new Set([typeof topic === 'object' ? topic.name : topic, condition.topic])
     for (const name of names) {
       if (name === undefined) continue
@@ -211,9 +215,9 @@ export class Producer implements AsyncDisposable {
   ): void {
     try {
       const nowMs = this.#client.runtime.clock.now()
-      if (isMany(records)) this.#pipeline.submit(ref.name, encodeRecords(ref, records, nowMs), group, signal, records)
+      if (isMany(records)) this.#pipeline.submit(ref.name, encodeRecords(this.#client, ref, records, nowMs), group, signal, records)
       else {
-        const encoded = encodeRecord(ref, records, nowMs)
+        const encoded = encodeRecord(this.#client, ref, records, nowMs)
         if (!isEncoded(encoded) || !this.#pipeline.tryAppend(ref.name, encoded, group))
           this.#pipeline.submit(ref.name, [encoded], group, signal, [records])
       }
@@ -232,7 +236,7 @@ export class Producer implements AsyncDisposable {
     const { tracing, runtime } = this.#client
     let operation: Operation | undefined
     try {
-      const started = tracing.startSend(ref.name, encodeRecords(ref, given, runtime.clock.now()))
+      const started = tracing.startSend(ref.name, encodeRecords(this.#client, ref, given, runtime.clock.now()))
       operation = started.operation
       operation.announce(() => tracing.detached(() => this.#pipeline.submit(ref.name, started.records, group, signal, given)))
     } catch (caught) {

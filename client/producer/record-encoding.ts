@@ -7,7 +7,7 @@ import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DueTime, dueTimeOf } from '../../protocol/delays.ts'
 import { timestampUnitProblem } from '../../protocol/times.ts'
-import { encodeField } from '../serialization.ts'
+import { encodeField, prepareCodec } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { TopicInfo } from '../topic-metadata.ts'
 import type { HeaderValue, OutgoingHeaders, OutgoingRecord } from '../types.ts'
@@ -43,13 +43,14 @@ function dueOf(record: OutgoingRecord<unknown, unknown> & { readonly [EXACT_DUE]
  * rejected too, so that a misspelled property does not become a tombstone.
  */
 export function encodeRecord<K, V>(
+  client: object,
   ref: TopicRef<unknown, unknown, K, V>,
   record: OutgoingRecord<K, V>,
   nowMs: number,
 ): EncodedRecord | Promise<EncodedRecord> {
   if (record.value === undefined) throw missingValueError(ref.name)
-  const key = encodeField(ref.key, record.key, ref.name, 'key')
-  const value = encodeField(ref.value, record.value, ref.name, 'value')
+  const key = encodeField(ref.key, record.key, client, ref.name, 'key')
+  const value = encodeField(ref.value, record.value, client, ref.name, 'value')
   const headers = record.headers === undefined ? NO_HEADERS : headerEntries(record.headers)
   const timestampMs = record.timestamp ?? nowMs
   if (timestampMs !== nowMs) checkTimestamp(timestampMs)
@@ -66,11 +67,27 @@ export function encodeRecord<K, V>(
 }
 
 export function encodeRecords<K, V>(
+  client: object,
   ref: TopicRef<unknown, unknown, K, V>,
   records: readonly OutgoingRecord<K, V>[],
   nowMs: number,
 ): (EncodedRecord | Promise<EncodedRecord>)[] {
-  return records.map((record) => encodeRecord(ref, record, nowMs))
+  return records.map((record) => encodeRecord(client, ref, record, nowMs))
+}
+
+/** Returns a promise if the codecs must load their schemas before they can encode this record synchronously. */
+export function prepareRecord<K, V>(
+  client: object,
+  ref: TopicRef<unknown, unknown, K, V>,
+  record: OutgoingRecord<K, V>,
+): Promise<unknown> | undefined {
+  const key = record.key === undefined || record.key === null ? undefined : prepareCodec(ref.key, client, ref.name, 'key')
+  const value = record.value === null ? undefined : prepareCodec(ref.value, client, ref.name, 'value')
+  if (key === undefined && value === undefined) return undefined
+  const prepared = Promise.all([key, value])
+  // The application may never wait for it.
+  prepared.catch(() => {})
+  return prepared
 }
 
 export function isEncoded(record: EncodedRecord | Promise<EncodedRecord>): record is EncodedRecord {

@@ -123,7 +123,7 @@ export class JobClient<Result> {
   ): Promise<JobStatus<Result>> {
     const state = JOB_STATE_NAMES[number] ?? 'finished'
     if (state === 'unknown') throw missingResultError(id ?? { ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
-    const decoded = result && (await decodeField(this.#codec, result, this.#queue.topic, partition, offset, 'result'))
+    const decoded = result && (await decodeField(this.#codec, result, this.#client, this.#queue.topic, partition, { offset }, 'result'))
     return withJson({
       state,
       attempts,

@@ -1,9 +1,8 @@
 /** Serializes the results and progress reports of jobs, and checks their sizes before they are sent. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { checkProgressSize, checkResultSize } from '../../protocol/job-results.ts'
-import type { Warner } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { encodeField, isPassThrough, warnIfLossy } from '../serialization.ts'
+import { encodeField, isPassThrough, isSchemaMissing, prepareCodec, warnIfLossy } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
 import type { QueueName } from './types.ts'
 
@@ -11,13 +10,23 @@ import type { QueueName } from './types.ts'
 export async function encodeResult(
   { topic, results }: { readonly topic: string; readonly results?: Codec<unknown, unknown> | undefined },
   result: unknown,
-  warnings: Warner,
+  client: ClusterClient,
 ): Promise<Buffer | null> {
-  warnIfLossy(warnings, results, result, topic)
-  const bytes = await encodeField(results as Codec<unknown, unknown>, result, topic, 'result')
+  warnIfLossy(client.warnings, results, result, topic)
+  const bytes = await encodeField(results as Codec<unknown, unknown>, result, client, topic, 'result')
   checkResultSize(bytes)
   // Copy the application's buffer, which it may reuse before the acknowledgement is sent.
   return bytes !== null && isPassThrough(results) ? Buffer.from(bytes) : bytes
+}
+
+/** Registers the schema of the results before any job runs, so that no finished job fails for lack of it. A missing schema is retriable. */
+export async function prepareResults(client: ClusterClient, topic: string, results: Codec<unknown, unknown>): Promise<void> {
+  try {
+    await prepareCodec(results, client, topic, 'result')
+  } catch (caught) {
+    const cause = TidemarkError.from(caught)
+    throw isSchemaMissing(cause) ? new TidemarkError(cause.code, cause.message, { cause, retriable: true }) : cause
+  }
 }
 
 /** Throws `SERIALIZATION_FAILED` or `RESULT_TOO_LARGE`. */

@@ -2,7 +2,6 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { decodeRecord } from '../consumer/messages.ts'
 import { reasonOf } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
@@ -93,8 +92,8 @@ export class ReceiveSession<K, V> {
       if (lease.isSuspect) await this.#worker.startAlone(lease)
       if (!this.#worker.begin(lease)) continue
       try {
-        const message = await decodeRecord(this.#ref, lease.partition, lease.record)
-        if (!this.#worker.admit(lease)) continue
+        const message = await this.#worker.decoder.decode(this.#ref, lease)
+        if (message === undefined || !this.#worker.admit(lease)) continue
         lease.isAutoExtended = false
         this.#unsettled.add(lease)
         const job = new DeliveredJob(message, lease, this.#worker)
@@ -157,7 +156,7 @@ export class ReceiveSession<K, V> {
     return {
       ack: async (result) => {
         // Without the option, ignore the argument: `ack` may be passed as a callback.
-        if (this.#queue.results !== undefined) lease.result = await encodeResult(this.#queue, result, this.#client.warnings)
+        if (this.#queue.results !== undefined) lease.result = await encodeResult(this.#queue, result, this.#client)
         return settle(JobOutcome.DONE)
       },
       retry: async (options = {}) => {

@@ -37,6 +37,10 @@ export class QueueWarnings {
     this.#warn('TIDEMARK_RETRYING', `cannot start yet, and keeps trying: ${summaryOf(error)}`)
   }
 
+  schemaMissing(error: TidemarkError): void {
+    this.#warn('TIDEMARK_RETRYING', `cannot decode a job yet, and releases it without using an attempt: ${summaryOf(error)}`)
+  }
+
   unreachable(partition: number, error: TidemarkError): void {
     this.#warn('TIDEMARK_RETRYING', `cannot lease or settle jobs of partition ${partition}, and keeps trying: ${summaryOf(error)}`)
   }

@@ -4,7 +4,6 @@ import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { formatDuration } from '../../protocol/units.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { decodeRecord } from '../consumer/messages.ts'
 import { isInterruption, reasonWithCauses } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
@@ -213,12 +212,12 @@ export class WorkSession<K, V> {
     try {
       const decoded: { readonly lease: Lease; readonly job: RunningJob<K, V> }[] = []
       for (const lease of begun) {
-        const { partition, record } = lease
         if (slice.isSpent()) await slice.next()
         try {
-          decoded.push({ lease, job: new DeliveredJob(await decodeRecord(this.#ref, partition, record), lease, this.#worker) })
+          const message = await this.#worker.decoder.decode(this.#ref, lease)
+          if (message !== undefined) decoded.push({ lease, job: new DeliveredJob(message, lease, this.#worker) })
         } catch (error) {
-          this.#settleFailure(lease, new DeliveredJob(record, lease, this.#worker), JobOutcome.REJECT, error)
+          this.#settleFailure(lease, new DeliveredJob(lease.record, lease, this.#worker), JobOutcome.REJECT, error)
         }
       }
       if (slice.isSpent()) await slice.next()
@@ -300,7 +299,7 @@ export class WorkSession<K, V> {
   /** Throws a `Reject` if the result cannot be stored, because another attempt would repeat the work and fail in the same way. */
   async #keepResult(lease: Lease, returned: unknown): Promise<void> {
     try {
-      lease.result = await encodeResult(this.#settings, returned, this.#client.warnings)
+      lease.result = await encodeResult(this.#settings, returned, this.#client)
     } catch (error) {
       const { code, message } = TidemarkError.from(error)
       throw new Reject(`${code}: ${message}`, { cause: error })

@@ -17,7 +17,8 @@ import type { Timer } from '../../runtime/runtime.ts'
 import { BlockDetector } from '../block-detector.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { waitAtMost, withRetries } from '../../protocol/retry.ts'
-import { encodeProgress, requireResultSupport } from './job-output.ts'
+import { JobDecoder } from './job-decoder.ts'
+import { encodeProgress, prepareResults, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
 import type { InFlightRequest, QueuePartition } from './queue-partition.ts'
 import { RequestScheduler } from './request-scheduler.ts'
@@ -53,6 +54,7 @@ export interface SettleOptions {
 
 export class Worker {
   readonly warnings: QueueWarnings
+  readonly decoder: JobDecoder
   readonly #client: ClusterClient
   readonly #settings: WorkerSettings
   readonly #events: WorkerEvents
@@ -69,6 +71,11 @@ export class Worker {
     this.#settings = settings
     this.#events = events
     this.warnings = new QueueWarnings(client.warnings, settings)
+    this.decoder = new JobDecoder(client, {
+      warnings: this.warnings,
+      release: (lease) => this.release(lease),
+      onFatalError: (error) => events.onFatalError(error),
+    })
     this.#checkIntervalMs = Math.min(CHECK_INTERVAL_MS, settings.leaseMs / 10)
     this.#blocks = new BlockDetector(client.runtime.clock, this.#checkIntervalMs)
     this.#requests = new RequestScheduler(client, settings, this.warnings, {
@@ -86,7 +93,9 @@ export class Worker {
   async start(): Promise<void> {
     const describe = async () => {
       const info = await this.#client.refresh(this.#settings.topic, true)
-      if (this.#settings.results !== undefined) await requireResultSupport(this.#client, this.#settings)
+      if (this.#settings.results === undefined) return info
+      await requireResultSupport(this.#client, this.#settings)
+      await prepareResults(this.#client, this.#settings.topic, this.#settings.results)
       return info
     }
     // A worker that starts during an outage waits for its end, as a running one does.
@@ -244,6 +253,7 @@ export class Worker {
   stop(): void {
     if (this.#requests.state !== 'new' && this.#requests.state !== 'running') return
     this.#requests.stop()
+    this.decoder.stop()
     for (const lease of [...this.#leases]) if (lease.state === 'waiting') this.release(lease)
     this.schedule()
   }

@@ -22,16 +22,8 @@ const KNOWN_OPTIONS: KnownOptions<SchemaOptions> = { subject: true, references: 
 /** Rejects unknown options, so a format removes its own from `options`. The codec is synchronous once the schemas are cached. */
 export function schemaCodec<T, Written = T>(schema: CodecSchema<T, Written>, options: SchemaOptions = {}): SchemaCodec<T, Written> {
   checkOptions(options)
-  // The same id names different schemas in different clusters.
-  const sessions = new WeakMap<object, SchemaSession<T, Written>>()
-  const sessionOf = ({ client }: CodecContext): SchemaSession<T, Written> => {
-    let session = sessions.get(client)
-    if (session === undefined) {
-      session = new SchemaSession(client as ClusterClient, schema, options)
-      sessions.set(client, session)
-    }
-    return session
-  }
+  const [usual, readOnly] = [sessionsOf(schema, options), sessionsOf(schema, { ...options, autoRegister: false })]
+  const sessionOf = ({ client, isReadOnly }: CodecContext) => (isReadOnly === true ? readOnly(client) : usual(client))
   const writerOf = (context: CodecContext) => sessionOf(context).writers[context.part].get(context.topic)
   return {
     usesContext: true,
@@ -42,6 +34,19 @@ export function schemaCodec<T, Written = T>(schema: CodecSchema<T, Written>, opt
       const writer = writerOf(context)
       return writer instanceof Promise ? writer : undefined
     },
+  }
+}
+
+/** Each connection has its own session, because the same id names different schemas in different clusters. */
+function sessionsOf<T, Written>(schema: CodecSchema<T, Written>, options: SchemaOptions): (client: object) => SchemaSession<T, Written> {
+  const sessions = new WeakMap<object, SchemaSession<T, Written>>()
+  return (client) => {
+    let session = sessions.get(client)
+    if (session === undefined) {
+      session = new SchemaSession(client as ClusterClient, schema, options)
+      sessions.set(client, session)
+    }
+    return session
   }
 }
 

@@ -7,7 +7,7 @@ export function snapshot<T>(value: T, copies: Map<unknown, unknown> = new Map())
   if (copies.has(value)) return copies.get(value) as T
   if (isUint8Array(value)) return Uint8Array.prototype.slice.call(value) as T
   if (isDate(value)) return new Date(value) as T
-  if (isMap(value)) return new Map([...(value as Map<unknown, unknown>)].map(([key, entry]) => [key, snapshot(entry, copies)])) as T
+  if (isMap(value)) return new Map([...value].map(([key, entry]) => [key, snapshot(entry, copies)])) as T
   const prototype: object | null = Object.getPrototypeOf(value)
   if (!Array.isArray(value) && mayHavePrivateState(prototype)) return value
   const copy: T = Array.isArray(value) ? new Array(value.length) : Object.create(prototype)

@@ -48,7 +48,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
   private constructor(host: TableHost, like: TopicLike<K, V, KeyWritten, ValueWritten>, options: TableOptions<KeyWritten>) {
     const { client, admin, producer } = host
     this.#host = host
-    this.#format = new TableFormat(refOf(like))
+    this.#format = new TableFormat(refOf(like), client)
     const { topic } = this.#format
     this.#events = new TableEmitter((problem) => client.warnings.warn('TIDEMARK_TABLE_ERROR', `table ${topic}`, problem))
     this.#view = new TableView(this.#format, this.#events, options, client)

@@ -5,7 +5,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { parseSize } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { recordFilter } from '../record-filter.ts'
+import { recordFilter, type SchemaFilter } from '../record-filter.ts'
 import { placeOf } from '../serialization.ts'
 import { ABSENT, Contents, Hidden, type Version } from './contents.ts'
 import type { TableEmitter } from './events.ts'
@@ -25,7 +25,7 @@ export class TableView<K, V, KeyWritten> {
   /** The conditions on the key, which also apply to tombstones. */
   readonly #keyFilter: Filter
   /** The conditions on the value and the headers. */
-  readonly #contentFilter: Filter
+  readonly #matchesContent: SchemaFilter
   /** The contents that the application reads. */
   #contents: Contents
   /** The contents that records are applied to. During a load, they are not yet visible. */
@@ -47,10 +47,11 @@ export class TableView<K, V, KeyWritten> {
     this.#newContents = () => new Contents(format.topic, maxBytes, random.bytes(4).readInt32LE())
     this.#ids = keys && new Set(keys.map((key: KeyWritten) => format.idOf(key)))
     this.#keyFilter = new Filter(conditions.filter((condition) => condition.startsWith('key=')))
-    this.#contentFilter = recordFilter(
+    const contentFilter = recordFilter(
       conditions.filter((condition) => !condition.startsWith('key=')),
       warnings,
     )
+    this.#matchesContent = format.schemaFilter(contentFilter) ?? ((_, record) => contentFilter.matches(record))
     this.#contents = this.#target = this.#newContents()
   }
 
@@ -107,24 +108,27 @@ export class TableView<K, V, KeyWritten> {
     const id = record.key.toString('latin1')
     if (this.#ids?.has(id) === false) return undefined
     if (record.value === null) this.#update(id, partition, undefined)
-    else if (this.#contentFilter.isEmpty || this.#contentFilter.matches(record)) {
-      const stored = this.#decode(partition, record, record.key, record.value)
+    else {
+      const stored = this.#filterAndDecode(partition, record)
       if (stored instanceof Promise) return this.#storeWhenDecoded(id, partition, record, stored)
       this.#store(id, partition, record, stored)
     }
-    // With several partitions, a record that does not match must be remembered, because it may supersede one in another partition.
-    else if (this.#partitionCount > 1) this.#store(id, partition, record, ABSENT)
-    else this.#update(id, partition, undefined)
     return undefined
   }
 
-  #decode(partition: number, { offset }: RecordView, key: Buffer, value: Buffer): unknown {
+  #filterAndDecode(partition: number, record: RecordView): unknown {
     try {
-      this.#format.checkKey(key, partition, offset)
-      return this.#format.toStored(value, partition, offset)
+      const isMatch = this.#matchesContent(partition, record)
+      if (isMatch instanceof Promise) return isMatch.then((matches) => (matches ? this.#decode(partition, record) : ABSENT))
+      return isMatch ? this.#decode(partition, record) : ABSENT
     } catch (error) {
-      return undecodable(error, offset)
+      return undecodable(error, record.offset)
     }
+  }
+
+  #decode(partition: number, record: RecordView): unknown {
+    this.#format.checkKey(record.key as Buffer, partition, record.offset)
+    return this.#format.toStored(record.value as Buffer, partition, record)
   }
 
   async #storeWhenDecoded(id: string, partition: number, record: RecordView, decoding: Promise<unknown>): Promise<void> {
@@ -132,6 +136,8 @@ export class TableView<K, V, KeyWritten> {
   }
 
   #store(id: string, partition: number, record: RecordView, value: unknown): void {
+    // With several partitions, a record that does not match must be remembered, because it may supersede one in another partition.
+    if (value === ABSENT && this.#partitionCount === 1) return this.#update(id, partition, undefined)
     const problem = value instanceof Hidden ? value.problem : undefined
     let bytes = 0
     if (problem !== undefined) bytes = PROBLEM_BYTES + stringBytes(problem.message)

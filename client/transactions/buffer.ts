@@ -96,7 +96,7 @@ export class TransactionBuffer implements Transaction {
         throw new TidemarkError('USAGE', `a record for ${ref.name} has delay or deliverAt, which a transaction does not support`)
       const nowMs = this.#client.runtime.clock.now()
       const encoded = withOwnBytes(
-        given.map((record) => encodeRecord(ref, record, nowMs)),
+        given.map((record) => encodeRecord(this.#client, ref, record, nowMs)),
         given,
       )
       return this.#submitTraced(ref.name, encoded)

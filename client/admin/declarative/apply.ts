@@ -60,7 +60,7 @@ function summaryOf({ unauthorized, extras, warnings }: Planner, stages: readonly
 
 /** Returns the stages in dependency order. ACLs come last, so that a new deny rule cannot lock the caller out of the other changes. */
 async function plan(planner: Planner, configuration: Configuration): Promise<Stage[]> {
-  const desired = await readConfiguration(configuration)
+  const desired = await readConfiguration(configuration, planner.client)
   const users = new Set([...desired.acls.map(({ user }) => user), ...desired.quotas.flatMap(({ subject }) => subject.user || [])])
   const stages = [
     ...(await planTopics(planner, desired.topics)),

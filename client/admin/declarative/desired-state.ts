@@ -20,7 +20,7 @@ export interface DesiredState {
   readonly routes: readonly DesiredRoute[]
 }
 
-export async function readConfiguration(configuration: unknown): Promise<DesiredState> {
+export async function readConfiguration(configuration: unknown, client?: object): Promise<DesiredState> {
   const root = new Field(configuration ?? null)
   root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes'], { rules: 'acls', push: 'webhooks' })
   return {
@@ -28,7 +28,7 @@ export async function readConfiguration(configuration: unknown): Promise<Desired
     topics: readTopics(limitedSection(root, 'topics')),
     acls: readAcls(limitedSection(root, 'acls')),
     quotas: readQuotas(limitedSection(root, 'quotas')),
-    schedules: await readSchedules(root.get('schedules')),
+    schedules: await readSchedules(root.get('schedules'), client),
     webhooks: readWebhooks(limitedSection(root, 'webhooks')),
     routes: readRoutes(limitedSection(root, 'routes'), root.get('webhooks')),
   }

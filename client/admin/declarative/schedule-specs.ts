@@ -4,7 +4,8 @@ import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
 import { scheduleNameProblem } from '../../../protocol/names.ts'
 import { thrownMessage } from '../../../runtime/identity.ts'
 import { stringifyLossless } from '../../lossless-json.ts'
-import type { Codec } from '../../topic.ts'
+import { usesContext } from '../../serialization.ts'
+import type { Codec, CodecContext } from '../../topic.ts'
 import type { Field } from './field.ts'
 import { isCodec } from './topic-specs.ts'
 
@@ -28,7 +29,8 @@ export interface DesiredSchedule {
 const FIELDS = ['cron', 'zone', 'to', 'key', 'value', 'headers', 'encoding', 'partition', 'paused']
 const SYNONYMS = { topic: 'to', timezone: 'zone', timeZone: 'zone', schedule: 'cron' }
 
-export async function readSchedules(section: Field): Promise<DesiredSchedule[]> {
+/** Planning changes nothing, so a schema codec only looks up its schema. Without `client`, its values are not checked. */
+export async function readSchedules(section: Field, client: object | undefined): Promise<DesiredSchedule[]> {
   const schedules: DesiredSchedule[] = []
   for (const [name, field] of section.entries()) {
     const problem = scheduleNameProblem(name)
@@ -38,10 +40,11 @@ export async function readSchedules(section: Field): Promise<DesiredSchedule[]> 
     const topic = to.topic()
     const cron = field.get('cron').required().text()
     const isBase64 = field.get('encoding').choice(['base64']) !== undefined
+    const contextOf = (part: 'key' | 'value') => (client && topic !== undefined ? { client, topic, part, isReadOnly: true } : undefined)
     const settings = {
       zone: field.get('zone').nullable('UTC', (zone) => (zone.value === '' ? 'UTC' : zone.text())),
-      key: await contentOf(field.get('key'), isBase64, to.get('key').value),
-      value: await contentOf(field.get('value').required(), isBase64, to.get('value').value),
+      key: await contentOf(field.get('key'), isBase64, to.get('key').value, contextOf('key')),
+      value: await contentOf(field.get('value').required(), isBase64, to.get('value').value, contextOf('value')),
       headers: headersOf(field.get('headers'), isBase64),
       hasHeader: (header: string) => Array.isArray(field.get('headers').value) || field.get('headers').get(header).isSet,
       partition: field.get('partition').nullable(null, (partition) => partition.count(0)),
@@ -52,12 +55,14 @@ export async function readSchedules(section: Field): Promise<DesiredSchedule[]> 
   return schedules
 }
 
-async function contentOf(field: Field, isBase64: boolean, codec: unknown): Promise<Buffer | null | undefined> {
+async function contentOf(field: Field, isBase64: boolean, given: unknown, context?: CodecContext): Promise<Buffer | null | undefined> {
   const { value } = field
   if (value === undefined || value === null) return value
   if (isBase64) return bytesOf(field, true)
   try {
-    if (isCodec(codec)) return Buffer.from(await (codec as Codec<unknown>).encode(value))
+    const codec = given as Codec<unknown>
+    if (usesContext(codec)) return context && Buffer.from(await codec.encode(value, context))
+    if (isCodec(codec)) return Buffer.from(await codec.encode(value))
     if (typeof value === 'string') return bytesOf(field, false)
     return isUint8Array(value) ? Buffer.from(value) : Buffer.from(stringifyLossless(value))
   } catch (error) {

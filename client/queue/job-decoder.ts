@@ -1,0 +1,79 @@
+/** Decodes the jobs of a worker. A job whose schema is missing is released, which does not count as an attempt. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { BACKOFF_FIRST_MS, sleep, untilAborted } from '../../protocol/retry.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { decodeRecord } from '../consumer/messages.ts'
+import { isSchemaMissing, usesContext } from '../serialization.ts'
+import type { TopicRef } from '../topic.ts'
+import type { Message } from '../types.ts'
+import type { Lease } from './lease.ts'
+import type { QueueWarnings } from './warnings.ts'
+
+/** How long such a job stays leased, so that the worker receives other jobs instead of the same one again. */
+const HOLD_MS = 1000
+
+export interface JobDecoderHost {
+  readonly warnings: QueueWarnings
+  release(lease: Lease): void
+  onFatalError(error: TidemarkError): void
+}
+
+export class JobDecoder {
+  readonly #client: ClusterClient
+  readonly #host: JobDecoderHost
+  /** The jobs that wait for a schema, or for their release. */
+  readonly #held = new Set<Lease>()
+  #isStopped = false
+
+  constructor(client: ClusterClient, host: JobDecoderHost) {
+    this.#client = client
+    this.#host = host
+  }
+
+  /** The result is undefined if the job is released instead. Fails with `SERIALIZATION_FAILED`. */
+  decode<K, V>(ref: TopicRef<K, V, never, never>, lease: Lease): Message<K, V> | Promise<Message<K, V> | undefined> {
+    if (usesContext(ref.key) || usesContext(ref.value)) return this.#decodeOrRelease(ref, lease)
+    return decodeRecord(this.#client, ref, lease.partition, lease.record)
+  }
+
+  /** Releases the held jobs, whose leases would otherwise expire. */
+  stop(): void {
+    this.#isStopped = true
+    for (const lease of this.#held) this.#release(lease)
+  }
+
+  async #decodeOrRelease<K, V>(ref: TopicRef<K, V, never, never>, lease: Lease): Promise<Message<K, V> | undefined> {
+    this.#held.add(lease)
+    if (this.#isStopped) return void this.#release(lease)
+    try {
+      const decoding = decodeRecord(this.#client, ref, lease.partition, lease.record)
+      const message = decoding instanceof Promise ? await untilAborted(decoding, lease.signal) : decoding
+      this.#held.delete(lease)
+      return message
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      if (error.code === 'SERIALIZATION_FAILED') {
+        this.#held.delete(lease)
+        throw error
+      }
+      if (isSchemaMissing(error)) return void (await this.#postpone(lease, error))
+      if (!lease.isAborted) this.#host.onFatalError(error)
+      return void this.#release(lease)
+    }
+  }
+
+  /** Resolves after a backoff, which limits the rate of requests to the registry. */
+  #postpone(lease: Lease, error: TidemarkError): Promise<void> {
+    const { timers } = this.#client.runtime
+    const release = (): void => this.#release(lease)
+    this.#host.warnings.schemaMissing(error)
+    sleep(HOLD_MS, timers, lease.signal).then(release, release)
+    return sleep(BACKOFF_FIRST_MS, timers, lease.signal).catch(() => {})
+  }
+
+  #release(lease: Lease): void {
+    if (!this.#held.delete(lease)) return
+    this.#host.release(lease)
+    lease.abort(new TidemarkError('CANCELLED'))
+  }
+}
