@@ -2,3 +2,4 @@
 export type { ExternalRegistry } from '../../schemas/http-transport.ts'
 export type { SchemaReference } from '../../schemas/registry-api.ts'
 export type { SchemaCodec, SchemaOptions } from './codec.ts'
+export { type ProtobufOptions, protobuf } from './protobuf.ts'

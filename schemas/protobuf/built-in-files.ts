@@ -7,10 +7,13 @@ export const META_FILE = 'confluent/meta.proto'
 const WELL_KNOWN_FILES = [
   pb.file_google_protobuf_any,
   pb.file_google_protobuf_api,
+  pb.file_google_protobuf_cpp_features,
   pb.file_google_protobuf_descriptor,
   pb.file_google_protobuf_duration,
   pb.file_google_protobuf_empty,
   pb.file_google_protobuf_field_mask,
+  pb.file_google_protobuf_go_features,
+  pb.file_google_protobuf_java_features,
   pb.file_google_protobuf_source_context,
   pb.file_google_protobuf_struct,
   pb.file_google_protobuf_timestamp,

@@ -30,7 +30,25 @@ const WIDER_TYPES: Readonly<Record<string, readonly string[]>> = {
 }
 
 export function incompatibilities(reader: CompiledSchema, writer: CompiledSchema): string[] {
-  return new Comparison(reader.registry, writer.registry).run(reader, writer)
+  const embedded = embeddedMessages(reader, writer)
+  const comparison = new Comparison(reader.registry, writer.registry)
+  const missing: string[] = []
+  for (const written of nestedTypes(writer.file)) {
+    const path = written.typeName
+    const read = reader.registry.get(path)
+    if (written.kind === 'enum' && read?.kind === 'enum') comparison.enums(path, read, written)
+    if (written.kind !== 'message') continue
+    if (read?.kind === 'message') comparison.enqueue(path, read, written)
+    else if (!embedded.has(written)) missing.push(`${path}: a record can have this type, but the reader has no such message`)
+  }
+  return [...missing, ...comparison.finish()]
+}
+
+/** Compares only one message, which both schemas must have. */
+export function messageIncompatibilities(reader: CompiledSchema, writer: CompiledSchema, name: string): string[] {
+  const comparison = new Comparison(reader.registry, writer.registry)
+  comparison.enqueue(name, reader.registry.getMessage(name) as DescMessage, writer.registry.getMessage(name) as DescMessage)
+  return comparison.finish()
 }
 
 class Comparison {
@@ -45,21 +63,12 @@ class Comparison {
     this.#writerFields = fieldLister(writer)
   }
 
-  run(reader: CompiledSchema, writer: CompiledSchema): string[] {
-    const embedded = embeddedMessages(reader, writer)
-    for (const written of nestedTypes(writer.file)) {
-      const path = written.typeName
-      const read = reader.registry.get(path)
-      if (written.kind === 'enum' && read?.kind === 'enum') this.#enums(path, read, written)
-      if (written.kind !== 'message') continue
-      if (read?.kind === 'message') this.#enqueue(path, read, written)
-      else if (!embedded.has(written)) this.#problems.push(`${path}: a record can have this type, but the reader has no such message`)
-    }
+  finish(): string[] {
     for (const pair of this.#pairs.values()) this.#messages(...pair)
     return this.#problems
   }
 
-  #enqueue(path: string, reader: DescMessage, writer: DescMessage): void {
+  enqueue(path: string, reader: DescMessage, writer: DescMessage): void {
     const key = `${reader.typeName} ${writer.typeName}`
     if (!this.#pairs.has(key)) this.#pairs.set(key, [path, reader, writer])
   }
@@ -110,11 +119,11 @@ class Comparison {
     const confusesTimes = read !== written && [read, written].every((name) => / google\.protobuf\.(Timestamp|Duration)$/.test(name))
     if ((reader.keyword !== writer.keyword && !isWider) || confusesTimes)
       this.#problems.push(`${path}: written as ${written}, but read as ${read}`)
-    else if (reader.message !== undefined && writer.message !== undefined) this.#enqueue(path, reader.message, writer.message)
-    else if (reader.enum !== undefined && writer.enum !== undefined) this.#enums(path, reader.enum, writer.enum)
+    else if (reader.message !== undefined && writer.message !== undefined) this.enqueue(path, reader.message, writer.message)
+    else if (reader.enum !== undefined && writer.enum !== undefined) this.enums(path, reader.enum, writer.enum)
   }
 
-  #enums(path: string, reader: DescEnum, writer: DescEnum): void {
+  enums(path: string, reader: DescEnum, writer: DescEnum): void {
     const numbers = new Map(reader.values.map(({ name, number }) => [name, number]))
     for (const { name, number } of writer.values) {
       const read = numbers.get(name) ?? number

@@ -1,7 +1,12 @@
 /** Loads a schema and its imports from text or descriptors, resolves their names and options, and validates them. */
-import { clearField, createFileRegistry, createMutableRegistry, type DescFile, fromBinary, type Registry } from '@bufbuild/protobuf'
+import { clearField, create, createFileRegistry, createMutableRegistry, type DescFile, fromBinary, type Registry } from '@bufbuild/protobuf'
 import { nestedTypes } from '@bufbuild/protobuf/reflect'
-import { type FileDescriptorProto, FileDescriptorProtoSchema, FieldDescriptorProto_Type as Type } from '@bufbuild/protobuf/wkt'
+import {
+  FieldOptionsSchema,
+  type FileDescriptorProto,
+  FileDescriptorProtoSchema,
+  FieldDescriptorProto_Type as Type,
+} from '@bufbuild/protobuf/wkt'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { SchemaSource } from '../format.ts'
 import { builtInFile, META_FILE } from './built-in-files.ts'
@@ -70,6 +75,7 @@ class Compiler {
       resolve,
     )
     for (const [path, message] of messagesOf(proto)) if (message.options?.mapEntry) validateMapEntry(path, message)
+    copyMapFeatures(proto)
     const file = createFileRegistry(proto, (path) => this.#files.get(path)).getFile(name) as DescFile
     for (const type of nestedTypes(file)) this.registry.add(type)
     if (this.#hasCustomOptions) applyOptions(options.filter(isCustom), this.registry, resolve)
@@ -127,6 +133,16 @@ class Compiler {
       method.inputType = resolve(method.inputType, file.package, 'message')
       method.outputType = resolve(method.outputType, file.package, 'message')
     }
+  }
+}
+
+/** The key and value of a map have the edition features of the map's field. */
+function copyMapFeatures(file: FileDescriptorProto): void {
+  const messages = new Map(messagesOf(file))
+  for (const { typeName, options } of messages.values().flatMap(({ field }) => field)) {
+    const entry = messages.get(typeName.slice(1))
+    if (options?.features !== undefined && entry?.options?.mapEntry)
+      for (const field of entry.field) field.options = create(FieldOptionsSchema, { features: options.features })
   }
 }
 

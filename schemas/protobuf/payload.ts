@@ -19,26 +19,35 @@ export function messageIndexes(message: DescMessage): Uint8Array {
   return writer.finish()
 }
 
-/** Returns the type that a payload selects, and the bytes of the message. */
-export function selectMessage(file: DescFile, payload: Uint8Array): { type: DescMessage; bytes: Uint8Array } {
+/** Returns the type that a payload selects, and the bytes of the message. If the payload is ambiguous, `expected` is preferred. */
+export function selectMessage(file: DescFile, payload: Uint8Array, expected?: DescMessage): { type: DescMessage; bytes: Uint8Array } {
   const reader = new BinaryReader(payload)
-  const type = payload.length === 0 ? undefined : readIndexes(file, reader)
-  if (type !== undefined) return { type, bytes: payload.subarray(reader.pos) }
+  const [standard, alternative] = readIndexes(file, reader)
+  const bytes = payload.subarray(reader.pos)
+  if (standard !== undefined && alternative !== undefined && standard !== alternative) {
+    const isAlternative = expected === undefined ? !fits(standard, bytes) && fits(alternative, bytes) : expected === alternative
+    return { type: isAlternative ? alternative : standard, bytes }
+  }
+  const type = standard ?? alternative
+  if (type !== undefined) return { type, bytes }
   // The registry client of kafkajs writes no indexes. Its first tag reads as a negative count, or a path through four or more messages.
-  const [first] = file.messages
-  if (first !== undefined && (payload[0] ?? TAG_MIN) >= TAG_MIN) return { type: first, bytes: payload }
+  const assumed = expected ?? file.messages[0]
+  if (assumed !== undefined && (payload[0] ?? TAG_MIN) >= TAG_MIN) return { type: assumed, bytes: payload }
   throw new Error('the message indexes select no message of the schema')
 }
 
-function readIndexes(file: DescFile, reader: BinaryReader): DescMessage | undefined {
-  const count = reader.sint32()
-  let type = count === 0 ? file.messages[0] : undefined
-  for (let depth = 0; depth < count; depth++) {
-    const proto = (type?.proto.nestedType ?? file.proto.messageType)[readIndex(reader)]
-    type = (type?.nestedMessages ?? file.messages).find((candidate) => candidate.proto === proto)
-    if (type === undefined) break
+/** Returns the selected message if map entries are counted, and the one if they are skipped, as Confluent's JavaScript client does. */
+function readIndexes(file: DescFile, reader: BinaryReader): (DescMessage | undefined)[] {
+  const count = readIndex(reader)
+  let standard = count < 0 ? undefined : file.messages[count === 0 ? 0 : readIndex(reader)]
+  let alternative = standard
+  for (let depth = 1; depth < count && (standard ?? alternative) !== undefined; depth++) {
+    const index = readIndex(reader)
+    const proto = standard?.proto.nestedType[index]
+    standard = standard?.nestedMessages.find((nested) => nested.proto === proto)
+    alternative = alternative?.nestedMessages[index]
   }
-  return type
+  return [standard, alternative]
 }
 
 /** Returns -1 if the next bytes are not a varint. */
@@ -47,6 +56,14 @@ function readIndex(reader: BinaryReader): number {
     return reader.sint32()
   } catch {
     return -1
+  }
+}
+
+function fits(type: DescMessage, bytes: Uint8Array): boolean {
+  try {
+    return decodeMessage(type, bytes).$unknown === undefined
+  } catch {
+    return false
   }
 }
 

@@ -33,6 +33,7 @@ function check(isValid: boolean, path: string, problem: string): asserts isValid
 }
 
 function validateMessage({ typeName, proto, fields, file }: DescMessage): void {
+  check(proto.options?.messageSetWireFormat !== true, typeName, 'the MessageSet wire format is not supported')
   const ranges = [...proto.reservedRange, ...proto.extensionRange]
   check(
     ranges.every(({ start, end }) => start > 0 && end <= FIELD_NUMBER_MAX + 1),

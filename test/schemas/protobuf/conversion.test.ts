@@ -47,7 +47,8 @@ const FILES = {
       extend Legacy { repeated First more = 100; }
     }`,
   'edition.proto': `edition = "2023"; package ed; option features.field_presence = IMPLICIT; option features.utf8_validation = NONE;
-    message M { int32 a = 1 [features.field_presence = LEGACY_REQUIRED]; M m = 2 [features.message_encoding = DELIMITED]; reserved old; }`,
+    message M { int32 a = 1 [features.field_presence = LEGACY_REQUIRED]; M m = 2 [features.message_encoding = DELIMITED]; reserved old; }
+    message N { map<string, string> m = 1 [features.utf8_validation = VERIFY]; }`,
 }
 
 const base64Of = (file: FileDescriptorProto): string => Buffer.from(toBinary(FileDescriptorProtoSchema, file)).toString('base64')
@@ -144,6 +145,7 @@ describe('Protobuf conversion', () => {
     ['message A { extensions 1 [verification = UNVERIFIED]; }', 'options on ranges'],
     ['message A { extend A { repeated group G = 1 {} } }', 'groups are supported only'],
     ['message A { service S {} }', 'cannot contain a service'],
+    ['message A { option message_set_wire_format = true; }', 'MessageSet'],
     ['service S { message A {} }', 'only methods'],
     ['syntax = "proto2";', "illegal token 'syntax'"],
     ['/* open', 'unterminated comment'],

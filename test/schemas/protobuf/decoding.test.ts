@@ -50,7 +50,12 @@ describe('Protobuf decoding', () => {
       '{"c":5}',
       '{"a":5}',
     ])
-    for (const hex of ['0204', '040200', '04']) expect(() => decode(schema, hex)).toThrow('select no message')
+    for (const hex of ['0204', '040204', '04']) expect(() => decode(schema, hex)).toThrow('select no message')
+  })
+
+  it('accepts indexes that skip map entries if the standard reading does not fit', () => {
+    const schema = `${PROTO3} message A { map<bool, A> m = 1; message B { int32 b = 1; } message C { string c = 1; } }`
+    expect(['0400000805', '0400020805', '0400020a0178'].map((hex) => decode(schema, hex))).toEqual(['{"b":5}', '{"b":5}', '{"c":"x"}'])
   })
 
   it('keeps groups, extensions and undeclared fields, and needs no custom options', () => {
