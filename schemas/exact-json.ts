@@ -9,12 +9,22 @@ const EXPONENT_DIGITS_MAX = 4
 
 /** Like `JSON.parse`, but keeps a number as raw JSON if a double might change it. Read numbers with `numberText`. */
 export function parseExact(text: string): unknown {
-  return JSON.parse(text, (_name, value: unknown, context?: { readonly source: string }) => {
-    if (typeof value !== 'number') return value
-    const { source } = context as { readonly source: string }
-    const isSame = canonicalDecimal(source, EXPONENT_DIGITS_MAX) === canonicalDecimal(String(value), EXPONENT_DIGITS_MAX)
-    return isSame && Math.abs(value) <= Number.MAX_SAFE_INTEGER && !Object.is(value, -0) ? value : raw.rawJSON(source)
-  })
+  return parseNumbers(text, (value, source) =>
+    isSameNumber(value, source) && Math.abs(value) <= Number.MAX_SAFE_INTEGER && !Object.is(value, -0) ? value : raw.rawJSON(source),
+  )
+}
+
+export function parseNumbers(text: string, convert: (rounded: number, source: string) => unknown): unknown {
+  return JSON.parse(text, (_name, value: unknown, context?: { readonly source: string }) =>
+    typeof value === 'number' ? convert(value, (context as { readonly source: string }).source) : value,
+  )
+}
+
+/** Whether printing the double gives a number equal to the source. */
+export function isSameNumber(rounded: number, source: string): boolean {
+  return (
+    Number.isFinite(rounded) && canonicalDecimal(source, EXPONENT_DIGITS_MAX) === canonicalDecimal(String(rounded), EXPONENT_DIGITS_MAX)
+  )
 }
 
 /** Undefined if the value is not a number. */

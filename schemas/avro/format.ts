@@ -19,6 +19,6 @@ export const avroFormat: SchemaFormat = {
   jsonDecoder(source) {
     const type = parseAvro(source)
     const decode = payloadDecoder(type, type)
-    return (payload) => valueJson(type, decode(payload))
+    return (payload) => valueJson(type, decode(payload, 0))
   },
 }

@@ -19,11 +19,15 @@ import {
 
 const scratch = Buffer.allocUnsafeSlow(64 * 1024)
 
-export function payloadDecoder(reader: Type, writer: Type): (payload: Buffer) => unknown {
-  const read: Read = reader === writer ? (input) => reader._read(input) : resolve(reader, writer).read
+export function payloadDecoder(reader: Type, writer: Type): (bytes: Buffer, start: number) => unknown {
+  const resolution = reader === writer ? undefined : resolve(reader, writer)
+  const read: Read =
+    resolution === undefined || (resolution.problems.length === 0 && reader.equals(writer))
+      ? (input) => reader._read(input)
+      : resolution.read
   const lacksLength = writer.typeName === 'bytes'
-  return (payload) => {
-    const input = new Input(lacksLength ? write(writer, payload, Buffer.alloc(0)) : payload)
+  return (bytes, start) => {
+    const input = lacksLength ? new Input(write(writer, bytes.subarray(start), Buffer.alloc(0))) : new Input(bytes, start)
     const value = read(input)
     input.checkBounds()
     if (input.pos < input.buf.length) throw new Error(`the Avro payload has ${input.buf.length - input.pos} trailing bytes`)

@@ -1,11 +1,12 @@
 /** Compiles a JSON Schema and its references with ajv. A `$ref` is never fetched. */
-import { Ajv, MissingRefError, type Options, type ValidateFunction } from 'ajv'
+import { Ajv, type KeywordDefinition, MissingRefError, type Options, type ValidateFunction } from 'ajv'
 import { Ajv2019 } from 'ajv/dist/2019.js'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import draft04 from 'ajv-draft-04'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isJsonObject, type JsonObject } from '../exact-json.ts'
 import type { SchemaSource } from '../format.ts'
+import { isMultiple } from './numbers.ts'
 
 /** Draft 7 only adds keywords to draft 6. It also applies if no known draft is declared. */
 const DRAFT_7 = { uri: /draft-0[67]/, Validator: Ajv }
@@ -24,6 +25,14 @@ const OPTIONS: Options = {
   // Otherwise the generated code nests one level for each property, and a wide schema overflows the stack.
   allErrors: true,
   code: { optimize: false, regExp: Object.assign((pattern: string) => compilePattern(pattern), { code: 'compilePattern' }) },
+}
+
+const MULTIPLE_OF: KeywordDefinition = {
+  keyword: 'multipleOf',
+  type: 'number',
+  validate: (divisor: number, value: number) => isMultiple(String(value), String(divisor)),
+  errors: false,
+  error: { message: ({ schema }) => `must be a multiple of ${schema}` },
 }
 
 /** Compiling a meta-schema is slow, so these instances are shared. They never hold a user's schema. */
@@ -71,6 +80,7 @@ export function compile(source: SchemaSource): CompiledSchema {
   }
   const ajv = new draft.Validator({ ...OPTIONS, uriResolver: { ...uriResolver, resolve } })
   if (draft !== DRAFT_4) ajv.removeKeyword('id')
+  ajv.removeKeyword('multipleOf').addKeyword(MULTIPLE_OF)
   const distinct = [...new Map(documents.map((each) => [`${each.uri} ${each.text}`, each])).values()]
   for (const { name, uri, json } of distinct) {
     const { $schema: _declared, $async: _extension, ...schema } = json

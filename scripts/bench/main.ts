@@ -16,6 +16,7 @@ import { deadLetters } from './dead-letters.ts'
 import { delays } from './delays.ts'
 import { failover } from './failover.ts'
 import { filters } from './filters.ts'
+import { avroCodec } from './avro.ts'
 import { idleCpu, idleMemory, manyPartitions, parkedConsumers, parkedFetches, startUp } from './footprint.ts'
 import type { Case, Result } from './harness.ts'
 import { resultLookup } from './job-results.ts'
@@ -53,6 +54,7 @@ const CASES: readonly Case[] = [
   overload,
   tableLoad,
   filters,
+  avroCodec,
   routes,
   tracing,
   transactions,
