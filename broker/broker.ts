@@ -9,6 +9,7 @@ import type { MetadataView } from '../controller/metadata-view.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../controller/requests.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC, SCHEMAS_TOPIC } from '../protocol/internal-topics.ts'
+import { Lazy } from '../runtime/lazy.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from './access/access.ts'
 import type { Audit } from './access/audit/audit.ts'
@@ -51,6 +52,7 @@ import type { RemoteJobStatus } from './queues/results/job-queries.ts'
 import type { Queues } from './queues/queues.ts'
 import type { RemoteQueues } from './queues/remote-queues.ts'
 import type { ShareGroups } from './queues/shares/share-groups.ts'
+import type { FrameDecoder } from './records/framed-records.ts'
 import { OffsetLookups } from './records/offset-lookups.ts'
 import { ProducerPool } from './records/producer-pool.ts'
 import type { RemoteNode } from './records/remote-node.ts'
@@ -174,6 +176,7 @@ export class Broker implements PartitionServices {
     const { SchemaThreads } = await import('./schemas/threads.ts')
     return new SchemaThreads(this.runtime.timers)
   })
+  readonly lazyDecoder: Lazy<FrameDecoder> = new Lazy(async () => new (await import('./schemas/decoder.ts')).Decoder(this))
   readonly router: Router<RemoteBroker>
   readonly purgatory: Purgatory
   readonly producerIds: ProducerIds

@@ -16,7 +16,7 @@ const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 
 /** Errors omit the URL's credentials. */
 export function httpTransport({ url, headers: given = {}, timeoutMs = 30_000 }: ExternalRegistry): RegistryTransport {
-  const { base, credentials } = parseUrl(url)
+  const { base, credentials } = parseRegistryUrl(url)
   return async ({ method, path, body }) => {
     const headers = new Headers({ accept: `${MEDIA_TYPE}, application/json`, 'content-type': MEDIA_TYPE })
     if (credentials !== ':') headers.set('authorization', `Basic ${Buffer.from(credentials).toString('base64')}`)
@@ -31,7 +31,7 @@ export function httpTransport({ url, headers: given = {}, timeoutMs = 30_000 }: 
   }
 }
 
-function parseUrl(text: string): { base: string; credentials: string } {
+export function parseRegistryUrl(text: string): { base: string; credentials: string } {
   try {
     const { protocol, origin, pathname, search, hash, username, password } = new URL(text)
     // An unescaped slash in a password moves the rest of it into the path.

@@ -7,6 +7,7 @@ import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
 import { durationAmbiguity } from '../../protocol/units.ts'
+import { parseRegistryUrl } from '../../schemas/http-transport.ts'
 import { checkKmsKey, checkStorageClass, parseArchiveEndpoint, parseArchiveRegion, parseArchiveUrl } from './archive-url.ts'
 import type { GroupSettings, Limits, NodeConfig, OidcSettings, QueueSettings, TlsSettings } from './node-config.ts'
 import { NODE_SETTINGS, type Section } from './node-settings.ts'
@@ -17,6 +18,7 @@ export type ConfigSource = 'flag' | 'environment' | 'file' | 'default'
 /** A setting with its value and source. */
 export interface ConfigSourceEntry {
   readonly key: string
+  /** The text that was given, without credentials. */
   readonly value: string
   readonly defaultText: string
   readonly source: ConfigSource
@@ -68,7 +70,8 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
             ? [file[key], 'file']
             : [defaultText, 'default']
     values[key] = parseValue(key, setting.type, text)
-    return { key, value: text, defaultText, source, text: setting.text, type: setting.type.kind }
+    const value = key === 'schema_registry_url' && text !== '' ? parseRegistryUrl(text).base : text
+    return { key, value, defaultText, source, text: setting.text, type: setting.type.kind }
   })
   checkTls(values, entries)
   const ambiguousDurations = entries.flatMap(({ key, value, type }) => (type === 'duration' ? (durationAmbiguity(value, key) ?? []) : []))

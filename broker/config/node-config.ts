@@ -181,6 +181,8 @@ export interface NodeConfig {
   readonly electionHeartbeatIntervalMs: number
   readonly replicaLagMaxMs: number
   readonly recoveryWaitMs: number
+  /** The external registry with which records are decoded. It can contain credentials. Empty for the built-in registry. */
+  readonly schemaRegistryUrl: string
   readonly groups: GroupSettings
   readonly queues: QueueSettings
   readonly transactions: TransactionSettings

@@ -190,6 +190,12 @@ const ROWS = {
     defaultText: '0',
     text: 'Default replication factor for new topics. With 0, topics get three replicas if the cluster has at least three nodes, and otherwise one.',
   },
+  schema_registry_url: {
+    field: 'schemaRegistryUrl',
+    type: { kind: 'string' },
+    defaultText: '',
+    text: 'An external schema registry with which the node decodes and filters records: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`. The credentials are never shown. Use the same value on every node. If empty, the built-in registry is used.',
+  },
   'archive.url': {
     field: 'archive.url',
     type: { kind: 'string' },

@@ -7,6 +7,7 @@ const TASKS = [
   'shard-load',
   'transaction-markers',
   'queue-timeouts',
+  'queue-filter',
   'deduplication',
   'audit',
   'retention',

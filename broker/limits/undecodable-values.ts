@@ -1,4 +1,4 @@
-/** Counts the records that the filters of routes, queues and webhooks skip because their values are not JSON. */
+/** Counts the records that the filters of routes, queues and webhooks skip because they cannot decode their values. */
 import type { Clock } from '../../runtime/runtime.ts'
 
 /** When more filters have a count, the one that was added first is forgotten. */
@@ -6,6 +6,9 @@ const FILTERS_MAX = 1000
 
 /** How long a node warns after such a record. */
 const RECENT_MS = 3_600_000
+
+/** Completes the warnings about such values. */
+export const UNDECODABLE = 'are not JSON objects or arrays and do not match a schema of the registry; filter such records by key or header'
 
 /** Identifies a filter. Routes and webhooks have a group with their name. */
 export interface FilterOwner {

@@ -1,8 +1,7 @@
 /** The health warning for routes, queues and webhooks whose filters skip values that they cannot decode. */
-import { NOT_JSON } from '../../protocol/filter.ts'
 import type { Access } from '../access/access.ts'
 import { mayDescribeReader } from '../access/topic-visibility.ts'
-import type { UndecodableCount } from '../limits/undecodable-values.ts'
+import { UNDECODABLE, type UndecodableCount } from '../limits/undecodable-values.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { HealthReason } from './operations/health.ts'
 import { type ResourceType, resourceWarnings } from './resource-warnings.ts'
@@ -15,6 +14,6 @@ const FILTERS: ResourceType<UndecodableCount> = {
 
 export function filterWarnings(access: Access, { counters, runtime }: Pick<PartitionServices, 'counters' | 'runtime'>): HealthReason[] {
   return resourceWarnings(access, FILTERS, counters.undecodable.recent(runtime.clock.monotonic()), {
-    FILTER_UNDECODABLE: ({ topic, count }) => `has skipped ${count} records of ${topic} whose values ${NOT_JSON}`,
+    FILTER_UNDECODABLE: ({ topic, count }) => `has skipped ${count} records of ${topic} whose values ${UNDECODABLE}`,
   })
 }

@@ -14,6 +14,8 @@ export class CoordinatorView {
   #isAtLimit = false
   /** True if a transaction has ended or a permit has become free since the last round was started. */
   #isOutdated = false
+  /** True if the filter has blocked the last rescan, which is not repeated before `staleAtMs`. */
+  #isRescanBlocked = false
 
   constructor(partition: Partition, clock: Clock) {
     this.#partition = partition
@@ -59,7 +61,9 @@ export class CoordinatorView {
     if (this.#status === undefined || !this.isCurrentEpoch) return true
     if (isPaused) return false
     if (!this.isLeaderAccepted || this.#isOutdated) return true
-    if (this.#status.hasMore || this.#clock.monotonic() >= this.#staleAtMs) return true
+    if (this.#clock.monotonic() >= this.#staleAtMs) return true
+    if (this.#isRescanBlocked) return this.#status.hasMore && this.#status.isRechecking !== true
+    if (this.#status.hasMore) return true
     if (this.#status.isFull) return false
     return this.#status.rescanOffset !== undefined || (!this.#isAtLimit && this.#status.nextOffset < this.#partition.stableOffset)
   }
@@ -89,7 +93,8 @@ export class CoordinatorView {
   }
 
   /** `stalledUntilMs` is set if the leader has cut the scan short, and must not scan further until then. */
-  update(status: QueueStatus, scanned: ScannedRange, stalledUntilMs?: number): void {
+  update(status: QueueStatus, scanned: ScannedRange, stalledUntilMs?: number, isRescanBlocked = false): void {
+    this.#isRescanBlocked = isRescanBlocked
     // Infer the limit on unfinished jobs only if the coordinator had already accepted this leader. Before that, a lack of progress may only
     // mean that the scan started at too high an offset.
     this.#isAtLimit = this.isLeaderAccepted && scanned.jobs.length > 0 && status.nextOffset <= scanned.from

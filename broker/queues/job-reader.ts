@@ -5,11 +5,11 @@
 import { hash } from 'node:crypto'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Filter } from '../../protocol/filter.ts'
 import { murmur2 } from '../../protocol/partitioner.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import type { Partition } from '../partitions/partition.ts'
+import type { DecodingFilter } from '../records/decoding-filter.ts'
 import { BatchReader } from './batch-reader.ts'
 import type { ScannedJob, ScannedRange } from './intake.ts'
 import type { JobRequest } from './job-request.ts'
@@ -33,11 +33,16 @@ export interface ScanDemand {
   readonly wantedCount: number
   readonly hasMixedOrdering: boolean
   readonly policy: RoundPolicy | undefined
-  readonly filter: Filter | undefined
+  readonly filter: DecodingFilter | undefined
   /** True if the ready jobs were too few in the last round, because their keys are at their limit. */
   readonly isShortOfJobs: boolean
   /** The minimum size of a scan, if recent records were duplicates, overdue or blocked. */
   readonly aheadCount: number
+}
+
+export interface Scan extends ScannedRange {
+  /** See `FilteredRange.blocked`. */
+  readonly blocked?: TidemarkError
 }
 
 export interface LeasedRecords {
@@ -73,7 +78,7 @@ export class JobReader {
   }
 
   /** Scans the log for new jobs: as many as the requests want, minus the jobs that the coordinator already has ready. */
-  async scan(status: QueueStatus, demand: ScanDemand): Promise<ScannedRange> {
+  async scan(status: QueueStatus, demand: ScanDemand): Promise<Scan> {
     const { requests, hasMixedOrdering, policy, filter } = demand
     const from = Math.max(status.nextOffset, this.#partition.records.logStartOffset)
     const isOrdered = status.hasBacklogs || hasMixedOrdering || (policy?.perKey ?? 0) > 0 || requests.some((request) => request.isOrdered)
@@ -104,7 +109,7 @@ export class JobReader {
   }
 
   /** Scans the records that the coordinator needs to refill the backlog of a key, or for a recheck. */
-  async rescan(offset: number, filter: Filter | undefined, needsDigests: boolean): Promise<ScannedRange> {
+  async rescan(offset: number, filter: DecodingFilter | undefined, needsDigests: boolean): Promise<Scan> {
     const start = Math.max(offset, this.#partition.records.logStartOffset)
     const range = await this.#scanRecords(this.#rescanner, start, ORDERED_SCAN_RECORDS, filter, needsDigests ? withDigest : withKey)
     // Allow the rescanner's cache to be evicted, because `#records` may be waiting for that memory.
@@ -116,9 +121,9 @@ export class JobReader {
     reader: RecordReader,
     from: number,
     count: number,
-    filter: Filter | undefined,
+    filter: DecodingFilter | undefined,
     keyed: (record: RecordView) => ScannedJob,
-  ): Promise<ScannedRange> {
+  ): Promise<Scan> {
     const convert = (record: RecordView): ScannedJob => {
       const options = record.headers.length === 0 ? undefined : optionsOf(record, this.#partition)
       return options === undefined ? keyed(record) : { ...keyed(record), options }
@@ -128,8 +133,8 @@ export class JobReader {
       return { from, upTo, jobs: records.map(convert) }
     }
     const scan = { filter, from, count, convert, mayContinue: this.#mayWaitForMemory, timers: this.#timers }
-    const { upTo, matches, filtered } = await scanFiltered(reader, scan)
-    return { from, upTo, jobs: matches, filtered }
+    const { matches, ...range } = await scanFiltered(reader, scan)
+    return { from, jobs: matches, ...range }
   }
 
   /** Reads the records of the leased jobs. `responses` has one entry for each request. */

@@ -13,9 +13,10 @@ import type { Deadlines } from '../limits/deadlines.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { ParkedFetch, Purgatory } from '../partitions/purgatory.ts'
+import type { DecodingFilter } from '../records/decoding-filter.ts'
 import { CoordinatorView } from './coordinator-view.ts'
 import type { ScannedRange } from './intake.ts'
-import { JobReader, type LeasedRecords } from './job-reader.ts'
+import { JobReader, type LeasedRecords, type Scan } from './job-reader.ts'
 import { changesQueue, type JobRequest, type JobResponse } from './job-request.ts'
 import { LeaderOptions, type LeaderOptionsParts } from './options/leader-options.ts'
 import { OrderingMonitor } from './ordering-monitor.ts'
@@ -67,6 +68,9 @@ const RETRIED_CODES: ReadonlySet<string> = new Set([
 /** How long a request that does not long-poll stays pending while a queue with a policy looks for its next job. */
 const SEARCH_MS = 1000
 
+/** Backoff of a scan that the filter has blocked. Settlements and redeliveries continue meanwhile. */
+const BLOCKED_BACKOFF_MS = 1000
+
 const EMPTY_RESPONSE: JobResponse = { jobs: [], bytes: 0, lost: [], waitedMs: 0 }
 const NO_JOBS: LeaseRequest = { max: 0, leaseMs: 0, attemptsMax: 0 }
 
@@ -86,8 +90,9 @@ export interface PartitionQueueParts {
   readonly isAddedLater: () => Promise<boolean>
   readonly shared: SharedQueue
   readonly options: LeaderOptionsParts
-  /** Called for each record whose value the queue's filter cannot decode. */
-  readonly onUndecodable?: () => void
+  readonly createFilter: (conditions: readonly string[]) => DecodingFilter
+  /** Called after a scan, with an error if the filter has stopped at a record that it cannot decode yet. */
+  readonly onScanned: (blocked: TidemarkError | undefined) => void
   /** The warning for workers that disagree on ordering. */
   readonly mixedOrdering: string
   readonly log: Pick<Log, 'warn'>
@@ -118,7 +123,7 @@ export class PartitionQueue {
     this.#isPaused = parts.isPaused
     this.#view = new CoordinatorView(parts.partition, parts.clock)
     this.#reader = new JobReader(parts.partition, parts.readMemory, () => this.#mayWaitForMemory, parts.timers)
-    this.#policies = new LeaderPolicies(parts.shared, parts.clock, parts.onUndecodable)
+    this.#policies = new LeaderPolicies(parts.shared, parts.clock, parts.createFilter)
     this.#options = new LeaderOptions(parts.options, parts.clock, parts.log)
     this.#ordering = new OrderingMonitor(parts.clock)
     this.usedMs = parts.clock.monotonic()
@@ -329,8 +334,9 @@ export class PartitionQueue {
       let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, partition.stableOffset)
       const rescanned = await this.#rescan(requests, policy)
       let scanned = await this.#scan(requests, policy)
+      const blockedUntilMs = this.#reviewScans(requests, scanned, rescanned)
       if (this.#options.concerns(scanned)) scanned = await this.#options.prepare(scanned, requests)
-      const { stalledUntilMs, isDedupeFull } = this.#options
+      const { stalledUntilMs = blockedUntilMs, isDedupeFull } = this.#options
       if (stalledUntilMs !== undefined && policy?.scanTarget !== undefined) policy = { ...policy, scanTarget: scanned.upTo }
       if (policy !== undefined && this.#policies.hasRate)
         policy = { ...policy, startsMax: await this.#policies.allowedStarts(status, requests) }
@@ -349,7 +355,7 @@ export class PartitionQueue {
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
       })
-      this.#view.update(response, scanned, stalledUntilMs)
+      this.#view.update(response, scanned, stalledUntilMs, rescanned?.blocked !== undefined)
       if (this.#view.isLeaderAccepted) this.#options.accepted(leader.epoch, response)
       // Until the coordinator has accepted this leader's epoch, it leases no jobs and only reports the queue's position. Such a round does
       // not count as a try.
@@ -362,6 +368,15 @@ export class PartitionQueue {
     }
     this.#releaseMemory()
     this.#sweep()
+  }
+
+  /** Reports whether the filter is blocked. If it is, returns when to scan again (monotonic). */
+  #reviewScans(requests: readonly JobRequest[], scanned: Scan, rescanned: Scan | undefined): number | undefined {
+    const blocked = rescanned?.blocked ?? scanned.blocked
+    // A round that only settles or redelivers jobs does not scan.
+    const hasScanned = scanned.upTo > scanned.from || (this.#view.status?.hasMore !== true && requests.some(({ wanted }) => wanted.max > 0))
+    if (blocked !== undefined || hasScanned) this.#parts.onScanned(blocked)
+    return blocked && this.#parts.clock.monotonic() + BLOCKED_BACKOFF_MS
   }
 
   /** Whether a call stays pending although its round leased no job to it. A filter, a limit or `latest` can take several rounds to find one. */
@@ -412,14 +427,14 @@ export class PartitionQueue {
     }
   }
 
-  async #rescan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<ScannedRange | undefined> {
+  async #rescan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<Scan | undefined> {
     const { status, isLeaderAccepted } = this.#view
     // The filter and the ordering are known only in a round that requests jobs.
     if (status?.rescanOffset === undefined || !isLeaderAccepted || requests.every(({ wanted }) => wanted.max === 0)) return undefined
     return this.#reader.rescan(status.rescanOffset, this.#policies.filter, status.isRechecking === true || policy?.ordering === 'latest')
   }
 
-  #scan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<ScannedRange> {
+  #scan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<Scan> {
     const { status } = this.#view
     if (status === undefined) return this.#initialRange(requests)
     const wantedCount = requests.reduce((sum, request) => sum + this.#leaseRequestOf(request).max, 0)

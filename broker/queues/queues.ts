@@ -14,6 +14,7 @@ import { groupConfigOf } from '../groups/group-config.ts'
 import { Deadlines } from '../limits/deadlines.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { Partition } from '../partitions/partition.ts'
+import { DecodingFilter, type DecodingFilterDeps } from '../records/decoding-filter.ts'
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Transactions } from '../transactions/transactions.ts'
@@ -46,6 +47,7 @@ export type QueuesDeps = {
   readonly failingTasks: FailingTasks
   readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
 } & ResolverDeps &
+  DecodingFilterDeps &
   TokenSearchDeps &
   RetentionGuardDeps
 
@@ -139,7 +141,10 @@ export class Queues {
     const known = this.#queues.get(key)
     if (known?.partition === partition) return known.queue
     known?.queue.dropRecords()
-    const { runtime, purgatory, view, readMemory, controller } = this.#broker
+    const { runtime, purgatory, view, readMemory, controller, counters, failingTasks } = this.#broker
+    const onUndecodable = counters.undecodable.counterOf({ kind: 'queue', group, topic: partition.topic }, runtime.clock)
+    const isCurrent = (): boolean => partition.isLeader && this.#queues.has(key)
+    const subject = { name: `queue ${group} of ${partition.name}`, key, topic: partition.topic, group, isCurrent }
     const queue = new PartitionQueue({
       partition,
       clock: runtime.clock,
@@ -162,7 +167,10 @@ export class Queues {
         enable: () => enableFeature(this.#broker, 'job-options'),
         claim: (call) => this.#claim(queueId, partition, call),
       },
-      onUndecodable: this.#broker.counters.undecodable.counterOf({ kind: 'queue', group, topic: partition.topic }, runtime.clock),
+      // A queue has no owner, and its filter must give the same result for all workers.
+      createFilter: (conditions) => new DecodingFilter(this.#broker, conditions, { access: THIS_NODE.access, onUndecodable }),
+      onScanned: (blocked) =>
+        blocked === undefined ? failingTasks.succeeded('queue-filter', key) : failingTasks.failed('queue-filter', subject, blocked),
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
       log: runtime.log,
     })

@@ -1,9 +1,9 @@
 /** Applies a filter to the records of a `TopicReader`. Its positions also advance past the records that do not match. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Filter } from '../../protocol/filter.ts'
 import { memoryOf } from '../../protocol/record-scanner.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
+import { type DecodingFilter, inPartition } from './decoding-filter.ts'
 import type { ReadRecord } from './record-merge.ts'
 import type { Positions, TopicReader } from './topic-reader.ts'
 
@@ -47,13 +47,14 @@ interface Scan {
 
 export class FilteredReader {
   readonly #reader: TopicReader
-  readonly #filter: Filter
+  readonly #filter: DecodingFilter
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #signal: AbortSignal
   #positions: Map<number, number>
   #turnBytes = 0
+  #failure: TidemarkError | undefined
 
-  constructor(reader: TopicReader, filter: Filter, runtime: Pick<Runtime, 'clock' | 'timers'>, signal: AbortSignal) {
+  constructor(reader: TopicReader, filter: DecodingFilter, runtime: Pick<Runtime, 'clock' | 'timers'>, signal: AbortSignal) {
     this.#reader = reader
     this.#filter = filter
     this.#runtime = runtime
@@ -63,6 +64,11 @@ export class FilteredReader {
 
   get lease(): ReadLease {
     return this.#reader.lease
+  }
+
+  /** Set when the filter has stopped at a record that it cannot decode. The reader cannot be used afterwards. */
+  get failure(): TidemarkError | undefined {
+    return this.#failure
   }
 
   /** The next offset to examine in each partition. */
@@ -85,6 +91,7 @@ export class FilteredReader {
       for (;;) {
         const max = isWaiting() ? STEP_RECORDS : Math.max(1, Math.min(STEP_RECORDS, scanLimit - scan.scannedCount))
         const outcome = await this.#step(scan, max, isWaiting() ? this.#msUntil(deadlineMs) : 0, isFull)
+        if (this.#failure !== undefined) throw this.#failure
         if (outcome === 'stopped' || this.#signal.aborted) return { records, hasMore: true }
         if (outcome === 'empty') return { records, hasMore: false }
         if (isWaiting()) continue
@@ -102,7 +109,7 @@ export class FilteredReader {
     const { clock } = this.#runtime
     let deadlineMs = clock.monotonic() + maxWaitMs
     const scan = newScan()
-    while ((await this.#step(scan, max, this.#msUntil(deadlineMs), () => false)) !== 'empty') {
+    while ((await this.#step(scan, max, this.#msUntil(deadlineMs), () => false)) === 'complete') {
       deadlineMs = Math.min(deadlineMs, clock.monotonic() + PROGRESS_MS)
       if (scan.matches.length > 0 || this.#msUntil(deadlineMs) === 0 || this.#signal.aborted) break
     }
@@ -115,7 +122,12 @@ export class FilteredReader {
     for (const record of records) {
       if (isFull()) return 'stopped'
       const bytes = memoryOf(record)
-      if (this.#filter.matches(record)) {
+      const verdict = this.#filter.test(record) ?? (await this.#filter.decide(record, records))
+      if (typeof verdict !== 'boolean') {
+        this.#failure = inPartition(`partition ${record.partition}`, verdict)
+        return 'stopped'
+      }
+      if (verdict) {
         scan.matches.push(record)
         scan.matchedBytes += bytes
       }

@@ -6,7 +6,6 @@ import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { Filter } from '../../protocol/filter.ts'
 import { backoffMs, sleep, waitAtMost } from '../../protocol/retry.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import { accessOfOwner } from '../access/owner-access.ts'
@@ -14,6 +13,7 @@ import type { RequestContext } from '../access/request-context.ts'
 import { ReadLease } from '../limits/read-memory.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { WINDOW_BYTES } from '../records/decode-records.ts'
+import { DecodingFilter } from '../records/decoding-filter.ts'
 import { nodeContext } from '../records/node-context.ts'
 import { requireLeaderPartition } from '../records/read-batches.ts'
 import { TopicWriter } from '../records/topic-writer.ts'
@@ -49,7 +49,7 @@ export class Copier {
   readonly finished: Promise<void>
   readonly #broker: RouteServices
   readonly #onCommitted: (counts: RouteCounts) => void
-  readonly #filter: Filter
+  readonly #filter: DecodingFilter
   readonly #stopped = new AbortController()
   /** The context of the route's owner, in which the copies are written. */
   readonly #context: RequestContext
@@ -70,8 +70,9 @@ export class Copier {
     this.#broker = broker
     this.#onCommitted = onCommitted
     const owner = { kind: 'route', group: route.name, topic: route.source } as const
-    this.#filter = new Filter(route.filter, broker.counters.undecodable.counterOf(owner, broker.runtime.clock))
+    const onUndecodable = broker.counters.undecodable.counterOf(owner, broker.runtime.clock)
     this.#context = nodeContext(broker, PURPOSE, { access: accessOfOwner(broker.guard, route), signal: this.#stopped.signal })
+    this.#filter = new DecodingFilter(broker, route.filter, { access: this.#context.access, onUndecodable })
     this.finished = this.#run()
   }
 

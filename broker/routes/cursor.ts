@@ -3,13 +3,13 @@ import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { codecOf, readAttributes } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Filter } from '../../protocol/filter.ts'
 import { totalBytes } from '../../protocol/buffers.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 import { READ_STEP_BYTES } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
+import { type DecodingFilter, inPartition } from '../records/decoding-filter.ts'
 import { notAvailable } from '../records/read-batches.ts'
 import { readRecords } from '../records/read-records.ts'
 import type { NewRecord, TopicWriter } from '../records/topic-writer.ts'
@@ -22,7 +22,7 @@ import type { ReserveRoom } from './target-room.ts'
 /** The copies for one transaction, and the means to collect them. */
 export interface Round {
   readonly route: StoredRoute
-  readonly filter: Filter
+  readonly filter: DecodingFilter
   /** Set if the route deletes the keys that no longer match. */
   readonly copiedKeys: CopiedKeys | undefined
   /** Whether every node can parse a position that has `settledBelow`. */
@@ -71,7 +71,7 @@ export class Cursor {
 
   /**
    * Reads the next batches, adds their copies to the round, and advances `position`. Returns false if there was no memory for a record.
-   * Rejects at a record that the target refuses, which is then the next record to read.
+   * Rejects at a record that the target refuses or the filter cannot decode yet, which is then the next record to read.
    */
   async read(round: Round): Promise<boolean> {
     const { lease, copies } = round
@@ -95,24 +95,28 @@ export class Cursor {
       settledBelow: round.mayStoreSettled && isCompacted(this.partition.config) ? Math.max(settledBelow, upTo) : 0,
     })
     if (refused === undefined) return nextOffset > from
-    const message = `the target refuses the record at offset ${refused.offset} of ${this.partition.name}: ${refused.error.message}`
-    throw new TidemarkError(refused.error.code, message)
+    throw refused.error
   }
 
-  /** Applies the filter, and stops at the first copy that the target would refuse. */
+  /** Applies the filter, and stops at the first record that it cannot decode yet or whose copy the target would refuse. */
   async #select(round: Round, records: readonly RecordView[]): Promise<Selection> {
     const { filter, copiedKeys, writer } = round
+    const { name } = this.partition
     const accepted: NewRecord[] = []
     let [copied, filtered] = [0, 0]
     for (const record of records) {
       const { key, offset } = record
-      const isMatch = filter.matches(record)
+      const isMatch = filter.test(record) ?? (await filter.decide(record, records))
+      if (typeof isMatch !== 'boolean') return { accepted, copied, filtered, refused: { offset, error: inPartition(name, isMatch) } }
       if (isMatch || (key !== null && copiedKeys?.has(key) === true)) {
         // A tombstone for a record that does not match must not reveal its headers.
         const copy = this.#copyOf(round, isMatch ? record : { ...record, value: null, headers: [] })
         const unpacked = writer.refusalOf(copy)
         const error = (unpacked && (await refusalIfPacked(writer, copy, unpacked))) ?? round.reserveRoom?.(copy)
-        if (error !== undefined) return { accepted, copied, filtered, refused: { offset, error } }
+        if (error !== undefined) {
+          const message = `the target refuses the record at offset ${offset} of ${name}: ${error.message}`
+          return { accepted, copied, filtered, refused: { offset, error: new TidemarkError(error.code, message) } }
+        }
         if (key !== null && copy.value !== null) copiedKeys?.add(key)
         accepted.push(copy)
       }

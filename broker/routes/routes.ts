@@ -2,10 +2,10 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { NOT_JSON } from '../../protocol/filter.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { KEYS_MAX } from './copied-keys.ts'
+import { UNDECODABLE } from '../limits/undecodable-values.ts'
 import { Copier } from './copier.ts'
 import { blockedReason } from './permissions.ts'
 import { NO_COUNTS, type RouteCounts } from './position.ts'
@@ -73,7 +73,7 @@ export class Routes {
     const undecodable = counters.undecodable
       .recent(runtime.clock.monotonic())
       .filter(({ kind, group }) => kind === 'route' && group === name)
-    const skipped = undecodable.map(({ topic }) => `records of ${topic} were skipped in the last hour because their values ${NOT_JSON}`)
+    const skipped = undecodable.map(({ topic }) => `records of ${topic} were skipped in the last hour because their values ${UNDECODABLE}`)
     return [...this.#untrackedKeys(name), ...skipped]
   }
 

@@ -3,6 +3,7 @@ import type { DescribeBacklogDeps } from '../backlogs/operations/describe-backlo
 import type { RemoteGroups } from '../groups/operations/groups.ts'
 import type { StageOffsetsDeps } from '../groups/operations/stage-offsets.ts'
 import type { PartitionServices } from '../partitions/services.ts'
+import type { DecodingFilterDeps } from '../records/decoding-filter.ts'
 import type { Router } from '../records/router.ts'
 import type { TopicWriterDeps } from '../records/topic-writer.ts'
 import type { LibraryTransactionsDeps } from '../transactions/operations/library-transactions.ts'
@@ -57,6 +58,7 @@ export interface RemoteRoutes {
 }
 
 export type RouteServices = { readonly router: Router<RemoteRoutes & RemoteGroups> } & Pick<PartitionServices, 'readMemory'> &
+  DecodingFilterDeps &
   StageOffsetsDeps &
   TopicWriterDeps &
   LibraryTransactionsDeps &

@@ -21,6 +21,7 @@ const ENDPOINTS: readonly (readonly [route: string, handle: Handler, operation?:
   ['GET /schemas/ids/{id}/subjects', queries.listUsingSubjects],
   ['GET /schemas/ids/{id}/versions', queries.listUses],
   ['GET /schemas/guids/{guid}', queries.getSchema],
+  ['GET /schemas/guids/{guid}/subjects', queries.listUsingSubjects],
   ['GET /schemas/types', () => SCHEMA_TYPES],
   ['GET /schemas', queries.listSchemas],
   ['GET /contexts', () => ['.']],

@@ -1,7 +1,31 @@
 /** The entry point of a schema thread. See `threads.ts`. */
 import workerpool from 'workerpool'
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { PreparedSchema, SchemaFormat, SchemaSource } from '../../schemas/format.ts'
 import { checkLimits, loadFormat } from '../../schemas/formats.ts'
+import { BoundedCache } from './bounded-cache.ts'
+
+/** The total size of the schemas whose decoders are kept. A decoder is many times as large as its schema. */
+const DECODERS_SIZE_MAX = 4 * 1024 * 1024
+const DECODER_SIZE_MIN = 2048
+
+const JSON_LENGTH_MAX = 32 * 1024 * 1024
+
+/** The results of a task exceed this length only if there is just one. */
+const RESULTS_LENGTH_MAX = 512 * 1024
+
+const decoders = new BoundedCache<string, (payload: Buffer) => string>(DECODERS_SIZE_MAX)
+
+export interface PayloadBatch {
+  /** For each payload, the digest of its schema and its length in `bytes`. */
+  readonly digests: readonly string[]
+  readonly lengths: readonly number[]
+  readonly bytes: Uint8Array
+  /** Shared memory with the index of the current payload, which identifies the one that has exceeded a limit of the thread. */
+  readonly progress: Int32Array
+}
+
+export type PayloadResult = string | { readonly code: ErrorCode; readonly message: string }
 
 /** Loads the libraries of a format, and only then starts the task's time limit. */
 async function begin(source: SchemaSource): Promise<SchemaFormat> {
@@ -24,10 +48,45 @@ async function serialized(source: SchemaSource): Promise<string> {
   return (await begin(source)).serialized?.(source) ?? source.text
 }
 
+async function compile(digest: string, source: SchemaSource, size: number): Promise<void> {
+  if (decoders.get(digest) === undefined) decoders.set(digest, (await begin(source)).jsonDecoder(source), Math.max(size, DECODER_SIZE_MIN))
+}
+
+/** Decodes the leading payloads. Returns no results if the first one needs `compile`. */
+function decode({ digests, lengths, bytes, progress }: PayloadBatch): PayloadResult[] {
+  workerpool.workerEmit('started')
+  const results: PayloadResult[] = []
+  let [position, resultsLength] = [bytes.byteOffset, 0]
+  for (const [at, digest] of digests.entries()) {
+    const decoder = decoders.get(digest)
+    if (decoder === undefined || resultsLength > RESULTS_LENGTH_MAX) break
+    progress[0] = at
+    const payload = Buffer.from(bytes.buffer, position, lengths[at])
+    const result = decodeOne(decoder, payload)
+    position += payload.length
+    resultsLength += (typeof result === 'string' ? result : result.message).length
+    if (at === 0 || resultsLength <= RESULTS_LENGTH_MAX) results.push(result)
+  }
+  return results
+}
+
+function decodeOne(decoder: (payload: Buffer) => string, payload: Buffer): PayloadResult {
+  try {
+    const json = decoder(payload)
+    if (json.length <= JSON_LENGTH_MAX) return json
+    return { code: 'LIMIT_EXCEEDED', message: `the decoded JSON exceeds the limit of ${JSON_LENGTH_MAX} characters` }
+  } catch (error) {
+    const { code, message } = TidemarkError.from(error)
+    return code === 'LIMIT_EXCEEDED' ? { code, message } : { code: 'SERIALIZATION_FAILED', message }
+  }
+}
+
 export interface ThreadTasks {
+  readonly compile: typeof compile
+  readonly decode: typeof decode
   readonly prepare: typeof prepare
   readonly incompatibilities: typeof incompatibilities
   readonly serialized: typeof serialized
 }
 
-workerpool.worker({ prepare, incompatibilities, serialized } satisfies ThreadTasks)
+workerpool.worker({ compile, decode, prepare, incompatibilities, serialized } satisfies ThreadTasks)

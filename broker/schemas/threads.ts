@@ -6,7 +6,7 @@ import type { Timer, Timers } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { PreparedSchema, SchemaSource } from '../../schemas/format.ts'
 import type { SchemaParser } from './registry-call.ts'
-import type { ThreadTasks } from './thread-main.ts'
+import type { PayloadBatch, PayloadResult, ThreadTasks } from './thread-main.ts'
 
 export interface ThreadLimits {
   /** The time limit of one task. It excludes the wait for other tasks, the start of the thread and the loading of libraries. */
@@ -22,9 +22,12 @@ const WAITING_TASKS_MAX = 10_000
 
 export class SchemaThreads implements SchemaParser {
   readonly #parsing: SchemaThread
+  /** A second thread, so that a slow registration does not delay readers. */
+  readonly #decoding: SchemaThread
 
   constructor(timers: Timers, limits: ThreadLimits = THREAD_LIMITS) {
     this.#parsing = new SchemaThread(timers, limits)
+    this.#decoding = new SchemaThread(timers, limits)
   }
 
   prepare(source: SchemaSource): Promise<PreparedSchema> {
@@ -39,7 +42,16 @@ export class SchemaThreads implements SchemaParser {
     return this.#parsing.run('serialized', source)
   }
 
+  compile(digest: string, source: SchemaSource, size: number): Promise<void> {
+    return this.#decoding.run('compile', digest, source, size)
+  }
+
+  decode(batch: PayloadBatch): Promise<PayloadResult[]> {
+    return this.#decoding.run('decode', batch)
+  }
+
   close(reason: TidemarkError): void {
+    this.#decoding.close(reason)
     this.#parsing.close(reason)
   }
 }

@@ -17,18 +17,19 @@ import type { JobsDeps } from '../queues/operations/jobs.ts'
 import { type ReceivedJob, receiveJobs, settleJobs, type Worker } from '../queues/operations/jobs.ts'
 import type { Settlement, SettlementOutcome } from '../queues/round.ts'
 import { webhookWorkerId } from '../queues/webhook-queues.ts'
+import { DecodingFilter, type DecodingFilterDeps, inPartition } from '../records/decoding-filter.ts'
 import { nodeContext } from '../records/node-context.ts'
 import { retryAfterMs, retryDelayMs } from './backoff.ts'
+import { BLOCKED_BACKOFF_MS, BlockedPartitions } from './blocked-partitions.ts'
 import { CircuitBreaker, type RequestKind } from './circuit-breaker.ts'
 import type { Endpoint, PostResult } from './endpoint.ts'
-import { Filter } from '../../protocol/filter.ts'
 import type { WebhookAttempt, WebhookHistory } from './history.ts'
 import { LeaseKeeper, leaseDurationMs } from './lease-keeper.ts'
 import { messageOf } from './message.ts'
 import { ownerProblem } from './permissions.ts'
 import { Settler } from './settler.ts'
 
-export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'counters' | 'guard'> & JobsDeps
+export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'counters' | 'guard'> & JobsDeps & DecodingFilterDeps
 
 /** Duration of one long poll for records. */
 const LONG_POLL_MS = 30_000
@@ -101,7 +102,8 @@ export class Delivery {
   readonly partitions: readonly number[]
   readonly #broker: DeliveryDeps
   readonly #endpoint: Endpoint
-  readonly #filter: Filter
+  readonly #filter: DecodingFilter
+  readonly #blocked: BlockedPartitions
   readonly #worker: Worker
   /** The permissions of the webhook's owner, with which the records are read. */
   readonly #access: Access
@@ -143,9 +145,11 @@ export class Delivery {
     this.#history = history
     this.#leaseError = new LastingError(broker.runtime.clock, broker.router.failoverMs)
     this.#memory = new ReadLease(broker.readMemory)
-    this.#filter = new Filter(filter, broker.counters.undecodable.counterOf({ kind: 'webhook', group: name, topic }, broker.runtime.clock))
     this.#worker = { topic, group: name, worker: webhookWorkerId(broker.config.nodeId, broker.runtime.random) }
     this.#access = accessOfOwner(broker.guard, webhook)
+    const onUndecodable = broker.counters.undecodable.counterOf({ kind: 'webhook', group: name, topic }, broker.runtime.clock)
+    this.#filter = new DecodingFilter(broker, filter, { access: this.#access, onUndecodable })
+    this.#blocked = new BlockedPartitions(broker.runtime.clock, broker.router.failoverMs)
     this.#ownerDeleted = ownerDeletedError(broker, webhook)
     if (this.#ownerDeleted !== undefined)
       broker.runtime.log.warn('push.blocked', { subscription: name, reason: this.#ownerDeleted.message })
@@ -169,15 +173,15 @@ export class Delivery {
       passedOver: this.#history.filteredOut,
       givenUp: this.#history.deadLettered,
       underWay: this.#inFlight,
-      trouble: this.#leaseError.last?.message ?? '',
+      trouble: (this.#leaseError.last ?? this.#blocked.error?.last)?.message ?? '',
       heldUntilMs: backoffMs > 0 ? clock.now() + backoffMs : 0,
       attempts: this.#history.attempts,
     }
   }
 
-  /** The error that keeps this node from leasing records, unless it may be part of a failover. */
+  /** The error that keeps this node from leasing or filtering records, unless it may be part of a failover. */
   get error(): string | undefined {
-    return this.#leaseError.blocking?.message
+    return (this.#leaseError.blocking ?? this.#blocked.error?.blocking)?.message
   }
 
   /** Whether the node is waiting to probe a failing endpoint, or the endpoint has asked for a delay. */
@@ -240,7 +244,7 @@ export class Delivery {
 
   async #prefetch(capacity: number): Promise<void> {
     const jobs = await this.#lease(Math.max(capacity, this.#filterBatch), LONG_POLL_MS)
-    const matching = this.#applyFilter(jobs)
+    const matching = await this.#applyFilter(jobs)
     this.#filterBatch = matching.length > 0 || this.#filter.isEmpty ? 1 : Math.min(FILTER_BATCH_MAX, Math.max(capacity, jobs.length) * 4)
     this.#release(matching.slice(capacity))
     for (const job of matching.slice(0, capacity)) this.#waiting.push({ job, kind: 'regular' })
@@ -271,7 +275,7 @@ export class Delivery {
       if (jobs.length === 0) break
       count += jobs.length
       for (const { record } of jobs) bytes += sizeOf(record)
-      found.push(...this.#applyFilter(jobs))
+      found.push(...(await this.#applyFilter(jobs)))
     }
     return found
   }
@@ -279,15 +283,25 @@ export class Delivery {
   /** Leases up to `max` records, waiting up to `waitMs` for the first. Never rejects: after an error it backs off and returns no jobs. */
   async #lease(max: number, waitMs: number): Promise<readonly ReceivedJob[]> {
     const { attemptsMax, name } = this.webhook
+    const partitions = this.partitions.filter((partition) => !this.#blocked.isBackingOff(partition))
+    const pollMs = this.#blocked.error === undefined ? waitMs : Math.min(waitMs, BLOCKED_BACKOFF_MS)
+    if (partitions.length === 0) {
+      await this.#sleep(pollMs)
+      return []
+    }
     // `fromEnd` is false, because the start positions were already set when the webhook was created. Partitions that were added later must
     // be read from their first record.
-    const request = { max, leaseMs: this.#leaseMs, attemptsMax, isOrdered: true, fromEnd: false, partitions: this.partitions }
+    const request = { max, leaseMs: this.#leaseMs, attemptsMax, isOrdered: true, fromEnd: false, partitions }
     try {
       if (this.#ownerDeleted !== undefined) throw this.#ownerDeleted
       const context = nodeContext(this.#broker, PURPOSE, { access: this.#access, signal: this.#closed.signal })
       // Do not long-poll after an error, which would otherwise be reported until the poll ends.
-      const jobs = await receiveJobs(context, this.#broker, this.#worker, request, this.#leaseError.last === undefined ? waitMs : 0)
+      const jobs = await receiveJobs(context, this.#broker, this.#worker, request, this.#leaseError.last === undefined ? pollMs : 0)
       this.#leaseError.clear()
+      // The record that blocked a partition without jobs was deleted or skipped.
+      if (this.#blocked.error !== undefined && jobs.length < max)
+        for (const partition of new Set(partitions).difference(new Set(jobs.map((job) => job.partition))))
+          this.#blocked.pass(partition, Number.POSITIVE_INFINITY)
       this.#leasedCount += jobs.length
       this.#memory.resize(this.#memory.bytes + memoryOfJobs(jobs))
       this.#leases.keep(jobs)
@@ -302,9 +316,27 @@ export class Delivery {
     }
   }
 
-  /** Acknowledges the records that do not match the filter, and returns the others. */
-  #applyFilter(jobs: readonly ReceivedJob[]): readonly ReceivedJob[] {
-    const { matching = [], skipped = [] } = Object.groupBy(jobs, ({ record }) => (this.#filter.matches(record) ? 'matching' : 'skipped'))
+  /**
+   * Returns the records that match the filter, and acknowledges those that do not. A record that cannot be decoded yet is released, together
+   * with the later ones of its partition.
+   */
+  async #applyFilter(jobs: readonly ReceivedJob[]): Promise<readonly ReceivedJob[]> {
+    const matching: ReceivedJob[] = []
+    const skipped: ReceivedJob[] = []
+    for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) {
+      const records = own.map(({ record }) => record)
+      for (const [at, job] of own.entries()) {
+        const verdict = this.#filter.test(job.record) ?? (await this.#filter.decide(job.record, records))
+        if (typeof verdict !== 'boolean') {
+          this.#blocked.block(partition, job.record.offset, inPartition(`${this.webhook.topic}-${partition}`, verdict))
+          this.#release(own.slice(at))
+          break
+        }
+        this.#blocked.pass(partition, job.record.offset)
+        if (verdict) matching.push(job)
+        else skipped.push(job)
+      }
+    }
     this.#history.filteredOut += skipped.length
     this.#settle(skipped, { kind: 'done' })
     return matching

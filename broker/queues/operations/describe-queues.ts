@@ -3,11 +3,12 @@
  */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/filter.ts'
+import { NODE_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
+import { DecodingFilter, type DecodingFilterDeps } from '../../records/decoding-filter.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { countRecords, lookUpPositions } from '../../records/log-positions.ts'
 import type { QueueSummary, TrackedJob } from '../coordinator.ts'
@@ -20,6 +21,7 @@ import { RecordReader } from '../record-reader.ts'
 import { type PartitionSummary, unstartedPartitions } from '../unstarted.ts'
 
 export type DescribeQueuesDeps = { readonly queues: Queues } & Pick<AccessServices, 'quotas' | 'readMemory' | 'runtime' | 'time' | 'view'> &
+  DecodingFilterDeps &
   ListQueuesDeps &
   LogPositionsDeps
 
@@ -165,7 +167,8 @@ export async function peekJobs(
   const reader = new RecordReader(partition, broker.readMemory)
   const from = Math.max(nextOffset ?? 0, partition.records.logStartOffset)
   const unscanned: ReadAhead = async (count, mayWait) => {
-    const filter = new Filter(hasPolicies(broker) ? (await callShared(broker, { ...queueId, topic }, {})).filter : [])
+    const conditions = hasPolicies(broker) ? (await callShared(broker, { ...queueId, topic }, {})).filter : []
+    const filter = new DecodingFilter(broker, conditions, { access: NODE_ACCESS })
     if (filter.isEmpty) return (await reader.ahead(from, count, mayWait)).records
     const scan = {
       filter,
@@ -175,7 +178,8 @@ export async function peekJobs(
       mayContinue: () => true,
       timers: broker.runtime.timers,
     }
-    const { matches } = await scanFiltered(reader, scan)
+    const { matches, blocked } = await scanFiltered(reader, scan)
+    if (blocked !== undefined && jobs.length + matches.length === 0) throw blocked
     return [...(await reader.at(matches, PEEKED_BYTES, mayWait)).records.values()].sort((a, b) => a.offset - b.offset)
   }
   const all = await readJobs(reader, jobs, unscanned, max).finally(() => reader.close())

@@ -1,8 +1,9 @@
 /** Scans a partition for the records that match the filter of a queue. */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
-import type { Filter } from '../../../protocol/filter.ts'
+import type { TidemarkError } from '../../../protocol/errors.ts'
 import { memoryOf } from '../../../protocol/record-scanner.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
+import type { DecodingFilter } from '../../records/decoding-filter.ts'
 import type { RecordReader } from '../record-reader.ts'
 
 /** The number of records that are matched without yielding to the event loop. */
@@ -13,7 +14,7 @@ const SCAN_RECORDS_MAX = 20_000
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
 
 export interface FilteredScan<Match> {
-  readonly filter: Filter
+  readonly filter: DecodingFilter
   readonly from: number
   /** The scan ends at this number of matches. */
   readonly count: number
@@ -29,6 +30,8 @@ export interface FilteredRange<Match> {
   readonly matches: readonly Match[]
   /** See `ScannedRange.filtered`. */
   readonly filtered: readonly number[]
+  /** Set if the filter cannot decode the record at `upTo` yet. */
+  readonly blocked?: TidemarkError
 }
 
 export async function scanFiltered<Match>(reader: RecordReader, scan: FilteredScan<Match>): Promise<FilteredRange<Match>> {
@@ -42,7 +45,9 @@ export async function scanFiltered<Match>(reader: RecordReader, scan: FilteredSc
       const { offset } = record
       if (matches.length >= count) return { upTo: offset, matches, filtered }
       bytes += memoryOf(record)
-      if (filter.matches(record)) matches.push(convert(record))
+      const verdict = filter.test(record) ?? (await filter.decide(record, range.records))
+      if (typeof verdict !== 'boolean') return { upTo: offset, matches, filtered, blocked: verdict }
+      if (verdict) matches.push(convert(record))
       else if (filtered.at(-1) === offset) filtered[filtered.length - 1] = offset + 1
       else filtered.push(offset, offset + 1)
     }

@@ -1,8 +1,8 @@
 /** The partition leader's part of filters, `ordering: 'latest'` and limits: determines what applies to each round. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { Filter } from '../../../protocol/filter.ts'
 import type { Ordering } from '../../../protocol/queue-policy.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
+import type { DecodingFilter } from '../../records/decoding-filter.ts'
 import { changesQueue, type JobRequest } from '../job-request.ts'
 import type { PendingCall } from '../pending-call.ts'
 import type { QueueStatus, RoundPolicy, RoundResponse } from '../round.ts'
@@ -52,7 +52,7 @@ export class LeaderPolicies {
   /** True if the last round with `limits.perKey` leased fewer jobs than it could have. The scan must then look for other keys. */
   isShortOfJobs = false
   readonly #shared: SharedQueue
-  readonly #onUndecodable: (() => void) | undefined
+  readonly #createFilter: (conditions: readonly string[]) => DecodingFilter
   readonly #clock: Clock
   readonly #perKey = new StrictestLimit(Math.min)
   readonly #startIntervalMs = new StrictestLimit(Math.max)
@@ -60,19 +60,19 @@ export class LeaderPolicies {
   /** The end (monotonic) of the pause that was read together with the filter. */
   #pauseEndMs: number | undefined
   /** The queue's filter, which may be empty. Undefined until it has been looked up. */
-  #filter: Filter | undefined
+  #filter: DecodingFilter | undefined
   /** With `ordering: 'latest'`, the offset that the scan must reach before jobs are leased. */
   #scanTarget: number | undefined
 
-  constructor(shared: SharedQueue, clock: Clock, onUndecodable?: () => void) {
-    this.#onUndecodable = onUndecodable
+  constructor(shared: SharedQueue, clock: Clock, createFilter: (conditions: readonly string[]) => DecodingFilter) {
+    this.#createFilter = createFilter
     this.#shared = shared
     this.#clock = clock
     this.slot = new RateSlot(clock)
   }
 
   /** The queue's filter, or undefined if it has none. */
-  get filter(): Filter | undefined {
+  get filter(): DecodingFilter | undefined {
     return this.#filter?.isEmpty === false ? this.#filter : undefined
   }
 
@@ -132,7 +132,7 @@ export class LeaderPolicies {
       const mayPropose = proposed !== undefined && this.filter === undefined && (await this.#shared.isNew())
       const { filter, pausedMs } = await this.#shared.call({ initialFilter: mayPropose ? proposed : undefined })
       this.#pauseEndMs = pausedMs === undefined ? undefined : this.#clock.monotonic() + pausedMs
-      this.#filter = new Filter(filter, this.#onUndecodable)
+      this.#filter = this.#createFilter(filter)
     }
     for (const call of calls) if (conflicts(call)) call.complete(this.#conflictError(call.request.policy?.filter ?? []))
     return calls.filter(({ isDone }) => !isDone)

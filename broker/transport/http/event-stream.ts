@@ -14,7 +14,7 @@ import type { TopicReader } from '../../records/topic-reader.ts'
 import { interruptionOf } from './long-request.ts'
 import { formatCursor } from './read-position.ts'
 import { RecordOutput } from './record-output.ts'
-import { surround, type Text } from './record-text.ts'
+import { type PendingText, surround } from './record-text.ts'
 import { errorBody } from './status.ts'
 
 /** The maximum number of records that one read takes from the topic. */
@@ -22,6 +22,9 @@ const EVENTS_MAX = 1000
 
 /** An idle stream sends a comment this often, because proxies close silent connections. */
 const KEEP_ALIVE_MS = 15_000
+
+/** Formats the records of one batch, in order. */
+export type Formatter = (record: ReadRecord) => PendingText
 
 export function wantsEvents({ method, headers }: http.IncomingMessage): boolean {
   return method === 'GET' && /\btext\/event-stream\b/.test(headers.accept ?? '')
@@ -31,7 +34,7 @@ export function wantsEvents({ method, headers }: http.IncomingMessage): boolean 
 export async function streamEvents(
   response: http.ServerResponse,
   reader: TopicReader | FilteredReader,
-  textOf: (record: ReadRecord) => Text,
+  formatterOf: (records: readonly ReadRecord[]) => Formatter,
   signal: AbortSignal,
   undecodableCount: () => number,
 ): Promise<void> {
@@ -43,7 +46,7 @@ export async function streamEvents(
   const sendNext = async (): Promise<void> => {
     const cursor = new Map(reader.positions)
     const records = await reader.next(EVENTS_MAX, KEEP_ALIVE_MS).catch(waitOutRetriable)
-    await output.write(records.length === 0 ? [': alive\n\n'] : eventsOf(records, cursor, textOf))
+    await output.write(records.length === 0 ? [': alive\n\n'] : eventsOf(records, cursor, formatterOf(records)))
     const id = reader instanceof FilteredReader ? formatCursor(reader.positions) : undefined
     if (id !== undefined && id !== formatCursor(cursor)) await output.write([`id: ${id}\n\n`])
     if (undecodableCount() > reportedCount) {
@@ -51,6 +54,7 @@ export async function streamEvents(
       await output.write([`: undecodable ${reportedCount}\n\n`])
     }
     await output.flush()
+    if (reader instanceof FilteredReader && reader.failure !== undefined) throw reader.failure
   }
   let failure: TidemarkError | undefined
   try {
@@ -62,7 +66,7 @@ export async function streamEvents(
   response.end(error === undefined || error.code === 'SHUTTING_DOWN' ? undefined : errorEvent(error))
 }
 
-function* eventsOf(records: readonly ReadRecord[], cursor: Map<number, number>, textOf: (record: ReadRecord) => Text): Generator<Text> {
+function* eventsOf(records: readonly ReadRecord[], cursor: Map<number, number>, textOf: Formatter): Generator<PendingText> {
   for (const record of records) {
     cursor.set(record.partition, record.offset + 1)
     yield surround(`id: ${formatCursor(cursor)}\ndata: `, textOf(record), '\n\n')

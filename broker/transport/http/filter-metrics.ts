@@ -5,7 +5,7 @@ import { type Family, familyLines } from './metric-lines.ts'
 
 const UNDECODABLE: Family<UndecodableCount> = {
   name: 'tidemark_filter_undecodable_total',
-  help: 'Records that a filter skipped because their values are not JSON',
+  help: 'Records that a filter skipped because it cannot decode their values',
   type: 'counter',
   read: ({ count }) => count,
 }

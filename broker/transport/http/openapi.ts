@@ -40,6 +40,9 @@ const CONTENT = {
   headersBase64: headers,
 }
 
+const DECODE = described({ type: 'boolean' }, 'Returns keys and values that are framed with a schema id as JSON.')
+const SCHEMA_NOTES = { keySchema: ref('SchemaNote'), valueSchema: ref('SchemaNote') }
+
 const PLACEMENT = {
   partition: described(nonNegativeInteger, 'Default: chosen from the key, or any partition if there is no key.'),
   timestamp: described({ type: ['integer', 'string'] }, 'Milliseconds since 1970, or a date. Default: now.'),
@@ -98,12 +101,22 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
   ),
   NewJob: object(NEW_JOB, []),
   TransactionRecord: object({ topic: text, ...CONTENT, ...PLACEMENT }, ['topic']),
+  SchemaNote: object(
+    {
+      id: nonNegativeInteger,
+      guid: described(text, 'Replaces id if a header names the schema by its GUID.'),
+      type: described({ type: 'string', enum: ['AVRO', 'JSON', 'PROTOBUF'] }, 'Present if the key or value was decoded.'),
+      error: described(object({ code: text, message: text, retriable: { type: 'boolean' } }), 'Why it is returned as stored.'),
+    },
+    [],
+  ),
   StoredRecord: object(
     {
       partition: nonNegativeInteger,
       offset: nonNegativeInteger,
       timestamp: nonNegativeInteger,
       valueBytes: nonNegativeInteger,
+      ...SCHEMA_NOTES,
       ...CONTENT,
     },
     ['partition', 'offset', 'timestamp', 'headers'],
@@ -124,6 +137,7 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       leaseMs: nonNegativeInteger,
       id: described(text, 'Present if the job was submitted with add.'),
       after: described(list(text), 'The ids of its dependencies, if it has any.'),
+      ...SCHEMA_NOTES,
       ...CONTENT,
     },
     ['receipt', 'partition', 'offset', 'timestamp', 'attempt', 'leaseMs', 'headers'],
@@ -225,6 +239,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
         { type: 'boolean', default: false },
         'Also returns the records of open and aborted transactions. By default, a read ends at the first open transaction and skips aborted records.',
       ),
+      decode: DECODE,
       preview: described(
         nonNegativeInteger,
         'Returns only this many bytes of each value, as text; valueBytes is the full size. By default values are complete, and JSON objects and arrays are embedded.',
@@ -240,7 +255,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
           hasMore: described({ type: 'boolean' }, 'Present with a filter. False if the read has reached the end of every partition.'),
           undecodable: described(
             { type: 'integer' },
-            'The number of records that the filter skipped because their values are not JSON, if any.',
+            'The number of records that the filter skipped because it cannot decode their values, if any.',
           ),
         },
         ['records', 'next'],
@@ -273,6 +288,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
           }),
           start: { type: 'string', enum: ['earliest', 'latest'] },
           results: described({ type: 'boolean' }, 'The worker reports results, so the queue also stores the outcomes of failed jobs.'),
+          decode: DECODE,
         },
         ['group'],
       ),

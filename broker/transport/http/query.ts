@@ -49,3 +49,9 @@ export function numberOf(text: string | undefined, name: string, min: number, ma
   if (number >= min && number <= max) return number
   throw invalidRequest(`${name} is ${JSON.stringify(text.slice(0, 80))}, expected a number from ${min} to ${max}`)
 }
+
+/** Parses a boolean query parameter, which is false if it is absent. */
+export function flagOf(text: string | undefined, name: string): boolean {
+  if (text === undefined || text === 'true' || text === 'false') return text === 'true'
+  throw invalidRequest(`${name} is ${JSON.stringify(text.slice(0, 80))}, expected true or false`)
+}

@@ -20,7 +20,7 @@ import { checkNotInQuery } from './query.ts'
 import { decodeReceipts, encodeReceipt } from './receipts.ts'
 import { contentOf } from './record-json.ts'
 import { replyRecords } from './record-output.ts'
-import { recordText, type Text } from './record-text.ts'
+import { type Content, type PendingText, recordText, type Text } from './record-text.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
 
 const BODY_BYTES_MAX = 1024 * 1024
@@ -30,10 +30,15 @@ const ACK_BODY_BYTES_MAX = BODY_BYTES_MAX + 6 * RESULT_BYTES_MAX
 
 const RETRY_DELAY_DEFAULT = '10s'
 
+const RECEIVE_FIELDS = ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start', 'filter', 'limits', 'results', 'decode']
+
+/** Shorter than for other reads, because the leases are running. */
+const SCHEMA_WAIT_MS = 5000
+
 export type SettlementKind = 'ack' | 'retry' | 'reject' | 'extend' | 'progress'
 
 export async function receive(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
-  const body = await bodyOf(exchange, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start', 'filter', 'limits', 'results'])
+  const body = await bodyOf(exchange, RECEIVE_FIELDS)
   const { group, start = 'earliest' } = body
   if (typeof group !== 'string')
     throw invalidRequest('group is required, as in {"group": "mailers"}: it identifies the workers that share the jobs')
@@ -41,8 +46,9 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
   if (ordering === undefined) throw invalidRequest(`ordering is ${JSON.stringify(body.ordering)}, expected none, key or latest`)
   const limits = parseLimits(isObject(body.limits) ? withoutNulls(body.limits) : body.limits, ordering, 'INVALID_REQUEST')
   if (start !== 'earliest' && start !== 'latest') throw invalidRequest(`start is ${JSON.stringify(start)}, expected earliest or latest`)
-  if (typeof (body.results ?? false) !== 'boolean')
-    throw invalidRequest(`results is ${JSON.stringify(body.results)}, expected true or false`)
+  for (const name of ['results', 'decode'])
+    if (typeof (body[name] ?? false) !== 'boolean') throw invalidRequest(`${name} is ${JSON.stringify(body[name])}, expected true or false`)
+  const decoder = body.decode === true ? await import('./decoded-records.ts') : undefined
   const leaseRequest: ReceiveRequest = {
     max: countOf(body, 'max') ?? 1,
     leaseMs: durationOf(body.lease ?? 0, 'lease'),
@@ -61,17 +67,25 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
     const warning = jobs.find((job) => job.warning !== undefined)?.warning
     const warningField = warning === undefined ? '' : `,"warning":${JSON.stringify(warning)}`
     const lease = reserveJobs(broker, worker, jobs)
-    const list = { before: '{"jobs":[', items: jobs, textOf: (job: ReceivedJob) => textOf(worker, job), after: `]${warningField}}\n` }
+    const { clock } = broker.runtime
+    const leasedAtMs = clock.monotonic()
+    const records = jobs.map(({ record }) => record)
+    const next = decoder?.decodeInOrder(broker, records, lease, { access: caller.access, waitMs: SCHEMA_WAIT_MS })
+    const format = (job: ReceivedJob): PendingText =>
+      next?.((content) => textOf(worker, job, content, Math.ceil(clock.monotonic() - leasedAtMs))) ?? textOf(worker, job, job.record, 0)
+    const list = { before: '{"jobs":[', items: jobs, textOf: format, after: `]${warningField}}\n` }
     await replyRecords(exchange, lease, list).finally(() => lease.resize(0))
   })
 }
 
-function textOf(worker: Worker, { partition, attempt, leaseMs, record }: ReceivedJob): Text {
+function textOf(worker: Worker, job: ReceivedJob, content: Content, decodingMs: number): Text {
+  const { partition, attempt, record } = job
+  const leaseMs = Math.max(0, job.leaseMs - decodingMs)
   const { offset, timestampMs: timestamp } = record
   const receipt = encodeReceipt({ ...worker, partition, offset, attempt })
   const { token, after } = validJobHeaders(record.headers, worker.topic) ?? {}
   const id = token && formatJobId({ topic: worker.topic, group: worker.group, partition, token, offset })
-  return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs, id, after: after?.length ? after : undefined }, record)
+  return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs, id, after: after?.length ? after : undefined }, content)
 }
 
 /** Returns the route handler that acknowledges, retries or rejects jobs, or extends their leases, depending on `kind`. */

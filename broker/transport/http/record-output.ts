@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import type http from 'node:http'
 import type { ReadLease } from '../../limits/read-memory.ts'
 import { type Exchange, reply, signalOf } from './exchange.ts'
-import { surround, type Text } from './record-text.ts'
+import { type PendingText, surround } from './record-text.ts'
 
 /** The number of buffered characters at which the text is written to the response. */
 const WRITE_LENGTH = 128 * 1024
@@ -28,8 +28,9 @@ export class RecordOutput {
    * Writes the texts to the response. The last part of the output may stay buffered: call `flush` to write it, or `takeRest` to get it as a
    * string. A failure partway through a record closes the connection.
    */
-  async write(texts: Iterable<Text>): Promise<void> {
-    for (const text of texts) {
+  async write(texts: Iterable<PendingText>): Promise<void> {
+    for (const pending of texts) {
+      const text = pending instanceof Promise ? await pending : pending
       if (typeof text === 'string') this.#pending += text
       else await this.#writePieces(text)
       if (this.#pending.length >= WRITE_LENGTH) await this.flush()
@@ -68,7 +69,7 @@ export interface RecordList<Item> {
   readonly before: string
   readonly after: string
   readonly items: readonly Item[]
-  readonly textOf: (item: Item) => Text
+  readonly textOf: (item: Item) => PendingText
 }
 
 /** Responds with status 200 and JSON that contains a list of records. Resolves when the records are no longer needed. */
@@ -93,7 +94,7 @@ export async function replyRecords<Item>(
   else reply(exchange, 200, contentType, output.takeRest())
 }
 
-function* textsOf<Item>({ before, after, items, textOf }: RecordList<Item>): Generator<Text> {
+function* textsOf<Item>({ before, after, items, textOf }: RecordList<Item>): Generator<PendingText> {
   yield before
   for (const [index, item] of items.entries()) yield surround(index === 0 ? '' : ',\n', textOf(item), '')
   yield after

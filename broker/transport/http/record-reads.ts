@@ -5,17 +5,19 @@ import { Filter } from '../../../protocol/filter.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
+import { DecodingFilter } from '../../records/decoding-filter.ts'
 import { FilteredReader, SCAN_RECORDS_MAX } from '../../records/filtered-reader.ts'
+import { READ_SCHEMA_WAIT_MS } from '../../records/framed-records.ts'
 import type { ReadRecord } from '../../records/record-merge.ts'
 import { TopicReader } from '../../records/topic-reader.ts'
-import { streamEvents, wantsEvents } from './event-stream.ts'
+import { type Formatter, streamEvents, wantsEvents } from './event-stream.ts'
 import { type Exchange, pathOf, reply } from './exchange.ts'
 import { durationOf } from './json.ts'
 import { interruptionOf, runLongRequest, throwIfRevoked } from './long-request.ts'
-import { numberOf, queryOf, valuesOf } from './query.ts'
+import { flagOf, numberOf, queryOf, valuesOf } from './query.ts'
 import { ALL_PARTITIONS, formatCursor, resolveStart } from './read-position.ts'
 import { replyRecords } from './record-output.ts'
-import { characterStart, quotedRecordText, recordText, type Text } from './record-text.ts'
+import { type Content, characterStart, quotedRecordText, recordText, type Text } from './record-text.ts'
 
 const LIMIT_DEFAULT = 100
 const LIMIT_MAX = 10_000
@@ -25,12 +27,13 @@ const PREVIEW_MAX = 1024 ** 3
 
 export async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
   const { request, response } = exchange
-  const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted', 'scan'], ['filter'])
+  const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted', 'scan', 'decode'], ['filter'])
   let undecodableCount = 0
-  const filter = Filter.from(valuesOf(request, 'filter'), () => undecodableCount++)
-  const { uncommitted = 'false' } = params
-  if (uncommitted !== 'true' && uncommitted !== 'false')
-    throw invalidRequest(`uncommitted is ${JSON.stringify(uncommitted.slice(0, 80))}, expected true or false`)
+  const decoding = { access: caller.access, waitMs: READ_SCHEMA_WAIT_MS }
+  const { conditions } = Filter.from(valuesOf(request, 'filter'))
+  const filter = new DecodingFilter(broker, conditions, { ...decoding, onUndecodable: () => undecodableCount++ })
+  const isUncommitted = flagOf(params.uncommitted, 'uncommitted')
+  const decoder = flagOf(params.decode, 'decode') ? await import('./decoded-records.ts') : undefined
   const isStream = wantsEvents(request)
   const isRawValue = /\bapplication\/octet-stream\b/.test(request.headers.accept ?? '')
   if (isRawValue && ![params.partition, params.from].every((param) => /^\d+$/.test(param ?? '')))
@@ -39,22 +42,29 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
     )
   if (isRawValue && !filter.isEmpty)
     throw invalidRequest('filter cannot be combined with application/octet-stream, which selects one record')
+  if (isRawValue && decoder !== undefined)
+    throw invalidRequest('decode cannot be combined with application/octet-stream, which returns the stored bytes')
   if (params.scan !== undefined && (filter.isEmpty || isStream)) throw invalidRequest('scan applies only to a paginated read with a filter')
   const scanLimit = numberOf(params.scan, 'scan', 1, SCAN_RECORDS_MAX) ?? SCAN_RECORDS_MAX
   const limit = numberOf(params.limit, 'limit', 1, LIMIT_MAX) ?? LIMIT_DEFAULT
   const preview = numberOf(params.preview, 'preview', 0, PREVIEW_MAX)
-  const textOf = (record: ReadRecord): Text => (preview === undefined ? recordLine(record) : previewLine(record, preview))
+  const textOf = (record: ReadRecord, content: Content = record): Text =>
+    preview === undefined ? recordLine(record, content) : previewLine(record, content, preview)
   const waitMs = Math.min(durationOf(params.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
   const from = params.from || (isStream ? 'latest' : 'earliest')
   const lastEventId = isStream ? request.headers['last-event-id']?.toString() : undefined
   await runLongRequest(broker, caller, [['read', 'topic', topic]], async (context) => {
     const { signal } = context
-    const position = { partition: params.partition, from, lastEventId, isUncommitted: uncommitted === 'true' }
+    const position = { partition: params.partition, from, lastEventId, isUncommitted }
     const start = await resolveStart(context, broker, topic, position)
     const reader = new TopicReader(context, broker, start, isStream || !filter.isEmpty)
     const filtered = filter.isEmpty ? undefined : new FilteredReader(reader, filter, broker.runtime, signal)
+    const formatterOf = (records: readonly ReadRecord[]): Formatter => {
+      const next = decoder?.decodeInOrder(broker, records, reader.lease, decoding)
+      return next === undefined ? textOf : (record) => next((content) => textOf(record, content))
+    }
     try {
-      if (isStream) await streamEvents(response, filtered ?? reader, textOf, signal, () => undecodableCount)
+      if (isStream) await streamEvents(response, filtered ?? reader, formatterOf, signal, () => undecodableCount)
       else if (isRawValue) await replyValue(exchange, reader, Number(from), signal)
       else {
         const page = await filtered?.page({ limit, scanLimit, waitMs })
@@ -66,7 +76,7 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
         query.append('from', '')
         const next = `${pathOf(request)}?${query.toString()}${formatCursor((filtered ?? reader).positions)}`
         const after = `],${JSON.stringify({ next, hasMore: page?.hasMore, undecodable: undecodableCount || undefined }).slice(1)}\n`
-        await replyRecords(exchange, reader.lease, { before: '{"records":[', items, textOf, after })
+        await replyRecords(exchange, reader.lease, { before: '{"records":[', items, textOf: formatterOf(items), after })
       }
     } finally {
       reader.close()
@@ -74,17 +84,21 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
   })
 }
 
-function recordLine({ partition, offset, timestampMs: timestamp, ...record }: ReadRecord): Text {
-  return recordText({ partition, offset, timestamp }, record)
+function recordLine({ partition, offset, timestampMs: timestamp }: ReadRecord, content: Content): Text {
+  return recordText({ partition, offset, timestamp }, content)
 }
 
 /**
  * Formats a record for the `preview` parameter. The value is cut to `bytesMax` bytes and sent as a string, even if it is JSON. `valueBytes`
  * gives its full size.
  */
-function previewLine({ partition, offset, timestampMs: timestamp, key, value, headers }: ReadRecord, bytesMax: number): Text {
+function previewLine({ partition, offset, timestampMs: timestamp }: ReadRecord, content: Content, bytesMax: number): Text {
+  const { key, value, headers, keySchema, valueSchema } = content
   const beginning = value && value.subarray(0, characterStart(value, Math.min(bytesMax, value.length)))
-  return quotedRecordText({ partition, offset, timestamp, valueBytes: value?.length ?? 0 }, { key, value: beginning, headers })
+  return quotedRecordText(
+    { partition, offset, timestamp, valueBytes: value?.length ?? 0, keySchema, valueSchema },
+    { key, value: beginning, headers },
+  )
 }
 
 /**

@@ -18,19 +18,41 @@ const OPENING = Buffer.from('[{')
 
 export type Text = string | Generator<string>
 
-type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
+/** The text of a record that may have to be decoded first. */
+export type PendingText = Text | Promise<Text>
+
+/** Names the schema of a framed key or value. With `type`, the key or value has been replaced with JSON text. */
+export interface SchemaNote {
+  readonly id?: number
+  readonly guid?: string
+  readonly type?: string
+  readonly error?: JsonObject
+}
+
+export interface Content extends Pick<RecordView, 'key' | 'value' | 'headers'> {
+  readonly keySchema?: SchemaNote
+  readonly valueSchema?: SchemaNote
+}
 
 /**
  * A record as one line of JSON that starts with the members of `metadata`. A value that is a JSON object or array is embedded as stored, so
  * its numbers are not rounded.
  */
 export function recordText(metadata: JsonObject, record: Content): Text {
-  const { key, value, headers } = record
-  const isEmbedded = value !== null && OPENING.includes(value[skipSpace(value, 0)] ?? 0) && isUtf8(value) && isJson(value)
+  const { key, value, headers, keySchema, valueSchema } = record
+  const isEmbedded = value !== null && (valueSchema?.type !== undefined || isContainer(value))
+  if (keySchema !== undefined || valueSchema !== undefined) {
+    const pieces = recordPieces({ ...metadata, keySchema, valueSchema }, record, isEmbedded, keySchema?.type !== undefined)
+    return isLarge(record) ? pieces : [...pieces].join('')
+  }
   if (!isEmbedded) return quotedRecordText(metadata, record)
   if (isLarge(record)) return recordPieces(metadata, record, true)
   const { value: _, ...rest } = recordJson({ key, value: null, headers })
   return `${JSON.stringify({ ...metadata, ...rest }).slice(0, -1)},"value":${onOneLine(value.toString())}}`
+}
+
+function isContainer(value: Buffer): boolean {
+  return OPENING.includes(value[skipSpace(value, 0)] ?? 0) && isUtf8(value) && isJson(value)
 }
 
 /** Like `recordText`, but the value is always a string. */
@@ -38,8 +60,9 @@ export function quotedRecordText(metadata: JsonObject, record: Content): Text {
   return isLarge(record) ? recordPieces(metadata, record, false) : JSON.stringify({ ...metadata, ...recordJson(record) })
 }
 
-export function surround(before: string, text: Text, after: string): Text {
-  return typeof text === 'string' ? before + text + after : surroundPieces(before, text, after)
+export function surround(before: string, text: PendingText, after: string): PendingText {
+  if (typeof text === 'string') return before + text + after
+  return text instanceof Promise ? text.then((ready) => surround(before, ready, after)) : surroundPieces(before, text, after)
 }
 
 function* surroundPieces(before: string, pieces: Iterable<string>, after: string): Generator<string> {
@@ -67,13 +90,15 @@ function onOneLine(json: string): string {
 }
 
 /** Produces the same JSON value as `recordJson`, in pieces. */
-function* recordPieces(metadata: JsonObject, { key, value, headers }: Content, isEmbedded: boolean): Generator<string> {
+function* recordPieces(
+  metadata: JsonObject,
+  { key, value, headers }: Content,
+  isEmbedded: boolean,
+  isKeyEmbedded = false,
+): Generator<string> {
   yield JSON.stringify(metadata).slice(0, -1)
-  yield* fieldPieces('key', key)
-  if (isEmbedded && value !== null) {
-    yield ',"value":'
-    for (const text of textPieces(value)) yield onOneLine(text)
-  } else yield* fieldPieces('value', value)
+  yield* fieldPieces('key', key, isKeyEmbedded)
+  yield* fieldPieces('value', value, isEmbedded)
   const byName = [...Map.groupBy(headers, ([name]) => name)]
   const { utf8 = [], base64 } = Object.groupBy(byName, ([, all]) => (all.every(([, content]) => isText(content)) ? 'utf8' : 'base64'))
   yield* surroundPieces(',"headers":{', headerPieces(utf8, 'utf8'), '}')
@@ -81,7 +106,8 @@ function* recordPieces(metadata: JsonObject, { key, value, headers }: Content, i
   yield '}'
 }
 
-function fieldPieces(name: string, content: Buffer | null): Generator<string> {
+function fieldPieces(name: string, content: Buffer | null, isEmbedded: boolean): Generator<string> {
+  if (isEmbedded && content !== null) return surroundPieces(`,"${name}":`, textPieces(content).map(onOneLine), '')
   const encoding = isText(content) ? 'utf8' : 'base64'
   return surroundPieces(`,"${name}${encoding === 'utf8' ? '' : 'Base64'}":`, stringPieces(content, encoding), '')
 }

@@ -38,6 +38,8 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     checkWatermarkKnown() {},
   }
   return new PartitionQueue({
+    createFilter: () => expect.unreachable(),
+    onScanned: () => {},
     partition: partition as unknown as Partition,
     clock: time,
     timers: time,

@@ -1,0 +1,123 @@
+/**
+ * A filter as a node evaluates it: conditions on fields also apply to values that are framed with a schema id. Only those values need
+ * asynchronous work, so callers write `filter.test(record) ?? (await filter.decide(record, batch))`.
+ */
+import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
+import type { RecordView } from '../../protocol/batch-reader.ts'
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { Filter } from '../../protocol/filter.ts'
+import { SCHEMAS_TOPIC } from '../../protocol/internal-topics.ts'
+import type { Frame } from '../../schemas/framing.ts'
+import type { Access } from '../access/access.ts'
+import type { NodeServices } from '../membership/services.ts'
+import { type FrameDecoder, frameIn } from './framed-records.ts'
+
+/** A route, queue or webhook has other work to do while the registry is slow. */
+const BACKGROUND_WAIT_MS = 500
+
+const BYPASS = 'exclude the record with a condition on its key or a header, or move the position past it'
+const REMEDIES: Partial<Record<ErrorCode, string>> = {
+  UNKNOWN_SCHEMA: `import the schema with its id, ${BYPASS}`,
+  REGISTRY_UNAVAILABLE: 'restore access to the registry',
+  SUBJECT_AUTHORIZATION_FAILED: 'grant that permission',
+  INVALID_SCHEMA: BYPASS,
+  LIMIT_EXCEEDED: BYPASS,
+}
+
+export type DecodingFilterDeps = Pick<NodeServices, 'config' | 'view'> & { readonly lazyDecoder: { load(): Promise<FrameDecoder> } }
+
+export interface DecodingFilterOptions {
+  /** The permissions with which schemas are read. */
+  readonly access: Access
+  /** See `DecodeOptions`. */
+  readonly waitMs?: number
+  /** Called for a record that is rejected because its value has no fields, or does not match its schema. */
+  readonly onUndecodable?: () => void
+}
+
+type Content = Pick<RecordView, 'key' | 'value' | 'headers' | 'offset'>
+type Verdict = boolean | 'undecodable'
+
+export class DecodingFilter {
+  readonly conditions: readonly string[]
+  readonly #node: DecodingFilterDeps
+  readonly #options: DecodingFilterOptions
+  readonly #filter: Filter
+  /** The conditions that need no schema. A record that fails them never blocks. */
+  readonly #withoutFields: Filter
+  /** The verdicts on records that were decoded ahead. A queue takes only a few records of a batch in each round. */
+  readonly #verdicts = new WeakMap<Content, Verdict>()
+  #undecodableCount = 0
+
+  constructor(node: DecodingFilterDeps, conditions: readonly string[], options: DecodingFilterOptions) {
+    this.conditions = conditions
+    this.#node = node
+    this.#options = options
+    this.#filter = new Filter(conditions, () => this.#undecodableCount++)
+    this.#withoutFields = new Filter(conditions.filter((condition) => !condition.startsWith('value.')))
+  }
+
+  get isEmpty(): boolean {
+    return this.#filter.isEmpty
+  }
+
+  /** Whether the record matches. Undefined if it must be decoded first. */
+  test(record: Content): boolean | undefined {
+    const verdict = this.#frameOf(record) === undefined ? this.#evaluate(record) : this.#verdicts.get(record)
+    if (verdict !== 'undecodable') return verdict
+    this.#options.onUndecodable?.()
+    return false
+  }
+
+  /**
+   * Decodes the record and those after it in `batch`, and returns whether it matches. Never rejects. If it returns an error, the caller must
+   * stop before the record.
+   */
+  async decide(record: Content, batch: readonly Content[]): Promise<boolean | TidemarkError> {
+    const error = await this.#decode(batch.slice(batch.indexOf(record))).catch((caught: unknown) => TidemarkError.from(caught))
+    const isMatch = this.test(record)
+    if (isMatch !== undefined) return isMatch
+    const { code, message } = error ?? new TidemarkError('REGISTRY_UNAVAILABLE')
+    const remedy = code in REMEDIES ? `; to continue, ${REMEDIES[code]}` : ''
+    return new TidemarkError(code, `the filter cannot decode the record at offset ${record.offset}: ${message}${remedy}`)
+  }
+
+  /** Stores verdicts up to the first record that cannot be decided now, and returns the error of that record. */
+  async #decode(records: readonly Content[]): Promise<TidemarkError | undefined> {
+    const { access, waitMs = BACKGROUND_WAIT_MS } = this.#options
+    const all = records.map((record) => this.#frameOf(record))
+    const framed = records.filter((_, at) => all[at] !== undefined)
+    const frames = all.filter((frame) => frame !== undefined)
+    let at = 0
+    for await (const decoded of (await this.#node.lazyDecoder.load()).decode(frames, { access, waitMs })) {
+      if ('error' in decoded && decoded.error.code !== 'SERIALIZATION_FAILED') return decoded.error
+      const record = framed[at++] as Content
+      this.#verdicts.set(record, this.#evaluate(record, 'json' in decoded ? decoded.json : undefined))
+    }
+    return undefined
+  }
+
+  #evaluate(record: Content, json?: string): Verdict {
+    const before = this.#undecodableCount
+    return this.#filter.matches(record, json) || (this.#undecodableCount > before && 'undecodable')
+  }
+
+  /** The frame of the value, if the verdict depends on decoding it. */
+  #frameOf(record: Content): Frame | undefined {
+    if (!this.#filter.needsFields || (record.value?.[0] !== 0 && record.headers.length === 0)) return undefined
+    const frame = frameIn(record, 'value')
+    return frame !== undefined && this.#hasRegistry && this.#withoutFields.matches(record) ? frame : undefined
+  }
+
+  /** Without a registry, a leading zero is only binary data, and must not block. The internal topic implies the feature `schemas`. */
+  get #hasRegistry(): boolean {
+    const { image } = this.#node.view
+    return this.#node.config.schemaRegistryUrl === ''
+      ? image.topics.get(SCHEMAS_TOPIC)?.internal === true
+      : allNodesSupport(image, 'schemas')
+  }
+}
+
+export function inPartition(name: string, { code, message }: TidemarkError): TidemarkError {
+  return new TidemarkError(code, `in ${name}, ${message}`)
+}
