@@ -25,6 +25,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   push: async () => (await import('./webhooks/webhook.ts')).addPush,
   route: async () => (await import('./routes/route.ts')).addRoute,
   table: async () => (await import('./tables/table.ts')).addTable,
+  schema: async () => (await import('./schemas/schema.ts')).addSchema,
   delayed: async () => (await import('./schedules/delayed.ts')).addDelayed,
   schedule: async () => (await import('./schedules/schedule.ts')).addSchedule,
   transaction: async () => (await import('./transactions/transaction.ts')).addTransaction,

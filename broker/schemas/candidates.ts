@@ -7,6 +7,7 @@ import { RegistryError } from './registry-errors.ts'
 import type { SchemaContent } from './registry-records.ts'
 import type { RegistryState, Schema, Version } from './registry-state.ts'
 import { LATEST, type SubmittedSchema } from './request-input.ts'
+import { isImporting } from './settings.ts'
 
 /** A valid schema that may not be stored yet. */
 export interface Candidate extends Schema {
@@ -15,10 +16,10 @@ export interface Candidate extends Schema {
 
 type Definition = Omit<SchemaContent, 'normalizedHash'>
 
-export async function candidateOf({ state, access, input, parser }: RegistryCall, submitted: SubmittedSchema): Promise<Candidate> {
+export async function candidateOf(call: RegistryCall, submitted: SubmittedSchema): Promise<Candidate> {
+  const { state, access, input, parser } = call
   const { type } = submitted
-  const { normalize, mode } = state.settingsOf(input.subject)
-  const isNormalized = input.flag('normalize') || (normalize && mode !== 'IMPORT')
+  const isNormalized = input.flag('normalize') || (state.settingsOf(input.subject).normalize && !isImporting(call))
   const references = submitted.references.map((reference) => {
     access.check('read', 'subject', reference.subject)
     return { ...reference, version: referencedBy(state, reference).version }

@@ -1,6 +1,7 @@
 /** Registers and imports schemas. Both are idempotent, so they can be retried after a failover. */
 import { SCHEMA_ID_MAX } from '../../controller/metadata/schema-ids.ts'
 import type { SubjectVersion } from '../../schemas/registry-api.ts'
+import { CLUSTER_NAME } from '../access/access.ts'
 import { type Candidate, candidateOf, findMatch, hashOf, incompatibilities, referencedBy } from './candidates.ts'
 import { describeVersion, formatted } from './queries.ts'
 import type { Change, RegistryCall } from './registry-call.ts'
@@ -8,16 +9,31 @@ import { RegistryError } from './registry-errors.ts'
 import type { RegistryRecord } from './registry-records.ts'
 import { derivedGuid, type RegistryState, type Version } from './registry-state.ts'
 import type { SubmittedSchema } from './request-input.ts'
-import { checkWritable } from './settings.ts'
+import { checkWritable, isImporting } from './settings.ts'
 
 /** The maximum number of versions of a subject, including the soft-deleted ones. */
 const VERSIONS_MAX = 10_000
 
+/** The ids that an import leaves to its source, which may still be in use. */
+const IMPORT_MARGIN = 100_000
+
 export async function register(call: RegistryCall): Promise<SubjectVersion> {
+  await reserveImportedIds(call)
   const submitted = call.input.schema()
   const candidate = await candidateOf(call, submitted)
   const version = existingVersion(call, submitted, candidate) ?? (await call.change(() => addVersion(call, submitted, candidate)))
   return formatted(call, version.id, describeVersion(call.state, version))
+}
+
+/**
+ * `importUpTo=ID` imports one version without IMPORT mode. It gives the source's highest id, so that no id of the source is allocated here,
+ * even if its schema is refused or the import is interrupted.
+ */
+async function reserveImportedIds({ input, access, reserveId }: RegistryCall): Promise<void> {
+  const highest = input.importUpTo
+  if (highest === undefined) return
+  access.check('alter-configs', 'cluster', CLUSTER_NAME)
+  await reserveId(highest + Math.min(IMPORT_MARGIN, Math.floor((SCHEMA_ID_MAX - highest) / 2)))
 }
 
 function existingVersion(
@@ -45,7 +61,7 @@ async function addVersion(call: RegistryCall, submitted: SubmittedSchema, parsed
     throw notPermitted(
       `Subject '${subject}' has reached the limit of ${VERSIONS_MAX} versions or the highest number; permanently delete some`,
     )
-  const isImport = state.settingsOf(subject).mode === 'IMPORT'
+  const isImport = isImporting(call)
   if (!isImport && (submitted.id !== undefined || submitted.guid !== undefined || version !== next))
     throw notPermitted(`Subject '${subject}' is not in IMPORT mode, which a given id, GUID or version requires`)
   const id = isImport ? await call.reserveId(checkImport(state, subject, submitted, candidate)) : await admit(call, candidate)

@@ -51,6 +51,10 @@ export class RequestInput {
     throw new RegistryError('invalidVersion', `The version '${version}' is neither "latest" nor a number from 1 to ${SCHEMA_ID_MAX}`)
   }
 
+  get importUpTo(): number | undefined {
+    return optionalNumber(Number(this.query.get('importUpTo')), 'importUpTo')
+  }
+
   flag(name: string): boolean {
     const text = this.query.get(name)?.toLowerCase() || 'false'
     if (text !== 'true' && text !== 'false') throw new RegistryError('badRequest', `The parameter ${name} must be true or false`)

@@ -71,6 +71,10 @@ export function deleteMode(call: RegistryCall): Promise<object> {
   return call.change(() => update(call, { mode: undefined }, getMode(call)))
 }
 
+export function isImporting({ input, state }: RegistryCall): boolean {
+  return input.importUpTo !== undefined || state.settingsOf(input.subject).mode === 'IMPORT'
+}
+
 export function checkWritable(state: RegistryState, subject: string): void {
   if (state.settingsOf(subject).mode === 'READONLY')
     throw new RegistryError('notPermitted', `${subject === GLOBAL ? 'The registry' : `Subject '${subject}'`} is in READONLY mode`)

@@ -4,17 +4,27 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { printable } from '../../protocol/printable.ts'
 import { jsonText } from '../terminal/output.ts'
 
+/** A framed key or value. It has no `json` if it could not be decoded. */
+export interface DecodedPart {
+  readonly json?: string
+  readonly schema: object
+}
+
+export type DecodedParts = Readonly<Partial<Record<'key' | 'value', DecodedPart | undefined>>>
+
+export type Render = (message: Message<Buffer, Buffer>, decoded?: DecodedParts) => Buffer
+
 /** Renders one piece of the format string for a message. Keys and values are returned as bytes, because they can be binary. */
-type Part = (message: Message<Buffer, Buffer>) => string | Buffer | null
+type Part = (message: Message<Buffer, Buffer>, decoded: DecodedParts) => string | Buffer | null
 
 const PLACEHOLDERS: Readonly<Record<string, Part>> = {
   t: (message) => message.topic,
   p: (message) => String(message.partition),
   o: (message) => String(message.offset),
-  k: (message) => message.key,
+  k: (message, { key }) => key?.json ?? message.key,
   K: (message) => String(message.key?.length ?? -1),
-  v: (message) => message.value,
-  s: (message) => message.value,
+  v: (message, { value }) => value?.json ?? message.value,
+  s: (message, { value }) => value?.json ?? message.value,
   S: (message) => String(message.value?.length ?? -1),
   V: (message) => String(message.value?.length ?? -1),
   h: (message) => Buffer.concat([...message.headers].flatMap(([name, value], at) => [bytes(`${at > 0 ? ',' : ''}${name}=`), bytes(value)])),
@@ -31,8 +41,9 @@ const ESCAPES: Readonly<Record<string, string>> = { n: '\n', t: '\t', r: '\r', '
  *
  * If `isTerminal`, control characters in records are escaped to prevent terminal escape injection. Otherwise the bytes are unchanged.
  */
-export function parseConsumeFormat(format: string, isTerminal = false): (message: Message<Buffer, Buffer>) => Buffer {
-  if (format === 'json') return (message) => Buffer.from(`${jsonText(message)}\n`)
+export function parseConsumeFormat(format: string, isTerminal = false): Render {
+  if (format === 'json')
+    return (message, decoded) => Buffer.from(`${decoded === undefined ? jsonText(message) : decodedJson(message, decoded)}\n`)
   const parts: Part[] = []
   for (const [piece] of format.matchAll(/%.|\\.|[^%\\]+|[%\\]$/gs)) {
     if (piece.startsWith('%')) {
@@ -50,11 +61,24 @@ export function parseConsumeFormat(format: string, isTerminal = false): (message
       parts.push(() => literal)
     }
   }
-  return (message) => Buffer.concat(parts.map((part) => bytes(part(message))))
+  return (message, decoded = {}) => Buffer.concat(parts.map((part) => bytes(part(message, decoded))))
+}
+
+/** Inserts the decoded parts as text, because parsing them would round their numbers. */
+function decodedJson(message: Message<Buffer, Buffer>, decoded: DecodedParts): string {
+  const fields: Record<string, unknown> = { ...message.toJSON(), keySchema: decoded.key?.schema, valueSchema: decoded.value?.schema }
+  let inserted = ''
+  for (const part of ['key', 'value'] as const) {
+    const json = decoded[part]?.json
+    if (json === undefined) continue
+    fields[part] = fields[`${part}Base64`] = undefined
+    inserted += `,"${part}":${printable(json)}`
+  }
+  return `${jsonText(fields).slice(0, -1)}${inserted}}`
 }
 
 function escaped(part: Part): Part {
-  return (message) => printable(bytes(part(message)).toString(), '\n\t')
+  return (message, decoded) => printable(bytes(part(message, decoded)).toString(), '\n\t')
 }
 
 function bytes(part: string | Buffer | null): Buffer {

@@ -3,18 +3,17 @@ import type { GroupBatch, GroupConsumer, Message, StartPosition, Tidemark } from
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { note } from '../terminal/output.ts'
+import type { Printer } from './consume-print.ts'
 
-export interface GroupConsumeOptions {
+export interface GroupConsumeOptions extends Printer {
   readonly group: string
   readonly topics: readonly string[] | RegExp
   readonly start: StartPosition | 'committed'
-  readonly filter: readonly string[]
   /** Stop after this many records. */
   readonly most: number
   readonly signal: AbortSignal
   /** Print nothing but the records. */
   readonly isQuiet: boolean
-  readonly print: (messages: readonly Message<Buffer, Buffer>[]) => Promise<void>
 }
 
 export async function consumeAsMember(tm: Tidemark, options: GroupConsumeOptions): Promise<void> {
@@ -29,11 +28,10 @@ export async function consumeAsMember(tm: Tidemark, options: GroupConsumeOptions
     reportPauses(member, group)
   }
   for await (const batch of member.batches()) {
-    const toPrint = batch.messages.slice(0, left)
-    await print(toPrint)
-    left -= toPrint.length
+    const printed = await print(batch.messages, left)
+    left -= printed.length
     if (left > 0) continue
-    await commitLast(member, batch, toPrint)
+    await commitLast(member, batch, printed)
     return
   }
 }

@@ -1,21 +1,21 @@
 /** `tidemark consume`: prints records. */
 import type { Command } from 'commander'
 import { gapsIn } from '../../client/admin/offset-gaps.ts'
-import type { Consumer, ConsumerOptions, Message, PartitionOffsets, StartPosition, Tidemark } from '../../client/index.ts'
+import type { Consumer, ConsumerOptions, PartitionOffsets, StartPosition, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { stepForward } from '../../protocol/offset-gaps.ts'
 import { collect, wholeNumber } from '../terminal/arguments.ts'
 import { consumeAsMember } from './consume-group.ts'
-import { parseConsumeFormat } from './consume-format.ts'
+import { parseConsumeFormat, type Render } from './consume-format.ts'
+import { type Printer, type PrintFlags, printerOf } from './consume-print.ts'
 import { type OffsetBound, type OffsetRange, parseOffsetRange, describeTimes } from './consume-offset.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
-import { note, write } from '../terminal/output.ts'
+import { note } from '../terminal/output.ts'
 
-interface ConsumeFlags {
+interface ConsumeFlags extends PrintFlags {
   readonly offset?: string
   readonly partitions?: string
-  readonly filter?: readonly string[]
   readonly format?: string
   readonly json?: boolean
   readonly regex?: boolean
@@ -26,9 +26,6 @@ interface ConsumeFlags {
   readonly quiet?: boolean
   readonly uncommitted?: boolean
 }
-
-type Bytes = Message<Buffer, Buffer>
-type Render = (message: Bytes) => Buffer
 
 export function addConsume(program: Command): void {
   program
@@ -50,6 +47,8 @@ export function addConsume(program: Command): void {
       "output format, such as '%t %p %o %k %v\\n' (topic, partition, offset, key, value); also %T timestamp, %h headers",
     )
     .option('-J, --json', 'print one JSON object per record')
+    .option('--decode', 'print Avro, Protobuf and JSON Schema keys and values as JSON')
+    .option('--registry <url>', 'decode and filter with this external schema registry')
     .option('-n, --num <count>', 'exit after printing this many records')
     .option('-e, --exit-at-end', 'exit at the current end of the partitions')
     .option('-g, --group <group>', 'join this consumer group, start at its committed offsets and commit the printed records')
@@ -64,7 +63,8 @@ function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalO
   if (flags.json && flags.format !== undefined) throw new TidemarkError('USAGE', '--json and --format cannot be combined')
   const topics = topicsOf(names, flags.regex ?? false)
   // Report an invalid filter before connecting.
-  Filter.from(flags.filter)
+  const { needsFields } = Filter.from(flags.filter)
+  if (flags.registry !== undefined && !flags.decode && !needsFields) throw new TidemarkError('USAGE', '--registry needs --decode')
   if (flags.group !== undefined) return consumeInGroup(flags.group, topics, flags, options)
   const range = parseOffsetRange(flags.offset ?? (flags.exitAtEnd ? 'start' : 'end'), Date.now())
   const partitions = flags.partitions?.split(',').map((text) => wholeNumber(text.trim(), '--partitions'))
@@ -75,8 +75,8 @@ function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalO
     const signal = interruptSignal()
     const target = { topics: await resolveTopics(tm, topics, signal), partitions, uncommitted: flags.uncommitted ?? false, signal }
     if (target.topics.length === 0) throw new TidemarkError('UNKNOWN_TOPIC', `no topic matches ${names.join(' ')}`)
-    const consumer = await openConsumer(tm, target, range, flags)
-    await print(consumer, maxRecords, render)
+    const printer = await printerOf(tm, flags, render)
+    await print(await openConsumer(tm, target, range, { ...flags, filter: printer.filter }), maxRecords, printer)
   })
 }
 
@@ -99,17 +99,8 @@ function consumeInGroup(group: string, topics: Topics, flags: ConsumeFlags, opti
     const signal = interruptSignal()
     const target = { topics: await resolveTopics(tm, topics, signal), signal }
     const start = range === undefined ? 'committed' : { offset: await resolve(tm, target, range.from, true) }
-    const print = (messages: readonly Bytes[]): Promise<void> => write(Buffer.concat(messages.map(render)))
-    await consumeAsMember(tm, {
-      group,
-      topics,
-      start,
-      filter: flags.filter ?? [],
-      most: maxRecords,
-      signal,
-      isQuiet: isQuiet(flags, options),
-      print,
-    })
+    const printer = await printerOf(tm, flags, render)
+    await consumeAsMember(tm, { group, topics, start, most: maxRecords, signal, isQuiet: isQuiet(flags, options), ...printer })
   })
 }
 
@@ -127,13 +118,11 @@ function numberOf(num: string | undefined): number {
   return num === undefined ? Number.POSITIVE_INFINITY : wholeNumber(num, '--num')
 }
 
-async function print(consumer: Consumer<Buffer, Buffer>, maxRecords: number, render: Render): Promise<void> {
+async function print(consumer: Consumer<Buffer, Buffer>, maxRecords: number, printer: Printer): Promise<void> {
   let left = maxRecords
   if (left === 0) return
   for await (const { messages } of consumer.batches()) {
-    const toPrint = messages.slice(0, left)
-    await write(Buffer.concat(toPrint.map(render)))
-    left -= toPrint.length
+    left -= (await printer.print(messages, left)).length
     if (left <= 0) return
   }
 }

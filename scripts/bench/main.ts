@@ -29,6 +29,7 @@ import { idlePartitions, replication } from './replication.ts'
 import { beginReport, line, publish, table, writeReport } from './report.ts'
 import { restorePoint } from './restore-points.ts'
 import { routes } from './routes.ts'
+import { schemaLookup } from './schema-lookup.ts'
 import { tableLoad } from './tables.ts'
 import { tracing } from './tracing.ts'
 import { transactions } from './transactions.ts'
@@ -51,6 +52,7 @@ const CASES: readonly Case[] = [
   recovery,
   queue,
   resultLookup,
+  schemaLookup,
   overload,
   tableLoad,
   filters,

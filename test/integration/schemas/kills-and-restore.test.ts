@@ -76,7 +76,7 @@ it('keeps every id on three secured node processes', { timeout: 300_000 }, async
 
 it('skips ids if the archive has no registry, and refuses a cluster that has its own schemas', async () => {
   const archive = { ...defaultNodeConfig({}).archive, url: pathToFileURL(await place.directory()).href }
-  const deploy = () => OPEN_NODE.deploy({ settings: { archive } })
+  const deploy = () => OPEN_NODE.deploy({ settings: { archive }, onDisk: true })
   const original = await deploy()
   await original.createTopic('orders', { partitions: 1 })
   await original.tm.admin.archive.createPoint()

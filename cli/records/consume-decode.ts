@@ -1,0 +1,85 @@
+/** Decodes framed keys and values for `consume --decode`, and for conditions on their fields. */
+import { StoredMessage } from '../../client/consumer/messages.ts'
+import type { Message, Tidemark } from '../../client/index.ts'
+import { LoadingCache } from '../../client/schemas/loading-cache.ts'
+import { registryOf } from '../../client/schemas/registry.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { Filter, NOT_JSON } from '../../protocol/filter.ts'
+import { isArrayAt, isJson, isObjectAt, skipSpace } from '../../protocol/json-check.ts'
+import { compactJson } from '../../protocol/json-source.ts'
+import type { SchemaType } from '../../schemas/format.ts'
+import { checkLimits, loadFormat } from '../../schemas/formats.ts'
+import { frameOf, SCHEMA_ID_HEADERS, type SchemaId } from '../../schemas/framing.ts'
+import type { RegistryClient } from '../../schemas/registry-client.ts'
+import { startStatusLine } from '../terminal/progress.ts'
+import type { DecodedPart, DecodedParts } from './consume-format.ts'
+
+type Bytes = Message<Buffer, Buffer>
+
+interface Decoder {
+  readonly type: SchemaType
+  readonly decode: (payload: Buffer) => string
+}
+
+export interface DecodeOptions {
+  readonly registry: string | undefined
+  /** The conditions on fields of the value. */
+  readonly conditions: readonly string[]
+  /** False if only the conditions need the decoded value. */
+  readonly printsDecoded: boolean
+}
+
+export class RecordDecoder {
+  readonly #decoders: LoadingCache<SchemaId, Decoder | TidemarkError>
+  readonly #filter: Filter
+  readonly #printsDecoded: boolean
+  readonly #status = startStatusLine()
+
+  constructor(tm: Tidemark, { registry: url, conditions, printsDecoded }: DecodeOptions) {
+    const registry = registryOf(tm, url === undefined ? undefined : { url })
+    this.#decoders = new LoadingCache((id) => loadDecoder(registry, id).catch((error: unknown) => TidemarkError.from(error)))
+    const warning = `warning: the filter skips records whose values ${NOT_JSON} [TIDEMARK_FILTER_UNDECODABLE]`
+    this.#filter = new Filter(conditions, () => this.#status.noteOnce('filter', warning))
+    this.#printsDecoded = printsDecoded
+  }
+
+  /** Returns undefined if the record does not match. Rejects if that cannot be decided, so that no record is skipped by mistake. */
+  async select(message: Bytes): Promise<DecodedParts | undefined> {
+    const value = await this.#decode(message, 'value')
+    const content = { key: message.key, value: message.value, headers: StoredMessage.headersOf(message) }
+    if (!this.#filter.matches(content, value?.json)) return undefined
+    return this.#printsDecoded ? { key: await this.#decode(message, 'key'), value } : {}
+  }
+
+  async #decode(message: Bytes, part: 'key' | 'value'): Promise<DecodedPart | undefined> {
+    const bytes = message[part]
+    const frame = bytes === null ? undefined : frameOf(bytes, message.headers.get(SCHEMA_ID_HEADERS[part]))
+    if (frame === undefined) return undefined
+    const { id, payload } = frame
+    const name = typeof id === 'number' ? { id } : { guid: id }
+    const decoder = await this.#decoders.get(id)
+    try {
+      if ('decode' in decoder) return { json: compactJson(decoder.decode(payload)), schema: { ...name, type: decoder.type } }
+      if (isJsonContainer(payload)) return { json: compactJson(payload.toString()), schema: { ...name, type: 'JSON' } }
+      throw decoder
+    } catch (caught) {
+      const { code, message: reason, retriable } = TidemarkError.from(caught, 'SERIALIZATION_FAILED')
+      const problem = `cannot decode the ${part} at offset ${message.offset} of ${message.topic}-${message.partition} with schema ${id}: ${reason}`
+      const isUndecided = part === 'value' && this.#filter.needsFields && code !== 'SERIALIZATION_FAILED'
+      if (retriable || isUndecided) throw new TidemarkError(code, problem, { cause: caught })
+      this.#status.noteOnce(`${message.topic} ${part} ${code}`, `warning: ${problem} [${code}]; such ${part}s stay as they are stored`)
+      return { schema: { ...name, error: { code, message: reason, retriable } } }
+    }
+  }
+}
+
+async function loadDecoder(registry: RegistryClient, id: SchemaId): Promise<Decoder> {
+  const source = await registry.sourceOf(id)
+  checkLimits(source)
+  return { type: source.type, decode: (await loadFormat(source.type)).jsonDecoder(source) }
+}
+
+function isJsonContainer(bytes: Buffer): boolean {
+  const start = skipSpace(bytes, 0)
+  return (isObjectAt(bytes, start) || isArrayAt(bytes, start)) && isJson(bytes)
+}

@@ -1,0 +1,98 @@
+/** Copies another registry into the built-in one. Every step is idempotent and no mode is changed, so an interrupted import can be repeated. */
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import type { SchemaReference, SubjectVersion } from '../../schemas/registry-api.ts'
+import { type RegistryClient, subjectPath } from '../../schemas/registry-client.ts'
+import { startStatusLine } from '../terminal/progress.ts'
+
+export interface ImportResult {
+  readonly subjects: number
+  /** The source's versions that the registry now has, including those of an earlier import. */
+  readonly versions: number
+  readonly failures: readonly string[]
+}
+
+interface Config {
+  readonly compatibilityLevel?: string
+  readonly normalize?: boolean
+}
+
+/** The errors that concern one schema or setting. Any other error ends the import. */
+const REFUSALS: ReadonlySet<ErrorCode> = new Set(['INVALID_SCHEMA', 'INVALID_REQUEST'])
+
+export async function importRegistry(source: RegistryClient, target: RegistryClient, ignoresRules: boolean): Promise<ImportResult> {
+  const status = startStatusLine()
+  using _status = { [Symbol.dispose]: () => status.stop() }
+  const subjects = await source.call<string[]>('GET', '/subjects?deleted=true')
+  if (!Array.isArray(subjects)) throw new TidemarkError('REGISTRY_UNAVAILABLE', 'the response to GET /subjects is not a list')
+  const stored = new Map<string, readonly SubjectVersion[]>()
+  const configs = new Map([['/config', await source.find<Config>('GET', '/config')]])
+  await forEachConcurrently(subjects, 4, async (subject) => {
+    status.update(`read ${stored.size} of ${subjects.length} subjects`)
+    stored.set(subject, await readVersions(source, subject))
+    const path = `/config/${encodeURIComponent(subject)}`
+    configs.set(path, await source.find<Config>('GET', path))
+  })
+  const failures: string[] = []
+  const attempt = async (name: string, request: Promise<unknown>): Promise<boolean> => {
+    try {
+      await request
+      return true
+    } catch (error) {
+      if (!TidemarkError.is(error) || !REFUSALS.has(error.code)) throw error
+      failures.push(`${name}: ${error.message}`)
+      return false
+    }
+  }
+  const versions = referencesFirst(stored)
+  const highestId = versions.reduce((highest, { id }) => Math.max(highest, id), 1)
+  const imported: SubjectVersion[] = []
+  for (const one of versions) {
+    status.update(`imported ${imported.length} of ${versions.length} versions`)
+    const body = { ...one, ...(ignoresRules && { metadata: null, ruleSet: null }) }
+    if (await attempt(nameOf(one), target.call('POST', `${subjectPath(one.subject)}/versions?importUpTo=${highestId}`, body)))
+      imported.push(one)
+  }
+  for (const one of imported.filter(({ deleted }) => deleted).reverse())
+    await attempt(`the deletion of ${nameOf(one)}`, target.find('DELETE', `${subjectPath(one.subject)}/versions/${one.version}`))
+  for (const [path, { compatibilityLevel: compatibility, normalize, ...rest } = {}] of configs) {
+    const body = { ...(!ignoresRules && rest), compatibility, normalize }
+    if (JSON.stringify(body) !== '{}') await attempt(path, target.call('PUT', path, body))
+  }
+  return { subjects: subjects.length, versions: imported.length, failures }
+}
+
+function nameOf({ subject, version, id }: SubjectVersion): string {
+  return `${subject} version ${version} (id ${id})`
+}
+
+async function readVersions(source: RegistryClient, subject: string): Promise<SubjectVersion[]> {
+  const path = `${subjectPath(subject)}/versions`
+  // In this order, a version that is registered meanwhile is not mistaken for a deleted one.
+  const all = (await source.find<number[]>('GET', `${path}?deleted=true`)) ?? []
+  const live = new Set(await source.find<number[]>('GET', path))
+  const versions: SubjectVersion[] = []
+  for (const version of all.sort((a, b) => a - b))
+    versions.push({ ...(await source.call<SubjectVersion>('GET', `${path}/${version}?deleted=true`)), deleted: !live.has(version) })
+  return versions
+}
+
+function referencesFirst(stored: ReadonlyMap<string, readonly SubjectVersion[]>): SubjectVersion[] {
+  const ordered: SubjectVersion[] = []
+  const visited = new Set<SubjectVersion>()
+  const addReference = (reference: SchemaReference): SchemaReference => {
+    const found = stored
+      .get(reference.subject)
+      ?.findLast(({ version, deleted }) => (reference.version < 0 ? !deleted : version === reference.version))
+    if (found !== undefined) add(found)
+    return { ...reference, version: found?.version ?? reference.version }
+  }
+  const add = (one: SubjectVersion): void => {
+    if (visited.has(one)) return
+    visited.add(one)
+    const references = one.references?.map(addReference)
+    ordered.push({ ...one, references })
+  }
+  for (const versions of stored.values()) versions.forEach(add)
+  return ordered
+}
