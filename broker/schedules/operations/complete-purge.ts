@@ -50,9 +50,10 @@ export async function purgeCompletely(
 /** Whether another queue, a webhook, a route, or a consumer group in `backlog.groups` reads the topic. */
 async function hasOtherReaders(broker: CompletePurgeDeps, { topic, group }: QueueName, topicId: string): Promise<boolean> {
   const queues = await listQueues(broker, { topicId }, broker.router.failoverMs)
-  const { routes, topics } = broker.view.image
+  const { pushes, routes, topics } = broker.view.image
   const groups = [...queues.map((queue) => queue.group), ...(topics.get(topic)?.config.backlogGroups.split(',') ?? [])]
-  // An SQS queue has no state before its first receive.
+  // A webhook or an SQS queue can have no state before its first receive.
+  for (const webhook of pushes.values()) if (webhook.topic === topic) groups.push(webhook.name)
   if (topics.get(topic)?.config.sqsQueue !== 'none') groups.push(sqsGroupOf(topic))
   return groups.some((other) => other !== group && other !== '') || [...routes.values()].some((route) => route.source === topic)
 }
