@@ -165,7 +165,7 @@ function peek(topic: string, { group, num, partition }: PeekFlags, options: Glob
       note(`this is partition ${partitionNumber}; for unfinished jobs in ${plural(others.length, 'other partition')}, use --partition`)
     if (options.output === 'jsonl') {
       const render = parseConsumeFormat('json')
-      await write(Buffer.concat(jobs.map(render)))
+      await write(Buffer.concat(jobs.map((job) => render(job))))
       return
     }
     await printRows(

@@ -66,7 +66,7 @@ export function parseConsumeFormat(format: string, isTerminal = false): Render {
 
 /** Inserts the decoded parts as text, because parsing them would round their numbers. */
 function decodedJson(message: Message<Buffer, Buffer>, decoded: DecodedParts): string {
-  const fields: Record<string, unknown> = { ...message.toJSON(), keySchema: decoded.key?.schema, valueSchema: decoded.value?.schema }
+  const fields: Record<string, unknown> = { ...message.toJSON?.(), keySchema: decoded.key?.schema, valueSchema: decoded.value?.schema }
   let inserted = ''
   for (const part of ['key', 'value'] as const) {
     const json = decoded[part]?.json

@@ -86,4 +86,6 @@ it('skips ids if the archive has no registry, and refuses a cluster that has its
   expect(await new TestRegistry(empty.url('')).register('a', avroRecord('A'))).toBeGreaterThan(1_000_000)
   await new TestRegistry(used.url('')).register('a', avroRecord('A'))
   await expect(used.tm.admin.archive.restoreCluster({ cluster })).rejects.toThrow('schemas of its own')
+  // The nodes write to the archive until they stop.
+  await Promise.all([original, empty, used].map(({ entry }) => entry.stop()))
 })
