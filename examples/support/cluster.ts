@@ -35,6 +35,16 @@ async function existingCluster(address: string): Promise<ExampleCluster> {
       for (const { name } of await admin.routes.list()) if (name.startsWith(prefix)) await admin.routes.delete(name)
       for (const { group } of await admin.groups.list()) if (group.startsWith(prefix)) await admin.groups.delete(group)
       for (const { name } of await admin.listTopics()) if (name.startsWith(prefix)) await admin.deleteTopic(name)
+      const [node] = (await admin.describeCluster()).nodes
+      await deleteSubjects(`${node?.host}:${node?.port}`, prefix)
     },
   }
+}
+
+async function deleteSubjects(address: string, prefix: string): Promise<void> {
+  const url = `http://${address}/subjects`
+  const response = await fetch(url)
+  const subjects = response.ok ? ((await response.json()) as string[]) : []
+  for (const subject of subjects.filter((name) => name.startsWith(prefix)))
+    for (const permanent of [false, true]) await fetch(`${url}/${subject}?permanent=${permanent}`, { method: 'DELETE' })
 }

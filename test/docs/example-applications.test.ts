@@ -48,6 +48,7 @@ const OUTPUTS: Readonly<Record<string, readonly (string | RegExp)[]>> = {
     ...[1, 2, 3].flatMap(() => [/^ {2}[\d-]{10}T\d\d:\d\d Home +45$/, /^ {2}[\d-]{10}T\d\d:\d\d Pricing 15$/]),
     'Total: 180',
   ],
+  orders: ['Version 2 reads 1 x lamp', 'Version 2 reads 4 x chair', 'Version 3 is refused: INCOMPATIBLE_SCHEMA'],
   alerts: [
     'Created a route for value.level=error or value.level=fatal',
     'Wrote 6 log entries',
