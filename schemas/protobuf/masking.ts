@@ -100,6 +100,7 @@ function tokensOf(source: string): Token[] {
     }
   }
   if (depth > 0) throw errorAfter(tokens, "a '}' is missing")
+  if (!STATEMENT_END.test(tokens.at(-1)?.text ?? '')) throw errorAfter(tokens, 'the last statement is incomplete')
   return tokens
 }
 

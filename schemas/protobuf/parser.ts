@@ -27,12 +27,26 @@ function parse(masked: MaskedText): protobufjs.IParserResult {
   // protobufjs would make such a group a field of the enclosing message.
   if (/\bextend\s+[\w.]+\s*\{[^{}]*\sgroup\s/.test(masked.text)) throw new Error(GROUP_PROBLEM)
   try {
-    return protobufjs.parse(masked.text, { keepCase: true })
+    return withoutNumberCheck(() => protobufjs.parse(masked.text, { keepCase: true }))
   } catch (cause) {
     throw new Error(
       (cause as Error).message.replace(/Mask_\d+|(?<=')\d+(?=')/g, (mask) => masked.original(mask)),
       { cause },
     )
+  }
+}
+
+/** protobufjs rebuilds a message's index of field numbers for every field, which takes quadratic time. Masked numbers are always unique. */
+function withoutNumberCheck<T>(action: () => T): T {
+  const prototype: { add: (member: protobufjs.ReflectionObject) => unknown } = protobufjs.Type.prototype
+  const { add } = prototype
+  prototype.add = function (member) {
+    return add.call(Object.assign(this, { _fieldsById: {} }), member)
+  }
+  try {
+    return action()
+  } finally {
+    prototype.add = add
   }
 }
 

@@ -146,6 +146,7 @@ describe('Protobuf conversion', () => {
     ['message A { extend A { repeated group G = 1 {} } }', 'groups are supported only'],
     ['message A { service S {} }', 'cannot contain a service'],
     ['message A { option message_set_wire_format = true; }', 'MessageSet'],
+    ['message', 'the last statement is incomplete'],
     ['service S { message A {} }', 'only methods'],
     ['syntax = "proto2";', "illegal token 'syntax'"],
     ['/* open', 'unterminated comment'],
