@@ -13,7 +13,8 @@ export function usesContext<T, Written>(codec: Codec<T, Written> | undefined): c
 }
 
 /** Whether a codec could not get a schema. That is not the record's fault, so a reader must try the record again. */
-export function isSchemaMissing({ code }: TidemarkError): boolean {
+export function isSchemaMissing(error: unknown): boolean {
+  const code = TidemarkError.is(error) && error.code
   return code === 'UNKNOWN_SCHEMA' || code === 'REGISTRY_UNAVAILABLE' || code === 'SUBJECT_AUTHORIZATION_FAILED'
 }
 

@@ -19,6 +19,7 @@ import { StoredMessage } from '../consumer/messages.ts'
 import { claimedWorkOf } from '../offset-stores/claim.ts'
 import { Producer } from '../producer/producer.ts'
 import { reasonWithCauses, summaryOf } from '../reason.ts'
+import { isSchemaMissing } from '../serialization.ts'
 import { createTopic } from '../admin/topic-changes.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
@@ -61,7 +62,7 @@ export class DeadLetters {
       try {
         await handler(message, context)
       } catch (error) {
-        if (this.#session.isInterrupted(error, context.signal)) throw error
+        if (this.#session.isInterrupted(error, context.signal) || isSchemaMissing(error)) throw error
         const write = (): Promise<void> => this.write(error, message, context.signal)
         const claimed = claimedWorkOf(message)
         await (claimed === undefined ? write() : claimed.claim.deadLetter(claimed, error, write))

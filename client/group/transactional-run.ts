@@ -1,5 +1,6 @@
 /** Implements `run` for effectively-once delivery without an offset store: each handler gets a `tx`, which commits with its offset. */
 import type { ClusterClient } from '../cluster-client.ts'
+import { isSchemaMissing } from '../serialization.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
 import type { Message } from '../types.ts'
@@ -41,8 +42,8 @@ export async function runTransactional<K, V>(run: TransactionalRun<K, V>): Promi
       if (handleUndecodable === undefined) await client.tracing.process(message, session.calls.group, handle, signal)
       else await handleUndecodable()
     } catch (error) {
-      if (deadLetter === undefined || session.isInterrupted(error, signal) || (handleUndecodable !== undefined && !deadLettersUndecodable))
-        throw error
+      if (deadLetter === undefined || session.isInterrupted(error, signal) || isSchemaMissing(error)) throw error
+      if (handleUndecodable !== undefined && !deadLettersUndecodable) throw error
       return commits.add({ work, offset: message.offset, buffer: await deadLetter(error, message) })
     }
     commits.add({ work, offset: message.offset, buffer, input: deadLetter && message })

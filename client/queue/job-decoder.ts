@@ -36,6 +36,15 @@ export class JobDecoder {
     return decodeRecord(this.#client, ref, lease.partition, lease.record)
   }
 
+  /** Releases a job after `holdMs`, because it or the output of its handler lacks a schema. */
+  postpone(lease: Lease, error: unknown, holdMs: number): void {
+    const release = (): void => this.#release(lease)
+    this.#held.add(lease)
+    this.#host.warnings.schemaMissing(error)
+    if (this.#isStopped) release()
+    else sleep(holdMs, this.#client.runtime.timers, lease.signal).then(release, release)
+  }
+
   /** Releases the held jobs, whose leases would otherwise expire. */
   stop(): void {
     this.#isStopped = true
@@ -44,7 +53,10 @@ export class JobDecoder {
 
   async #decodeOrRelease<K, V>(ref: TopicRef<K, V, never, never>, lease: Lease): Promise<Message<K, V> | undefined> {
     this.#held.add(lease)
-    if (this.#isStopped) return void this.#release(lease)
+    if (this.#isStopped) {
+      this.#release(lease)
+      return undefined
+    }
     try {
       const decoding = decodeRecord(this.#client, ref, lease.partition, lease.record)
       const message = decoding instanceof Promise ? await untilAborted(decoding, lease.signal) : decoding
@@ -56,19 +68,16 @@ export class JobDecoder {
         this.#held.delete(lease)
         throw error
       }
-      if (isSchemaMissing(error)) return void (await this.#postpone(lease, error))
-      if (!lease.isAborted) this.#host.onFatalError(error)
-      return void this.#release(lease)
+      if (isSchemaMissing(error)) {
+        this.postpone(lease, error, HOLD_MS)
+        // Limit the rate of requests to the registry.
+        await sleep(BACKOFF_FIRST_MS, this.#client.runtime.timers)
+      } else {
+        if (!lease.isAborted) this.#host.onFatalError(error)
+        this.#release(lease)
+      }
+      return undefined
     }
-  }
-
-  /** Resolves after a backoff, which limits the rate of requests to the registry. */
-  #postpone(lease: Lease, error: TidemarkError): Promise<void> {
-    const { timers } = this.#client.runtime
-    const release = (): void => this.#release(lease)
-    this.#host.warnings.schemaMissing(error)
-    sleep(HOLD_MS, timers, lease.signal).then(release, release)
-    return sleep(BACKOFF_FIRST_MS, timers, lease.signal).catch(() => {})
   }
 
   #release(lease: Lease): void {

@@ -37,8 +37,8 @@ export class QueueWarnings {
     this.#warn('TIDEMARK_RETRYING', `cannot start yet, and keeps trying: ${summaryOf(error)}`)
   }
 
-  schemaMissing(error: TidemarkError): void {
-    this.#warn('TIDEMARK_RETRYING', `cannot decode a job yet, and releases it without using an attempt: ${summaryOf(error)}`)
+  schemaMissing(error: unknown): void {
+    this.#warn('TIDEMARK_RETRYING', `lacks a schema for a job, and releases the job without using an attempt: ${summaryOf(error)}`)
   }
 
   unreachable(partition: number, error: TidemarkError): void {

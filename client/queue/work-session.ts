@@ -6,6 +6,7 @@ import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { isInterruption, reasonWithCauses } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
+import { isSchemaMissing } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
@@ -265,6 +266,7 @@ export class WorkSession<K, V> {
     if (cause instanceof Reject) this.#settleFailure(lease, job, JobOutcome.REJECT, error)
     else if (cause instanceof RateLimited) this.#settle(lease, job, JobOutcome.RATE_LIMITED, cause.pauseMs)
     else if (this.#closing !== undefined && isInterruption(cause, this.#stopReason)) this.#worker.releaseInterrupted(lease)
+    else if (isSchemaMissing(cause)) this.#worker.decoder.postpone(lease, cause, this.#settings.leaseMs)
     else if (!lease.isAborted) this.#settleFailure(lease, job, JobOutcome.RETRY, error)
     // End the lease of a cancelled job now, so that its key does not wait for the lease to expire.
     else if (lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY)
@@ -301,6 +303,7 @@ export class WorkSession<K, V> {
     try {
       lease.result = await encodeResult(this.#settings, returned, this.#client)
     } catch (error) {
+      if (isSchemaMissing(error)) throw error
       const { code, message } = TidemarkError.from(error)
       throw new Reject(`${code}: ${message}`, { cause: error })
     }

@@ -20,7 +20,7 @@ function clusterTransport(client: ClusterClient): RegistryTransport {
     // Fail over to a node that responds before the only attempt.
     await client.describeCluster()
     const attempts = new Attempts()
-    const control = { ...attempts, attemptTimeoutMs: client.requestTimeoutMs, shouldRetry: () => false }
+    const control = Object.assign(attempts, { attemptTimeoutMs: client.requestTimeoutMs, shouldRetry: () => false })
     return attempts.run(() => client.call('callRegistry', request, control))
   }
 }

@@ -21,7 +21,7 @@ async function withExternalRegistry(status: number) {
     response.writeHead(state.status).end(JSON.stringify({ id: 7, ...avroRecord('Item', 'n') }))
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  onTestFinished(() => void server.close().closeAllConnections())
+  onTestFinished(() => server.close().closeAllConnections())
   const registry = { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}` }
   const cluster = await OPEN_NODE.deploy()
   await cluster.createTopic('items', { partitions: 1 })
@@ -43,7 +43,7 @@ it('uses one topic definition with clusters that assign different ids', async ()
 
 it('passes no context to a codec that does not ask for one', async () => {
   const { tm } = await OPEN_NODE.deploy()
-  const value = { encode: vi.fn((text: string) => Buffer.from(text)), decode: vi.fn(String) }
+  const value = { encode: vi.fn<(text: string) => Buffer>((text) => Buffer.from(text)), decode: vi.fn<(bytes: Buffer) => string>(String) }
   await tm.admin.createTopic('plain')
   await tm.producer().send(topic('plain', { value }), { value: 'a' })
   await valuesOf(tm, topic('plain', { value }))
@@ -88,7 +88,7 @@ it.each(['consumer', 'worker'])('stops a %s that waits for the registry, without
     stop.abort()
     await Promise.all([consumer?.close(), running])
   }
-  const handler = vi.fn()
+  const handler = vi.fn<(message: unknown) => void>()
   await run(handler, () => state.requests.length > 0)
   state.status = 200
   await run(handler, () => handler.mock.calls.length > 0)

@@ -166,6 +166,22 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect.poll(() => [...worked, ...received]).toEqual(['2/1', '1/1', '2/1', '1/1'])
   })
 
+  it.skipIf(isSecured)('does not dead-letter a record whose handler lacks the schema of its output', async () => {
+    const [warnings, client] = [captureWarnings(), await cluster.connect()]
+    const [Input, Output] = [await items('input'), await items('output', { autoRegister: false })]
+    const queue = client.queue(Input, { group: 'output', results: 'string' })
+    const id = await queue.add({ n: 1 })
+    const send = async () => void (await client.producer().send(Output, { value: { n: 2 } }))
+    const plain = client.consumer(Input, { group: 'plain', start: 'earliest' })
+    const atomic = client.consumer(Input, { group: 'atomic', start: 'earliest', delivery: 'effectively-once' })
+    const runs = [plain, atomic].map((consumer) => consumer.run(send, { onFailure: 'dead-letter' }))
+    await Promise.all(runs.map((run) => expect(run).rejects.toMatchObject({ code: 'UNKNOWN_SCHEMA' })))
+    void queue.work(({ attempt }) => send().then(() => `attempt ${attempt}`), { retry: { attempts: 1 }, lease: '2s' })
+    await expect.poll(() => warnings.join()).toMatch(/TIDEMARK_RETRYING queue input.*subject output-value/)
+    await registry.register('output-value', avroRecord('Item', 'n'))
+    expect(await queue.result(id)).toBe('attempt 1')
+  })
+
   it('keeps the contents of a table until an unknown id is imported', async () => {
     const Items = await items('blocked-table')
     await using table = await tm.table(Items)
