@@ -14,6 +14,8 @@ import { QueuePage } from './pages/queue.tsx'
 import { QueuesPage } from './pages/queues.tsx'
 import { RoutePage } from './pages/route.tsx'
 import { RoutesPage } from './pages/routes.tsx'
+import { SchemasPage } from './pages/schemas.tsx'
+import { SubjectPage } from './pages/subject.tsx'
 import { TopicPage } from './pages/topic.tsx'
 import { TopicsPage } from './pages/topics.tsx'
 import { UserPage } from './pages/user.tsx'
@@ -32,6 +34,7 @@ export const PAGES = [
   { name: 'queues', title: 'Queues', key: 'q' },
   { name: 'routes', title: 'Routes', key: 'r' },
   { name: 'webhooks', title: 'Webhooks', key: 'w' },
+  { name: 'schemas', title: 'Schemas', key: 's' },
   { name: 'cluster', title: 'Cluster', key: 'c' },
   { name: 'access', title: 'Access', key: 'a' },
 ] as const
@@ -122,6 +125,8 @@ function Page({ route }: { readonly route: Route }) {
       return name === undefined ? <RoutesPage route={route} /> : <RoutePage name={name} />
     case 'webhooks':
       return name === undefined ? <WebhooksPage route={route} /> : <WebhookPage name={name} />
+    case 'schemas':
+      return name === undefined ? <SchemasPage route={route} /> : <SubjectPage subject={name} route={route} />
     case 'cluster':
       return <ClusterPage route={route} />
     case 'access':

@@ -13,6 +13,7 @@ import type { QueuesServer } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { QuotasServer } from '../../protocol/gen/tidemark/v1/quotas.ts'
 import type { RoutesServer } from '../../protocol/gen/tidemark/v1/routes.ts'
 import type { SchedulesServer } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import type { SchemasServer } from '../../protocol/gen/tidemark/v1/schemas.ts'
 import type { TransactionAdminServer } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 
 interface Services {
@@ -29,6 +30,7 @@ interface Services {
   readonly Quotas: QuotasServer
   readonly Routes: RoutesServer
   readonly Schedules: SchedulesServer
+  readonly Schemas: SchemasServer
   readonly TransactionAdmin: TransactionAdminServer
 }
 

@@ -2,10 +2,11 @@
 import type { DeadLetter as LetterMessage } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { numberOf } from '../parts/format.ts'
 import { call, CallError, type Json } from './call.ts'
+import { type WithContent, withContent } from '../api/decoding.ts'
 import { backoffMs, isPermanent, sleep } from './failures.ts'
 import { reportGap } from './gaps.ts'
 
-export type DeadLetter = Json<LetterMessage>
+export type DeadLetter = WithContent<Json<LetterMessage>>
 
 interface QueueName {
   readonly topic: string
@@ -29,7 +30,7 @@ const COUNT_MS = 10_000
 const ATTEMPTS_MAX = 4
 
 export async function listDeadLetters(queue: QueueName, shownMax: number, signal: AbortSignal): Promise<DeadLetterListing> {
-  const letters: DeadLetter[] = []
+  const letters: Json<LetterMessage>[] = []
   const reasons = new Map<string, number>()
   const deadlineMs = performance.now() + COUNT_MS
   let [count, pageToken, isComplete] = [0, '', false]
@@ -46,7 +47,8 @@ export async function listDeadLetters(queue: QueueName, shownMax: number, signal
     pageToken = page.nextPageToken
     isComplete = pageToken === ''
   }
-  return { letters, count, isComplete, reasons: [...reasons].sort(([, a], [, b]) => b - a) }
+  const decoded = await withContent(letters[0]?.topic ?? '', letters, signal)
+  return { letters: decoded, count, isComplete, reasons: [...reasons].sort(([, a], [, b]) => b - a) }
 }
 
 export interface DeadLetterChange extends QueueName {

@@ -1,4 +1,5 @@
 /** Reads and writes records through the HTTP API, and converts them to the messages that the console displays. */
+import type { SchemaType } from '../../schemas/format.ts'
 import { httpRequest, call, checked } from './call.ts'
 
 /** A key, a value or a header. */
@@ -6,6 +7,20 @@ export interface Content {
   readonly kind: 'none' | 'text' | 'binary'
   /** The content as text, or as base64 if `kind` is `binary`. */
   readonly text: string
+  readonly schema?: SchemaNote | undefined
+}
+
+/** The schema that a key or a value names. It has a `type` if decoding succeeded, and an `error` otherwise. */
+export interface SchemaNote {
+  readonly id?: number
+  readonly guid?: string
+  readonly type?: SchemaType
+  readonly error?: { readonly message: string }
+}
+
+/** Whether the text is JSON that was decoded from the stored bytes. */
+export function isDecoded({ schema }: Content): boolean {
+  return schema?.type !== undefined
 }
 
 export interface Message {
@@ -31,6 +46,8 @@ interface RecordJson {
   readonly value?: string | null
   readonly valueBase64?: string
   readonly valueBytes: number
+  readonly keySchema?: SchemaNote
+  readonly valueSchema?: SchemaNote
   readonly headers?: Headers
   readonly headersBase64?: Headers
 }
@@ -40,8 +57,8 @@ function messageOf(json: RecordJson): Message {
     partition: json.partition,
     offset: Number(json.offset),
     timestampMs: new Date(json.timestamp).getTime(),
-    key: contentOf(json.key, json.keyBase64),
-    value: contentOf(json.value, json.valueBase64),
+    key: { ...contentOf(json.key, json.keyBase64), schema: json.keySchema },
+    value: { ...contentOf(json.value, json.valueBase64), schema: json.valueSchema },
     valueBytes: json.valueBytes,
     headers: [
       ...headersOf(json.headers, (value) => contentOf(value, undefined)),
@@ -67,6 +84,8 @@ export interface ReadRange {
   readonly limit: number
   /** Maximum number of bytes read from each value. */
   readonly valueBytes: number
+  /** Reads the stored bytes even if they name a schema. */
+  readonly isRaw?: boolean
 }
 
 /** Number of value bytes read for a row of the message list. */
@@ -74,11 +93,11 @@ export const LINE_BYTES = 400
 
 export async function readRecords(
   topic: string,
-  { partition, from, limit, valueBytes }: ReadRange,
+  { partition, from, limit, valueBytes, isRaw }: ReadRange,
   signal?: AbortSignal,
 ): Promise<readonly Message[]> {
   const query = { partition: String(partition), from: String(from), limit: String(limit), preview: String(valueBytes) }
-  return (await readPage(topic, query, signal)).messages
+  return (await readPage(topic, isRaw ? { ...query, decode: 'false' } : query, signal)).messages
 }
 
 /** Downloads the complete value as raw bytes, without decoding it. */
@@ -94,7 +113,7 @@ export interface Page {
   readonly messages: readonly Message[]
   /** The next offset of each partition. */
   readonly cursor: ReadonlyMap<number, number>
-  /** The number of messages that the filter skipped because their values are not JSON. */
+  /** The number of messages that the filter skipped because their values cannot be decoded. */
   readonly undecodable: number
 }
 
@@ -104,7 +123,7 @@ export async function readPage(
   signal: AbortSignal | undefined,
   filter: readonly string[] = [],
 ): Promise<Page> {
-  const parameters = new URLSearchParams(query)
+  const parameters = new URLSearchParams({ decode: String(!topic.startsWith('__')), ...query })
   for (const condition of filter) parameters.append('filter', condition)
   const init = { headers: { accept: 'application/json' }, ...(signal && { signal }) }
   const response = await httpRequest(`${recordsOf(topic)}?${parameters}`, init)

@@ -1,9 +1,9 @@
 /** The dead letters of a queue, by failure reason, with dialogs to redrive and drop them. */
 import { useEffect, useState } from 'preact/hooks'
 import type { SkipReason } from '../../protocol/dead-letters.ts'
-import { bytesFrom } from '../api/base64.ts'
 import { type ChangeProgress, changeDeadLetters, type DeadLetter, type DeadLetterChange, listDeadLetters } from '../api/dead-letters.ts'
 import { useLoaded } from '../api/use-loaded.ts'
+import { KEY_COLUMN } from '../parts/decoded.tsx'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, time } from '../parts/format.ts'
 import { Loading, Problem } from '../parts/notices.tsx'
@@ -25,12 +25,11 @@ const SKIPPED: Readonly<Record<SkipReason, string>> = {
   leased: 'leased by a worker or an older client',
 }
 
-const keyOf = ({ record }: DeadLetter): string => new TextDecoder().decode(bytesFrom(record?.key ?? ''))
 const timeOf = ({ record }: DeadLetter): number => numberOf(record?.timestampMs)
 
 const LETTERS: readonly Column<DeadLetter>[] = [
   { title: 'Reason', isWide: true, value: ({ reason }) => reason, cell: ({ reason }) => <span title={reason}>{reason || '–'}</span> },
-  { title: 'Key', value: keyOf, cell: (letter) => <code class="cut">{keyOf(letter) || '–'}</code> },
+  KEY_COLUMN,
   { title: 'Origin', value: ({ originPartition, originOffset }) => `${originPartition}:${originOffset}` },
   { title: 'Attempts', isNumber: true, value: ({ attempts }) => numberOf(attempts) },
   { title: 'Redriven', isNumber: true, value: ({ redriven }) => numberOf(redriven) },

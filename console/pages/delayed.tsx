@@ -1,12 +1,12 @@
 /** The delayed records of a topic: counts, a paginated list, and cancellation. */
 import { useState } from 'preact/hooks'
 import type { CancelDelayedRecordsRequest, DelayedRecordFilter, PendingRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
-import { base64Of, bytesFrom } from '../api/base64.ts'
+import { base64Of } from '../api/base64.ts'
 import { call, CallError, type Json } from '../api/call.ts'
-import type { Content } from '../api/records.ts'
+import { type WithContent, withContent } from '../api/decoding.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { shortOf } from '../parts/content.ts'
+import { KEY_COLUMN, VALUE_COLUMN } from '../parts/decoded.tsx'
 import { Dialog } from '../parts/dialog.tsx'
 import { TextField } from '../parts/field.tsx'
 import { count, numberOf, plural, time } from '../parts/format.ts'
@@ -14,7 +14,7 @@ import { Figure, Loading, Problem } from '../parts/notices.tsx'
 import { type Route, setQuery } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 
-type Pending = Json<PendingRecord>
+type Pending = WithContent<Json<PendingRecord>>
 type Filter = Json<DelayedRecordFilter>
 type Selection = Partial<Pick<Json<CancelDelayedRecordsRequest>, 'ids' | 'filter' | 'all'>>
 
@@ -22,8 +22,8 @@ const PAGE_RECORDS = 50
 
 const COLUMNS: readonly Column<Pending>[] = [
   { title: 'Due', value: ({ dueMs }) => numberOf(dueMs), cell: ({ dueMs }) => time(dueMs) },
-  { title: 'Key', value: ({ record }) => preview(record?.key), cell: ({ record }) => <span class="cut">{preview(record?.key)}</span> },
-  { title: 'Value', isWide: true, value: ({ record }) => preview(record?.value) },
+  KEY_COLUMN,
+  VALUE_COLUMN,
   { title: 'Partition', isNumber: true, value: ({ partition }) => partition },
   { title: 'Id', value: ({ id }) => id, cell: ({ id }) => <code>{id}</code> },
 ]
@@ -117,19 +117,6 @@ function TimeField({ label, name, route }: { readonly label: string; readonly na
   )
 }
 
-function preview(base64: string | undefined): string {
-  return shortOf(contentOf(base64))
-}
-
-function contentOf(base64: string | undefined): Content {
-  if (base64 === undefined) return { kind: 'none', text: '' }
-  try {
-    return { kind: 'text', text: new TextDecoder('utf-8', { fatal: true }).decode(bytesFrom(base64)) }
-  } catch {
-    return { kind: 'binary', text: base64 }
-  }
-}
-
 interface RecordsProps {
   readonly topic: string
   readonly filter: Filter
@@ -141,7 +128,11 @@ function Records({ topic, filter, onCancel }: RecordsProps) {
   /** The cursors of the pages after the first, up to the current one. */
   const [cursors, setCursors] = useState<readonly string[]>([])
   const request = { topic, filter, limit: PAGE_RECORDS, cursor: cursors.at(-1) ?? '' }
-  const { value, error } = useLoaded((signal) => call('Schedules', 'listDelayedRecords', request, { signal }), [request])
+  const load = async (signal: AbortSignal) => {
+    const { records, nextCursor } = await call('Schedules', 'listDelayedRecords', request, { signal })
+    return { records: await withContent(topic, records, signal), nextCursor }
+  }
+  const { value, error } = useLoaded(load, [request])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const change: Column<Pending> = {
     title: 'Actions',

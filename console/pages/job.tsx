@@ -1,12 +1,12 @@
 /** One job of a queue: its state, its dependencies, its progress or result, and a button that cancels it. */
 import { useLayoutEffect, useState } from 'preact/hooks'
 import type { JobStatus } from '../../protocol/gen/tidemark/v1/jobs.ts'
-import { bytesFrom } from '../api/base64.ts'
 import { call, type Json } from '../api/call.ts'
+import { contentsOf } from '../api/decoding.ts'
 import { type JobPlace, placeOfJob } from '../api/job-ids.ts'
-import type { Content } from '../api/records.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { SHOWN_MAX, textOf } from '../parts/content.ts'
+import { SHOWN_MAX, sizeOf, textOf } from '../parts/content.ts'
+import { SchemaHint } from '../parts/decoded.tsx'
 import { Dialog } from '../parts/dialog.tsx'
 import { TextField } from '../parts/field.tsx'
 import { count, numberOf, timeInSeconds } from '../parts/format.ts'
@@ -103,7 +103,7 @@ function Job({ job, canCancel }: { readonly job: JobName; readonly canCancel: bo
         )}
       </div>
       <JobFacts job={job} status={value} />
-      {value.result !== undefined && <Result base64={value.result} />}
+      {value.result !== undefined && <Result topic={topic} bytes={value.result} />}
       {isCancelling && (
         <Dialog
           title={'id' in job ? 'Cancel this job' : `Cancel job ${job.offset}`}
@@ -165,16 +165,17 @@ function Dependencies({ job, ids }: { readonly job: JobName; readonly ids: reado
   )
 }
 
-function Result({ base64 }: { readonly base64: string }) {
-  const bytes = bytesFrom(base64)
-  const content = contentOf(bytes, base64)
+function Result({ topic, bytes }: { readonly topic: string; readonly bytes: string }) {
+  const { value: [content] = [], error } = useLoaded((signal) => contentsOf(topic, [{ bytes }], signal), [topic, bytes], 0)
+  if (content === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const text = textOf(content, content.kind === 'binary' ? 'Hex' : 'JSON')
-  const isWhole = text.length <= SHOWN_MAX && bytes.length <= (content.kind === 'binary' ? SHOWN_MAX / 4 : SHOWN_MAX)
+  const isWhole = text.length <= SHOWN_MAX && sizeOf(content) <= (content.kind === 'binary' ? SHOWN_MAX / 4 : SHOWN_MAX)
   return (
     <>
       <pre tabIndex={0} aria-label="Result">
         {text.slice(0, SHOWN_MAX)}
       </pre>
+      <SchemaHint content={content} />
       {!isWhole && (
         <p class="hint">
           The result is truncated. <code>tidemark queue result</code> prints all of it.
@@ -182,12 +183,4 @@ function Result({ base64 }: { readonly base64: string }) {
       )}
     </>
   )
-}
-
-function contentOf(bytes: Uint8Array, base64: string): Content {
-  try {
-    return { kind: 'text', text: new TextDecoder('utf-8', { fatal: true }).decode(bytes) }
-  } catch {
-    return { kind: 'binary', text: base64 }
-  }
 }

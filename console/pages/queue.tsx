@@ -1,11 +1,12 @@
 /** One queue: its backlog per partition, its next jobs and its dead letters. */
 import { useState } from 'preact/hooks'
 import type { PeekedJob, QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { bytesFrom } from '../api/base64.ts'
 import { call, checked, type Json } from '../api/call.ts'
+import { type WithContent, withContent } from '../api/decoding.ts'
 import { queuePartitionsOf, sumOf } from '../api/queues.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
+import { KEY_COLUMN, VALUE_COLUMN } from '../parts/decoded.tsx'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, span } from '../parts/format.ts'
 import { LagCharts } from '../parts/lag.tsx'
@@ -132,7 +133,7 @@ const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
   dead: ['bad', 'dead'],
 }
 
-const JOBS: readonly Column<Job>[] = [
+const JOBS: readonly Column<WithContent<Job>>[] = [
   { title: 'Partition', isNumber: true, value: ({ partition }) => partition },
   {
     title: 'Offset',
@@ -149,25 +150,10 @@ const JOBS: readonly Column<Job>[] = [
     },
   },
   { title: 'Attempts', isNumber: true, value: ({ about }) => numberOf(about.attempts) },
-  {
-    title: 'Key',
-    value: ({ about }) => textOf(about.record?.key),
-    cell: ({ about }) => <code class="cut">{textOf(about.record?.key)}</code>,
-  },
-  {
-    title: 'Value',
-    isWide: true,
-    value: ({ about }) => textOf(about.record?.value),
-    cell: ({ about }) => <code>{textOf(about.record?.value)}</code>,
-  },
+  KEY_COLUMN,
+  VALUE_COLUMN,
   { title: 'Worker', value: ({ about }) => about.worker, cell: ({ about }) => <code class="cut">{about.worker || '–'}</code> },
 ]
-
-/** Decodes the start of a base64 key or value, which is enough for a table cell. */
-function textOf(base64 = ''): string {
-  const text = new TextDecoder().decode(bytesFrom(base64.slice(0, 400)))
-  return base64.length > 400 ? `${text}…` : text
-}
 
 interface JobsProps {
   readonly name: QueueName
@@ -176,18 +162,19 @@ interface JobsProps {
 
 function Jobs({ name, partitions }: JobsProps) {
   const numbers = partitions.map(({ partition }) => numberOf(partition))
-  const load = async (signal: AbortSignal): Promise<readonly Job[]> => {
+  const load = async (signal: AbortSignal): Promise<readonly WithContent<Job>[]> => {
     const peeked = await Promise.all(
       numbers.map(async (partition) => {
         const { jobs } = checked(await call('Queues', 'peekJobs', { ...name, partition, maxJobs: PEEKED }, { signal }))
         return jobs.map((about) => ({
           partition,
           about,
+          record: about.record,
           href: hrefOf(['queues', name.topic, name.group], { tab: 'job', partition, offset: about.offset }),
         }))
       }),
     )
-    return peeked.flat()
+    return withContent(name.topic, peeked.flat(), signal)
   }
   const { value, error } = useLoaded(load, [name, numbers])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />

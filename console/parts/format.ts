@@ -88,3 +88,5 @@ export function utcOffset(at: Date): string {
 export function timeZone(): string {
   return new Intl.DateTimeFormat().resolvedOptions().timeZone
 }
+
+export const SCHEMA_FORMATS = { AVRO: 'Avro', PROTOBUF: 'Protobuf', JSON: 'JSON Schema' } as const

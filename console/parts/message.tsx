@@ -1,9 +1,10 @@
 /** One message: a row that expands to show its metadata, headers and value. */
 import { useMemo, useState } from 'preact/hooks'
-import { type Message, readRecords, valueOf } from '../api/records.ts'
+import { isDecoded, type Message, readRecords, valueOf } from '../api/records.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { type ValueFormat, piecesOf, shortOf, SHOWN_MAX, sizeOf, textOf } from './content.ts'
 import { Copy } from './copy.tsx'
+import { SchemaHint } from './decoded.tsx'
 import { bytes, count, time } from './format.ts'
 import { JsonBlock, JsonLine } from './highlight.tsx'
 import { isJson } from './json.ts'
@@ -76,8 +77,13 @@ interface DetailsProps {
   readonly message: Message
 }
 
+interface ValueProps extends DetailsProps {
+  readonly isRaw: boolean
+}
+
 function Details({ topic, message }: DetailsProps) {
   const { partition, offset, timestampMs, key, headers } = message
+  const [isRaw, setRaw] = useState(false)
   return (
     <div class="details">
       <dl class="facts">
@@ -92,6 +98,7 @@ function Details({ topic, message }: DetailsProps) {
         <dt>Key</dt>
         <dd>
           <code>{textOf(key, key.kind === 'binary' ? 'Hex' : 'Text') || '–'}</code>
+          <SchemaHint content={key} />
         </dd>
         {headers.map(([name, content], at) => (
           <>
@@ -102,7 +109,14 @@ function Details({ topic, message }: DetailsProps) {
           </>
         ))}
       </dl>
-      <WholeValue topic={topic} message={message} />
+      {isDecoded(message.value) && (
+        <p>
+          <label class="check">
+            <input type="checkbox" checked={isRaw} onChange={() => setRaw(!isRaw)} /> Show the stored bytes of the value
+          </label>
+        </p>
+      )}
+      <WholeValue key={String(isRaw)} topic={topic} message={message} isRaw={isRaw} />
     </div>
   )
 }
@@ -110,22 +124,22 @@ function Details({ topic, message }: DetailsProps) {
 /**
  * Shows the value of an expanded message. If the list has only a truncated value, it first fetches up to `SHOWN_MAX` bytes of the value.
  */
-function WholeValue({ topic, message }: DetailsProps) {
+function WholeValue({ topic, message, isRaw }: ValueProps) {
   const { partition, offset, value, valueBytes } = message
-  const isWhole = sizeOf(value) >= valueBytes
+  const isWhole = !isRaw && sizeOf(value) >= valueBytes
   const load = async (signal: AbortSignal): Promise<Message | undefined> =>
-    isWhole ? message : (await readRecords(topic, { partition, from: offset, limit: 1, valueBytes: SHOWN_MAX }, signal))[0]
+    isWhole ? message : (await readRecords(topic, { partition, from: offset, limit: 1, valueBytes: SHOWN_MAX, isRaw }, signal))[0]
   const { value: whole, error } = useLoaded(load, [topic, partition, offset], 0)
   if (whole === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
-  return <Value topic={topic} message={whole} />
+  return <Value topic={topic} message={whole} isRaw={isRaw} />
 }
 
-function Value({ topic, message }: DetailsProps) {
+function Value({ topic, message, isRaw }: ValueProps) {
   const { partition, offset, value, valueBytes } = message
-  const command = commandOf(topic, message)
+  const command = isRaw ? undefined : commandOf(topic, message)
   const isWhole = valueBytes <= SHOWN_MAX
   const hasJson = useMemo(() => isJson(textOf(value, 'Text'), !isWhole), [value])
-  const [format, setFormat] = useState<ValueFormat>(value.kind === 'binary' ? 'Hex' : hasJson ? 'JSON' : 'Text')
+  const [format, setFormat] = useState<ValueFormat>(isRaw || value.kind === 'binary' ? 'Hex' : hasJson ? 'JSON' : 'Text')
   const [error, setError] = useState<Error>()
   const text = useMemo(() => textOf(value, format, !isWhole), [value, format])
   const save = async (): Promise<void> => {
@@ -141,16 +155,20 @@ function Value({ topic, message }: DetailsProps) {
         <select aria-label="Show as" value={format} onChange={({ currentTarget }) => setFormat(currentTarget.value as ValueFormat)}>
           <option disabled={!hasJson}>JSON</option>
           <option>Text</option>
-          <option>Hex</option>
+          <option disabled={isDecoded(value)}>Hex</option>
         </select>
-        {(isWhole || value.kind === 'text') && (
+        {(isWhole || (value.kind === 'text' && !isDecoded(value))) && (
           <Copy text={isWhole ? value.text : async () => (await valueOf(topic, message)).text()} title="Copy value" />
         )}
         {command !== undefined && <Copy text={command} title="Copy as command" />}
         <button type="button" class="small" onClick={() => void save().catch(setError)}>
           Save
         </button>
-        <span class="faint">{bytes(valueBytes)}</span>
+        <span class="faint">
+          {bytes(valueBytes)}
+          {isDecoded(value) && ' as JSON'}
+        </span>
+        <SchemaHint content={value} />
       </div>
       <Problem error={error} />
       <pre tabIndex={0} aria-label="Value">
@@ -158,7 +176,19 @@ function Value({ topic, message }: DetailsProps) {
           format === 'JSON' ? <JsonBlock key={at} text={piece} isFirst={at === 0} /> : <div key={at}>{piece}</div>,
         )}
       </pre>
-      {(!isWhole || text.length > SHOWN_MAX) && <p class="hint">The value is truncated. Save it to see all of it.</p>}
+      {(!isWhole || text.length > SHOWN_MAX) && (
+        <p class="hint">
+          The value is truncated.{' '}
+          {isDecoded(value) ? (
+            <>
+              <code>tidemark consume --decode</code> prints
+            </>
+          ) : (
+            'Save it to see'
+          )}{' '}
+          all of it.
+        </p>
+      )}
     </>
   )
 }
@@ -171,6 +201,7 @@ function commandOf(topic: string, { key, value }: Message): string | undefined {
     topic.startsWith('__') ||
     value.kind === 'binary' ||
     value.kind === 'none' ||
+    (key.schema ?? value.schema) !== undefined ||
     key.kind === 'binary' ||
     value.text.length > 4000 ||
     /[\n\r]/.test(value.text)

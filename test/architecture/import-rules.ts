@@ -34,7 +34,7 @@ export const MODULES: Readonly<Record<string, Module>> = {
   },
   client: { modules: ['schemas', 'protocol', 'runtime'], packages: ['@grpc/grpc-js', 'workerpool'] },
   cli: { modules: ['client', 'schemas', 'protocol', 'runtime', 'broker', 'log'], packages: ['*'] },
-  console: { modules: ['protocol', 'schemas'], packages: ['preact', 'uplot', '@grpc/grpc-js'] },
+  console: { modules: ['protocol', 'schemas'], packages: ['preact', 'uplot', 'diff', '@grpc/grpc-js'] },
   testing: { modules: ['broker', 'client', 'controller', 'protocol', 'runtime'], packages: [] },
   examples: { modules: [], packages: ['tidemark'] },
   scripts: {

@@ -132,9 +132,9 @@ export class Api {
     await route.handle(exchange, broker, contextOf(exchange, broker, await accessOf(broker, exchange)), name)
   }
 
-  async #handleConsole(exchange: Exchange, broker: Broker): Promise<boolean> {
+  async #handleConsole(exchange: BodyExchange, broker: Broker): Promise<boolean> {
     const { console } = this.#node
-    if (console === undefined || !/^(GET|HEAD)$/.test(exchange.request.method ?? '')) return false
+    if (console === undefined) return false
     this.#console ??= new Console(broker, console)
     return this.#console.handle(exchange)
   }

@@ -1,6 +1,6 @@
 /**
- * Serves the console's static files, and the three endpoints that it needs besides the gRPC API: the caller's principal and permissions,
- * the node's throughput, and the lag history of groups and queues.
+ * Serves the console's static files, and the endpoints that it needs besides the gRPC API: the caller's principal and permissions,
+ * the node's throughput, the lag history of groups and queues, and decoding.
  */
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { gunzipSync } from 'node:zlib'
@@ -10,6 +10,7 @@ import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { ConsoleFiles, ServedConsole } from '../node-network.ts'
 import { accessOf, type Exchange, pathOf, replyJson } from './exchange.ts'
+import type { BodyExchange } from './request-body.ts'
 
 /** The folder of the files whose names contain a content hash, so that browsers can cache them indefinitely. */
 const ASSETS = 'assets/'
@@ -45,9 +46,12 @@ export class Console {
   }
 
   /** Serves a file or an endpoint of the console. Returns false, without responding, if the path does not belong to the console. */
-  async handle(exchange: Exchange): Promise<boolean> {
+  async handle(exchange: BodyExchange): Promise<boolean> {
     const path = pathOf(exchange.request)
-    if (path === '/console/session') await this.#serveSession(exchange)
+    const { method } = exchange.request
+    if (method === 'POST' && path === '/console/decode') await (await import('./console-decoding.ts')).decodeFields(exchange, this.#broker)
+    else if (method !== 'GET' && method !== 'HEAD') return false
+    else if (path === '/console/session') await this.#serveSession(exchange)
     else if (path === '/console/rates') await this.#serveRates(exchange)
     else if (path === '/console/lags') await this.#serveLags(exchange)
     else if (path === '/' || path.startsWith(`/${ASSETS}`)) return this.#serveFile(exchange, path === '/' ? PAGE : path.slice(1))
