@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { VERSION } from '../../protocol/version.ts'
 import { freePort } from '../support/node-process.ts'
+import { avroRecord, TestRegistry } from '../support/registry.ts'
 import { parseSource } from '../architecture/source.ts'
 import { checkLinks } from '../architecture/text-rules.ts'
 import { runExamples } from '../integration/docs/pages.ts'
@@ -136,13 +137,14 @@ describe('the packed package', () => {
     await runExamples(context, 'README.md', { installation: { project: directory.path, node: newest } })
   })
 
-  it('has the console', async () => {
+  it('has the console and the schema registry', async () => {
     const command = join(installed, 'dist/cli/tidemark.mjs')
     await using server = new Server(oldest, [command, 'dev', '--temporary', '--port', '0'], { cwd: directory.path, env })
     const [, address = ''] = await server.said(/Console: (\S+)/)
     const page = await (await fetch(address)).text()
     const [script = ''] = /assets\/[\w-]+\.js/.exec(page) ?? []
     expect((await fetch(new URL(script, address))).headers.get('content-type')).toContain('javascript')
+    expect(await new TestRegistry(new URL(address).origin).register('orders-value', avroRecord('Order'))).toBe(1)
   })
 
   it('caches compiled code, which V8 reuses at the next start', async () => {
@@ -224,7 +226,7 @@ await tm.producer().send(Orders, { key: 'a', value: { total: 'one' } })
     expect(stdout).toBe('')
   })
 
-  it('does not load native or server code with the client', async () => {
+  it('does not load native, server or schema code with the client', async () => {
     await write(
       'loads.mjs',
       `import { registerHooks } from 'node:module'
@@ -243,7 +245,12 @@ console.log(JSON.stringify({ connect: typeof connect, loaded }))
     // The bundles mark each source file with a `// <module>/…` comment, which shows the modules that were loaded.
     const rooms = texts.flatMap((text) => [...text.matchAll(/^\/\/ (\w+)\//gm)].map(([, room = '']) => room))
     expect([...new Set(rooms)].sort()).toEqual(['client', 'protocol', 'runtime'])
-    expect(loaded.filter((url) => /\/(level|classic-level|pino|prom-client|commander)\//.test(url))).toEqual([])
+    expect(texts.join('\n').match(/^\/\/ client\/schemas\/.*/gm)).toBeNull()
+    // Stack traces need the names of functions and private methods.
+    for (const name of [/function connect\(/, /async #\w{5,}\(/]) expect(texts.some((text) => name.test(text))).toBe(true)
+    expect(loaded.filter((url) => /\/(level|classic-level|pino|prom-client|commander|avsc|ajv|protobufjs|@bufbuild)\//.test(url))).toEqual(
+      [],
+    )
   })
 
   it.each(['memory', 'disk'])('starts a real node in the process of a test, with its data in %s', async (storage) => {

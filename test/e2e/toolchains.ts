@@ -122,6 +122,10 @@ export function describeToolchains(packed: () => Packed): void {
       expect(JSON.parse(await runAgainstNode('express/copies.mjs'))).toEqual(PACKAGES.map(() => Object.keys(library).sort()))
     })
 
+    it('has the schema codecs in both packages, and the registry in tidemark/testing', async () => {
+      expect(await run('node', ['schemas.mjs'], within('express'))).toEqual({ code: 0, stdout: '', stderr: '' })
+    })
+
     it.each(['commonjs', 'node16'])('type-checks with TypeScript 5.4 and "module": "%s"', async (module) => {
       const options = ['--noEmit', '--strict', '--skipDefaultLibCheck', '--target', 'es2020', '--lib', 'es2020', '--module', module]
       await runOk(tool('tsc', 'express'), ['types.ts', ...options], within('express'))
