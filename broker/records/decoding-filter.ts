@@ -7,7 +7,7 @@ import type { RecordView } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { SCHEMAS_TOPIC } from '../../protocol/internal-topics.ts'
-import type { Frame } from '../../schemas/framing.ts'
+import { type Frame, SCHEMA_ID_HEADERS } from '../../schemas/framing.ts'
 import type { Access } from '../access/access.ts'
 import type { NodeServices } from '../membership/services.ts'
 import { type FrameDecoder, frameIn } from './framed-records.ts'
@@ -104,7 +104,7 @@ export class DecodingFilter {
 
   /** The frame of the value, if the verdict depends on decoding it. */
   #frameOf(record: Content): Frame | undefined {
-    if (!this.#filter.needsFields || (record.value?.[0] !== 0 && record.headers.length === 0)) return undefined
+    if (!this.#filter.needsFields || (record.value?.[0] !== 0 && !record.headers.some(namesSchema))) return undefined
     const frame = frameIn(record, 'value')
     return frame !== undefined && this.#hasRegistry && this.#withoutFields.matches(record) ? frame : undefined
   }
@@ -116,6 +116,10 @@ export class DecodingFilter {
       ? image.topics.get(SCHEMAS_TOPIC)?.internal === true
       : allNodesSupport(image, 'schemas')
   }
+}
+
+function namesSchema(header: Content['headers'][number]): boolean {
+  return header[0] === SCHEMA_ID_HEADERS.value
 }
 
 export function inPartition(name: string, { code, message }: TidemarkError): TidemarkError {

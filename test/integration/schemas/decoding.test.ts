@@ -176,6 +176,27 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await eventually(async () => expect(await fromNodes(cluster, '/healthz')).not.toMatch(/_BLOCKED|TASK_FAILING/))
   })
 
+  it.skipIf(isSecured)('ends its warnings when the positions are moved past a record with an unknown id', async () => {
+    const id = await registry.register('Order', orderSchema('Order'))
+    const topic = 'skipped'
+    await fill(cluster, topic, [order(999_999, 'DE')])
+    const untilDelivered = await startReaders(cluster, topic)
+    await untilBlocked(cluster, 'schema 999999')
+    const { routes, groups, queues } = cluster.tm.admin
+    await routes.pause('skipped-route')
+    await groups.resetOffsets('skipped-route', 'latest', { topics: [{ topic }] })
+    await routes.resume('skipped-route')
+    for (const group of ['workers', 'skipped-hook']) {
+      await groups.pause(group)
+      await eventually(async () => void (await queues.reset({ topic, group }, 'latest')))
+      await groups.resume(group)
+    }
+    await eventually(async () => expect(await fromNodes(cluster, '/healthz')).not.toMatch(/_BLOCKED|TASK_FAILING/))
+    await using producer = cluster.tm.producer()
+    await producer.send(topic, { key: 'next', value: order(id, 'DE') })
+    await untilDelivered('next')
+  })
+
   it.runIf(isSecured)('authorizes cached schemas and their references, also on an open stream', async () => {
     await registry.register('Order', orderSchema('Order'))
     const value = order(await registry.register('Outer', avroWrapper('Outer', 'Order')), 'DE')
