@@ -208,7 +208,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const events: unknown[] = []
     for await (const { data } of eventsAt(cluster, recordsPath('guarded', ['value.inner.country=DE'], { from: '0' }), reader.headers)) {
       if (data === undefined || events.push(JSON.parse(data)) > 1) continue
-      await cluster.admin.admin.rules.remove([{ user: 'reader', operation: 'read', subject: 'Order' }])
+      await cluster.admin.admin.rules.remove([{ user: 'reader', operation: 'read', resource: { subject: 'Order' } }])
       await cluster.untilInSync()
       await producer.send('guarded', { value })
     }
