@@ -22,8 +22,6 @@ export interface Type {
   readonly aliases: readonly string[] | undefined
   /** The name of the type within a union. */
   readonly branchName: string
-  /** Compares the canonical forms, which determine the encoding. */
-  equals(other: Type): boolean
   isValid(value: unknown): boolean
   _check(value: unknown): boolean
   _read(tap: Tap): unknown

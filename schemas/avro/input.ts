@@ -6,10 +6,15 @@ import { Tap } from './avsc.ts'
 const VALUES_BASE = 100_000
 const VALUES_PER_BYTE = 16
 const LONG_BYTES_MAX = 10
+/** Up to this length, building a string in JavaScript is faster than a native call. */
+const SHORT_STRING_BYTES = 12
 /** Below this magnitude, the zigzag encoding of an integer is exact as a double. */
 export const ZIGZAG_EXACT: number = 2 ** 52
 
-export type Read = (input: Input) => unknown
+/** An avsc type, or the result of resolving two. */
+export interface Decoder {
+  _read(input: Input): unknown
+}
 
 export class Input extends Tap {
   private values = 0
@@ -48,22 +53,25 @@ export class Input extends Tap {
   }
 
   override readString(): string {
-    const start = this.pos
-    const text = super.readString()
+    const length = this.readLong()
+    if (length < 0) throw new Error('an Avro string has a negative length')
+    const { buf, pos: start } = this
+    this.pos += length
     this.checkBounds()
-    if (!text.includes('\ufffd')) return text
-    const length = new Tap(this.buf, start).readLong()
-    if (!isUtf8(this.buf.subarray(this.pos - length, this.pos))) throw new Error('an Avro string is not valid UTF-8')
+    const ascii = length <= SHORT_STRING_BYTES ? asciiText(buf, start, this.pos) : undefined
+    if (ascii !== undefined) return ascii
+    const text = buf.toString(undefined, start, this.pos)
+    if (text.includes('\ufffd') && !isUtf8(buf.subarray(start, this.pos))) throw new Error('an Avro string is not valid UTF-8')
     return text
   }
 
-  readArray(items: { _read: Read }): unknown[] {
+  readArray(items: Decoder): unknown[] {
     const array: unknown[] = []
     for (let count = this.readBlockCount(); count > 0; count = count - 1 || this.readBlockCount()) array.push(items._read(this))
     return array
   }
 
-  readMap(values: { _read: Read }): object {
+  readMap(values: Decoder): object {
     let map: Record<string, unknown> = {}
     for (let count = this.readBlockCount(); count > 0; count = count - 1 || this.readBlockCount()) {
       const key = this.readString()
@@ -89,6 +97,16 @@ export class Input extends Tap {
     this.countValues(Math.abs(count))
     return Math.abs(count)
   }
+}
+
+function asciiText(bytes: Buffer, start: number, end: number): string | undefined {
+  const codes = new Array<number>(end - start)
+  for (let at = start; at < end; at++) {
+    const code = bytes[at] as number
+    if (code > 0x7f) return undefined
+    codes[at - start] = code
+  }
+  return String.fromCharCode(...codes)
 }
 
 export function narrowLong(value: bigint): number | bigint {

@@ -1,7 +1,7 @@
 /** Encodes and decodes the bytes after a record's schema id. If the schema is `bytes`, Confluent's serializers omit the length. */
 import { inspect } from 'node:util'
 import { Tap, type Type } from './avsc.ts'
-import { Input, type Read } from './input.ts'
+import { Input } from './input.ts'
 import { resolve, rootPath } from './resolution.ts'
 import {
   ArrayType,
@@ -20,15 +20,11 @@ import {
 const scratch = Buffer.allocUnsafeSlow(64 * 1024)
 
 export function payloadDecoder(reader: Type, writer: Type): (bytes: Buffer, start: number) => unknown {
-  const resolution = reader === writer ? undefined : resolve(reader, writer)
-  const read: Read =
-    resolution === undefined || (resolution.problems.length === 0 && reader.equals(writer))
-      ? (input) => reader._read(input)
-      : resolution.read
+  const decoder = reader === writer ? reader : resolve(reader, writer).decoder
   const lacksLength = writer.typeName === 'bytes'
   return (bytes, start) => {
     const input = lacksLength ? new Input(write(writer, bytes.subarray(start), Buffer.alloc(0))) : new Input(bytes, start)
-    const value = read(input)
+    const value = decoder._read(input)
     input.checkBounds()
     if (input.pos < input.buf.length) throw new Error(`the Avro payload has ${input.buf.length - input.pos} trailing bytes`)
     return value

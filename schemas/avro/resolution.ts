@@ -4,8 +4,9 @@
  * avsc's `createResolver` is unsuitable: it reports no paths, reads a long as a double if that branch of a union comes first, and refuses
  * every record of a writer that has one unknown symbol or branch.
  */
+import { compileFunction } from 'node:vm'
 import type { Field, Type, UnionType } from './avsc.ts'
-import type { Read } from './input.ts'
+import type { Decoder } from './input.ts'
 import { shortName } from './parser.ts'
 import {
   ArrayType,
@@ -18,6 +19,7 @@ import {
   LongType,
   MapType,
   RecordType,
+  WrappedUnion,
   wrap,
 } from './types.ts'
 
@@ -29,10 +31,10 @@ const PROMOTIONS: Readonly<Record<string, readonly string[]>> = {
   bytes: ['string'],
 }
 
-/** `read` throws only for the values that one of the `problems` affects. */
-export function resolve(reader: Type, writer: Type): { readonly read: Read; readonly problems: string[] } {
+/** The decoder throws only for the values that one of the problems affects. It is the reader itself wherever the encoding is unchanged. */
+export function resolve(reader: Type, writer: Type): { readonly decoder: Decoder; readonly problems: string[] } {
   const resolver = new Resolver()
-  return { read: resolver.resolve(reader, writer, rootPath(reader)), problems: resolver.problems }
+  return { decoder: resolver.resolve(reader, writer, rootPath(reader)), problems: resolver.problems }
 }
 
 export function rootPath(type: Type): string {
@@ -42,92 +44,112 @@ export function rootPath(type: Type): string {
 class Resolver {
   readonly problems: string[] = []
   /** Each pair of named types is resolved once, which also ends recursion. */
-  private readonly named = new Map<string, Read>()
+  private readonly named = new Map<string, Decoder>()
 
-  resolve(reader: Type, writer: Type, path: string): Read {
-    if (isUnion(writer)) {
-      const branches = writer.types.map((branch) => this.resolve(reader, branch, path))
-      return (input) => input.readChoice(branches)(input)
-    }
+  resolve(reader: Type, writer: Type, path: string): Decoder {
+    const branches = (isUnion(writer) ? writer.types : [writer]).map((branch) => this.branch(reader, branch, path))
+    if (!isUnion(writer)) return branches[0] as Decoder
+    return isUnion(reader) && areEqual(branches, reader.types) ? reader : choice(branches)
+  }
+
+  private branch(reader: Type, writer: Type, path: string): Decoder {
     const target = isUnion(reader) ? selectBranch(reader, writer) : reader
     if (target === undefined || !matches(target, writer))
       return this.fail(path, `the writer's ${describeType(writer)} cannot be read as ${describeType(reader)}`)
-    const read = this.named.get(pairKey(target, writer)) ?? this.matching(target, writer, path)
-    return isUnion(reader) ? (input) => wrap(reader, target, read(input)) : read
+    const decoder = this.named.get(pairKey(target, writer)) ?? this.matching(target, writer, path)
+    if (target.name !== undefined) this.named.set(pairKey(target, writer), decoder)
+    return reader instanceof WrappedUnion ? { _read: (input) => wrap(reader, target, decoder._read(input)) } : decoder
   }
 
-  private matching(reader: Type, writer: Type, path: string): Read {
+  private matching(reader: Type, writer: Type, path: string): Decoder {
     if (reader instanceof RecordType) return this.record(reader, writer as RecordType, path)
     if (reader instanceof EnumType) return this.enum(reader, writer as EnumType, path)
     if (reader instanceof ArrayType) {
-      const items = { _read: this.resolve(reader.itemsType, (writer as ArrayType).itemsType, `${path}[]`) }
-      return (input) => input.readArray(items)
+      const items = this.resolve(reader.itemsType, (writer as ArrayType).itemsType, `${path}[]`)
+      return items === reader.itemsType ? reader : { _read: (input) => input.readArray(items) }
     }
     if (reader instanceof MapType) {
-      const values = { _read: this.resolve(reader.valuesType, (writer as MapType).valuesType, `${path}.*`) }
-      return (input) => input.readMap(values)
+      const values = this.resolve(reader.valuesType, (writer as MapType).valuesType, `${path}.*`)
+      return values === reader.valuesType ? reader : { _read: (input) => input.readMap(values) }
     }
     const [readerUnit, writerUnit] = [unitOf(reader), unitOf(writer)]
     if (readerUnit !== undefined && writerUnit !== undefined && readerUnit !== writerUnit)
       return this.fail(path, `the writer's ${writerUnit} would be misread as ${readerUnit}`)
-    if (reader.typeName !== 'float' && reader.typeName !== 'double') return (input) => reader._read(input)
-    if (!(writer instanceof LongType)) return (input) => writer._read(input)
-    return (input) => {
-      const long = input.readExactLong()
-      if (typeof long === 'bigint' && BigInt(Number(long)) !== long)
-        throw new Error(`${path}: reading ${long} as a ${reader.typeName} would round it`)
-      return Number(long)
-    }
+    // Only a promotion to floating point changes the encoding.
+    if (reader.typeName === writer.typeName || (reader.typeName !== 'float' && reader.typeName !== 'double')) return reader
+    return writer instanceof LongType ? { _read: (input) => exactDouble(input.readExactLong(), path) } : writer
   }
 
-  private record(reader: RecordType, writer: RecordType, path: string): Read {
-    const { length } = reader.fields
-    // Fields that the reader lacks go to an extra slot, which the constructor ignores.
-    const steps = writer.fields.map(({ type }): { slot: number; read: Read } => ({ slot: length, read: (input) => type._read(input) }))
-    const read: Read = (input) => {
-      input.countValues(writer.fields.length)
-      const values = new Array<unknown>(length + 1)
-      for (const step of steps) values[step.slot] = step.read(input)
-      return new reader.recordConstructor(...values)
-    }
-    this.named.set(pairKey(reader, writer), read)
+  private record(reader: RecordType, writer: RecordType, path: string): Decoder {
+    // A recursive field needs the decoder before it is complete.
+    const decoder = {} as Decoder
+    this.named.set(pairKey(reader, writer), decoder)
+    const steps = writer.fields.map(({ type }): Decoder => type)
     const positions = new Map(writer.fields.map(({ name }, position) => [name, position]))
-    for (const [slot, field] of reader.fields.entries()) {
+    const used = new Set<number>()
+    const order = reader.fields.map((field) => {
       const fieldPath = `${path}.${field.name}`
-      const [position, other] = new Set([field.name, ...field.aliases].flatMap((name) => positions.get(name) ?? []))
-      if (position === undefined) steps.push({ slot, read: this.missing(field, fieldPath) })
-      else if (other !== undefined || steps[position]?.slot !== length)
-        steps.push({ slot, read: this.fail(fieldPath, "the reader's aliases do not match the writer's fields one to one") })
-      else steps[position] = { slot, read: this.resolve(field.type, (writer.fields[position] as Field).type, fieldPath) }
-    }
-    return read
+      const [step = steps.length, other] = new Set([field.name, ...field.aliases].flatMap((name) => positions.get(name) ?? []))
+      const written = writer.fields[step]
+      if (written === undefined) steps[step] = this.missing(field, fieldPath)
+      else if (other === undefined && !used.has(step)) steps[step] = this.resolve(field.type, written.type, fieldPath)
+      else steps[step] = this.fail(fieldPath, "the reader's aliases do not match the writer's fields one to one")
+      used.add(step)
+      return step
+    })
+    decoder._read = recordReader(reader, steps, order, writer.fields.length)
+    return steps.every((each, step) => order[step] === step && each === reader.fields[step]?.type) ? reader : decoder
   }
 
-  private missing(field: Field, path: string): Read {
+  private missing(field: Field, path: string): Decoder {
     const value = defaultOf(field)
-    if (value !== undefined) return typeof value === 'object' && value !== null ? () => defaultOf(field) : () => value
+    if (value !== undefined) return { _read: typeof value === 'object' && value !== null ? () => defaultOf(field) : () => value }
     const lack = definitions.get(field)?.default === undefined ? 'no default' : `a default that is not a valid ${describeType(field.type)}`
     return this.fail(path, `the writer lacks this field, and the reader has ${lack}`)
   }
 
-  private enum(reader: EnumType, writer: EnumType, path: string): Read {
-    const symbols = writer.symbols.map((written): Read => {
+  private enum(reader: EnumType, writer: EnumType, path: string): Decoder {
+    if (areEqual(reader.symbols, writer.symbols)) return reader
+    const symbols = writer.symbols.map((written) => {
       const symbol = reader.isValid(written) ? written : reader.default
-      return symbol === undefined
-        ? this.fail(path, `the reader's ${describeType(reader)} lacks the symbol ${written} and has no default`)
-        : () => symbol
+      if (symbol !== undefined) return { _read: () => symbol }
+      return this.fail(path, `the reader's ${describeType(reader)} lacks the symbol ${written} and has no default`)
     })
-    const read: Read = (input) => input.readChoice(symbols)(input)
-    this.named.set(pairKey(reader, writer), read)
-    return read
+    return choice(symbols)
   }
 
-  private fail(path: string, problem: string): Read {
+  private fail(path: string, problem: string): Decoder {
     this.problems.push(`${path}: ${problem}`)
-    return () => {
-      throw new Error(`${path}: ${problem}`)
+    return {
+      _read() {
+        throw new Error(`${path}: ${problem}`)
+      },
     }
   }
+}
+
+/** Runs the steps, and builds a record from the results that `order` selects. A loop is much slower. The code contains no schema text. */
+function recordReader(reader: RecordType, steps: readonly Decoder[], order: readonly number[], fieldCount: number): Decoder['_read'] {
+  const code = `${steps.map((_, step) => `const d${step} = steps[${step}];`).join('')}
+    return (input) => {
+      input.countValues(${fieldCount});
+      ${steps.map((_, step) => `const v${step} = d${step}._read(input);`).join('')}
+      return new Record(${order.map((step) => `v${step}`).join()});
+    }`
+  return compileFunction(code, ['Record', 'steps'])(reader.recordConstructor, steps)
+}
+
+function choice(decoders: readonly Decoder[]): Decoder {
+  return { _read: (input) => input.readChoice(decoders)._read(input) }
+}
+
+function areEqual(a: readonly unknown[], b: readonly unknown[]): boolean {
+  return a.length === b.length && a.every((item, index) => item === b[index])
+}
+
+function exactDouble(long: number | bigint, path: string): number {
+  if (typeof long === 'bigint' && BigInt(Number(long)) !== long) throw new Error(`${path}: floating point would round the long ${long}`)
+  return Number(long)
 }
 
 function pairKey(reader: Type, writer: Type): string {

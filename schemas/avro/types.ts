@@ -61,8 +61,22 @@ export class StringType extends builtins.StringType {
   }
 
   override _write(tap: Tap, value: unknown): void {
-    super._write(tap, this._check(value) ? value : refuse())
+    if (typeof value !== 'string' || !writeShortAscii(tap, value)) super._write(tap, this._check(value) ? value : refuse())
   }
+}
+
+/** Avoids measuring and validating the most common strings, whose length takes one byte. Returns false for any other. */
+function writeShortAscii(tap: Tap, text: string): boolean {
+  if (text.length >= 64) return false
+  const { buf, pos } = tap
+  for (let at = 0; at < text.length; at++) {
+    const code = text.charCodeAt(at)
+    if (code > 0x7f) return false
+    buf[pos + 1 + at] = code
+  }
+  tap.writeLong(text.length)
+  tap.pos += text.length
+  return true
 }
 
 export class EnumType extends builtins.EnumType {

@@ -27,7 +27,7 @@ const NEXT_ORDER = { ...ORDER, fields: [...ORDER.fields, { name: 'country', type
 
 const ORDERS = Array.from({ length: RECORD_COUNT }, (_, id) => ({
   id,
-  customer: `customer-${id}`,
+  customer: `customer-${id}@example.com`,
   createdAt: 1_700_000_000_000 + id,
   status: 'PAID',
   coupon: id % 2 === 0 ? null : 'SPRING',
