@@ -10,9 +10,7 @@ import { LATEST, type SubmittedSchema } from './request-input.ts'
 import { isImporting } from './settings.ts'
 
 /** A valid schema that may not be stored yet. */
-export interface Candidate extends Schema {
-  readonly isNormalized: boolean
-}
+export type Candidate = Schema
 
 type Definition = Omit<SchemaContent, 'normalizedHash'>
 
@@ -27,19 +25,23 @@ export async function candidateOf(call: RegistryCall, submitted: SubmittedSchema
   const given = { type, text: submitted.text, references }
   // Serializers mostly send the stored text, which needs no parsing.
   const known = state.stored(state.idsWith(hashOf(state, given))[0] ?? 0)
-  if (known?.content !== undefined && !isNormalized) return { hash: known.hash, content: known.content, isNormalized }
+  if (known?.content !== undefined && !isNormalized) return { hash: known.hash, content: known.content }
   const sorted = references.toSorted((a, b) => Number(a.name > b.name) - Number(a.name < b.name))
   const [source, hash, sortedHash] = [sourceOf(state, given), hasher(state, given), hasher(state, { type, references: sorted })]
   const { text, normalized } = await (await parser()).prepare(source)
   const normalizedHash = sortedHash(normalized)
   return isNormalized
-    ? { hash: normalizedHash, content: { type, text: normalized, references: sorted, normalizedHash }, isNormalized }
-    : { hash: hash(text), content: { type, text, references, normalizedHash }, isNormalized }
+    ? { hash: normalizedHash, content: { type, text: normalized, references: sorted, normalizedHash } }
+    : { hash: hash(text), content: { type, text, references, normalizedHash } }
 }
 
-/** The newest of the versions that has the candidate's schema. Versions that are not deleted come first. */
-export function findMatch(state: RegistryState, versions: readonly Version[], { hash, isNormalized }: Candidate): Version | undefined {
-  const matches = versions.filter(({ id }) => hash === (isNormalized ? state.schema(id).content.normalizedHash : state.schema(id).hash))
+/**
+ * The newest of the versions that has the candidate's schema. Versions that are not deleted come first. Another spelling also matches, because
+ * an imported text is not that of the application, and a new id would change the bytes of its keys.
+ */
+export function findMatch(state: RegistryState, versions: readonly Version[], { hash, content }: Candidate): Version | undefined {
+  const equivalent = versions.filter(({ id }) => state.schema(id).content.normalizedHash === content.normalizedHash)
+  const matches = [...equivalent, ...versions.filter(({ id }) => state.schema(id).hash === hash)]
   return matches.findLast(({ deleted }) => !deleted) ?? matches.at(-1)
 }
 

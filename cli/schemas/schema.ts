@@ -30,7 +30,7 @@ export function addSchema(program: Command): void {
     add(`${name} <subject> <file>`, description)
       .addOption(new Option('--type <type>', 'the format (default: from .avsc, .proto or .json)').choices(['avro', 'protobuf', 'json']))
       .option('--reference <name=subject[:version]>', 'a registered schema that the file refers to; may be repeated', collect)
-      .option('--normalize', 'ignore differences in spelling and order that have no meaning')
+      .option('--normalize', 'store the schema with a standard spelling and order')
   add('list [prefix]', 'list subjects with their latest version')
     .option('--deleted', 'include soft-deleted subjects and versions')
     .action((prefix: string | undefined, _flags: object, command: Command) => list(prefix ?? '', command.optsWithGlobals()))

@@ -64,6 +64,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await registry.failure('POST /subjects/a%2F%C3%A9', avroRecord('Found', optional('a')))).toMatch(/^40403/)
   })
 
+  it('recognizes a version that another registry has spelled differently', async () => {
+    const id = await registry.register('spelling', avroRecord('shop.Order', 'a'))
+    const schema = JSON.stringify({ fields: [{ type: { type: 'int' }, name: 'a' }], namespace: 'shop', name: 'Order', type: 'record' })
+    for (const path of ['', '/versions']) expect(await registry.ok(`POST /subjects/spelling${path}`, { schema })).toMatchObject({ id })
+  })
+
   it.each([
     ['NONE', []],
     ['BACKWARD', ['added']],
