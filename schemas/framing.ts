@@ -2,6 +2,8 @@
  * How a key or value names its schema. Either it starts with a zero byte and a big-endian 32-bit id, or a record header holds that prefix.
  * A header can instead hold the byte 1 and a 16-byte GUID.
  */
+import { isUtf8 } from 'node:buffer'
+import { isArrayAt, isJson, isObjectAt } from '../protocol/json-check.ts'
 
 export const SCHEMA_ID_HEADERS = { key: '__key_schema_id', value: '__value_schema_id' } as const
 
@@ -28,6 +30,11 @@ export function frameOf(bytes: Buffer, headerValue?: Buffer | null): Frame | und
   if (header === undefined) return idFrame(bytes)
   // The header also holds the message indexes of Protobuf.
   return { id: header.id, payload: header.payload.length === 0 ? bytes : Buffer.concat([header.payload, bytes]) }
+}
+
+/** Leading white space is not accepted, because it can be the length of an Avro string that contains JSON. */
+export function isJsonContainer(payload: Buffer): boolean {
+  return (isObjectAt(payload, 0) || isArrayAt(payload, 0)) && isUtf8(payload) && isJson(payload)
 }
 
 function idFrame(bytes: Buffer): Frame | undefined {

@@ -6,7 +6,6 @@ import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
-import { SCHEMAS_TOPIC } from '../../protocol/internal-topics.ts'
 import { type Frame, SCHEMA_ID_HEADERS } from '../../schemas/framing.ts'
 import type { Access } from '../access/access.ts'
 import type { NodeServices } from '../membership/services.ts'
@@ -24,7 +23,7 @@ const REMEDIES: Partial<Record<ErrorCode, string>> = {
   LIMIT_EXCEEDED: BYPASS,
 }
 
-export type DecodingFilterDeps = Pick<NodeServices, 'config' | 'view'> & { readonly lazyDecoder: { load(): Promise<FrameDecoder> } }
+export type DecodingFilterDeps = Pick<NodeServices, 'view'> & { readonly lazyDecoder: { load(): Promise<FrameDecoder> } }
 
 export interface DecodingFilterOptions {
   /** The permissions with which schemas are read. */
@@ -106,15 +105,10 @@ export class DecodingFilter {
   #frameOf(record: Content): Frame | undefined {
     if (!this.#filter.needsFields || (record.value?.[0] !== 0 && !record.headers.some(namesSchema))) return undefined
     const frame = frameIn(record, 'value')
-    return frame !== undefined && this.#hasRegistry && this.#withoutFields.matches(record) ? frame : undefined
-  }
-
-  /** Without a registry, a leading zero is only binary data, and must not block. The internal topic implies the feature `schemas`. */
-  get #hasRegistry(): boolean {
-    const { image } = this.#node.view
-    return this.#node.config.schemaRegistryUrl === ''
-      ? image.topics.get(SCHEMAS_TOPIC)?.internal === true
-      : allNodesSupport(image, 'schemas')
+    // During a rolling upgrade, the result must not depend on the node.
+    return frame !== undefined && allNodesSupport(this.#node.view.image, 'schemas') && this.#withoutFields.matches(record)
+      ? frame
+      : undefined
   }
 }
 

@@ -1,9 +1,7 @@
 /** Converts framed keys and values to JSON text: finds their schemas, and sends them to the decoding thread in chunks. */
-import { isUtf8 } from 'node:buffer'
 import { hash } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isArrayAt, isJson, isObjectAt } from '../../protocol/json-check.ts'
-import type { Frame, SchemaId } from '../../schemas/framing.ts'
+import { type Frame, isJsonContainer, type SchemaId } from '../../schemas/framing.ts'
 import type { Decoded, DecodeOptions, FrameDecoder } from '../records/framed-records.ts'
 import { BoundedCache } from './bounded-cache.ts'
 import type { RegistryDeps } from './operations/registry.ts'
@@ -139,11 +137,6 @@ export class Decoder implements FrameDecoder {
 
 function keyOf({ schema, payload }: Work): string {
   return schema.digest + hash('sha256', payload, 'base64')
-}
-
-/** Leading white space is not accepted, because it can be the length of an Avro string that contains JSON. */
-function isJsonContainer(payload: Buffer): boolean {
-  return (isObjectAt(payload, 0) || isArrayAt(payload, 0)) && isUtf8(payload) && isJson(payload)
 }
 
 function asJson(payload: Buffer): Decoded {

@@ -5,11 +5,10 @@ import { LoadingCache } from '../../client/schemas/loading-cache.ts'
 import { registryOf } from '../../client/schemas/registry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter, NOT_JSON } from '../../protocol/filter.ts'
-import { isArrayAt, isJson, isObjectAt, skipSpace } from '../../protocol/json-check.ts'
 import { compactJson } from '../../protocol/json-source.ts'
 import type { SchemaType } from '../../schemas/format.ts'
 import { checkLimits, loadFormat } from '../../schemas/formats.ts'
-import { frameOf, SCHEMA_ID_HEADERS, type SchemaId } from '../../schemas/framing.ts'
+import { frameOf, isJsonContainer, SCHEMA_ID_HEADERS, type SchemaId } from '../../schemas/framing.ts'
 import type { RegistryClient } from '../../schemas/registry-client.ts'
 import { startStatusLine } from '../terminal/progress.ts'
 import type { DecodedPart, DecodedParts } from './consume-format.ts'
@@ -77,9 +76,4 @@ async function loadDecoder(registry: RegistryClient, id: SchemaId): Promise<Deco
   const source = await registry.sourceOf(id)
   checkLimits(source)
   return { type: source.type, decode: (await loadFormat(source.type)).jsonDecoder(source) }
-}
-
-function isJsonContainer(bytes: Buffer): boolean {
-  const start = skipSpace(bytes, 0)
-  return (isObjectAt(bytes, start) || isArrayAt(bytes, start)) && isJson(bytes)
 }

@@ -81,9 +81,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     return () => cluster.close()
   })
 
-  it('does not block on a leading zero while the cluster has no registry', async () => {
-    await fill(cluster, 'binary', [order(77, 'DE'), framed(77, '{"country":"DE"}')])
-    expect(await pageAt(cluster, recordsPath('binary', GERMAN))).toMatchObject({ records: [{ offset: 1 }], undecodable: 1 })
+  it('stops at an unknown id before the registry is in use, unless a condition excludes the record', async () => {
+    await fill(cluster, 'early', [framed(77, '{"country":"DE"}'), order(77, 'DE'), Buffer.from('{"country":"DE"}')])
+    const page = await pageAt(cluster, recordsPath('early', GERMAN))
+    expect(page.records).toMatchObject([{ offset: 0 }])
+    expect(await (await cluster.fetch(page.next)).text()).toContain('UNKNOWN_SCHEMA')
+    expect(await pageAt(cluster, recordsPath('early', [...GERMAN, 'value={*']))).toMatchObject({ records: [{ offset: 2 }] })
   })
 
   it('decodes keys and values in pages, streams and leases, or says why not', async () => {

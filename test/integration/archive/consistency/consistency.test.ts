@@ -129,7 +129,7 @@ async function runOriginal(directory: string): Promise<Original> {
 
 async function takeCopies({ tm, nodes }: SecuredProcesses, store: string, directory: string): Promise<Copy[]> {
   const chance = streamOf(SEED, 'copies')
-  // The application uses no schemas. `schemas/kills-and-restore.test.ts` compacts and restores their topic.
+  // The application uses no schemas. `test/integration/schemas/kills-and-restore.test.ts` compacts and restores their topic.
   for (const topic of COMPACTED_INTERNAL_TOPICS.filter((name) => name !== '__schemas'))
     await expect.poll(() => isCompacted(tm, topic), { interval: 500 }).toBe(true)
   const copies: Copy[] = []
