@@ -12,7 +12,7 @@ import type { SchemaSource } from '../format.ts'
 import { builtInFile, META_FILE } from './built-in-files.ts'
 import { canonicalDefault } from './literals.ts'
 import { defaultJsonName, messagesOf, qualify, scopesOf } from './descriptors.ts'
-import { applyOptions, isCustom } from './options.ts'
+import { applyOptions, isCustom, keepAsText } from './options.ts'
 import { type ParsedFile, parseProto } from './parser.ts'
 import { type SymbolKind, Symbols } from './symbols.ts'
 import { validate, validateMapEntry } from './validation.ts'
@@ -36,8 +36,13 @@ export function orInvalidSchema<T>(action: () => T): T {
   }
 }
 
-/** Custom options do not affect the wire format, and other registries accept undeclared ones, so a decoder does without them. */
-export function compile(source: SchemaSource, { customOptions = true }: { readonly customOptions?: boolean } = {}): CompiledSchema {
+/**
+ * The custom options to keep. A decoder needs none, because they do not affect the wire format. Text keeps all, because other registries
+ * accept options that no file declares. A serialized descriptor has no field number for those.
+ */
+type CustomOptions = 'none' | 'declared' | 'all'
+
+export function compile(source: SchemaSource, customOptions: CustomOptions = 'none'): CompiledSchema {
   const compiler = new Compiler(source, customOptions)
   return { file: orInvalidSchema(() => compiler.load(ROOT_NAME, source.text)), registry: compiler.registry }
 }
@@ -48,11 +53,11 @@ class Compiler {
   /** A file is undefined while its imports are loading. */
   readonly #files = new Map<string, DescFile | undefined>()
   readonly #texts: ReadonlyMap<string, string>
-  readonly #hasCustomOptions: boolean
+  readonly #customOptions: CustomOptions
 
-  constructor({ dependencies }: SchemaSource, hasCustomOptions: boolean) {
+  constructor({ dependencies }: SchemaSource, customOptions: CustomOptions) {
     this.#texts = new Map(dependencies.map(({ name, text }) => [name, text]))
-    this.#hasCustomOptions = hasCustomOptions
+    this.#customOptions = customOptions
   }
 
   load(name: string, text: string): DescFile {
@@ -78,7 +83,13 @@ class Compiler {
     copyMapFeatures(proto)
     const file = createFileRegistry(proto, (path) => this.#files.get(path)).getFile(name) as DescFile
     for (const type of nestedTypes(file)) this.registry.add(type)
-    if (this.#hasCustomOptions) applyOptions(options.filter(isCustom), this.registry, resolve)
+    const { declared = [], undeclared = [] } = Object.groupBy(options.filter(isCustom), ({ path: [first = ''], scope }) =>
+      first.startsWith('(') && this.#symbols.find(first.slice(1, -1), scope, ['extension'], visible) === undefined
+        ? 'undeclared'
+        : 'declared',
+    )
+    if (this.#customOptions !== 'none') applyOptions(declared, this.registry, resolve)
+    if (this.#customOptions === 'all') undeclared.forEach(keepAsText)
     validate(file, this.registry)
     return file
   }

@@ -47,7 +47,8 @@ export function scopesOf(file: FileDescriptorProto): [string, FileDescriptorProt
 /** Returns the shortest decimal that converts to the same 32-bit float: 0.1 for 0.10000000149011612. */
 export function shortestFloat(value: number): number {
   const float = Math.fround(value)
-  for (let digits = 1; digits <= 9 && float !== 0; digits++) {
+  if (float === 0) return float
+  for (let digits = 1; digits <= 9; digits++) {
     const candidate = Number(float.toPrecision(digits))
     if (Math.fround(candidate) === float) return candidate
   }

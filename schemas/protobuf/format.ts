@@ -13,10 +13,10 @@ import { printProto } from './printer.ts'
 export const protobufFormat: Required<SchemaFormat> = {
   prepare: (source) =>
     orInvalidSchema(() => {
-      const input = compile(source)
+      const input = compile(source, 'all')
       const text = printProto(input.file.proto, input.registry)
       // A descriptor can express things that text cannot. Never store text that would be refused or read differently later.
-      const { file, registry } = text === source.text ? input : compile({ ...source, text })
+      const { file, registry } = text === source.text ? input : compile({ ...source, text }, 'all')
       if (printProto(file.proto, registry) !== text) throw new Error('it has no equivalent .proto text')
       return { text, normalized: printProto(normalize(file.proto), registry) }
     }),
@@ -24,12 +24,12 @@ export const protobufFormat: Required<SchemaFormat> = {
   incompatibilities: (reader, writer) => incompatibilities(compile(reader), compile(writer)),
 
   jsonDecoder(source) {
-    const { file, registry } = compile(source, { customOptions: false })
+    const { file, registry } = compile(source)
     return (payload) => {
       const { type, bytes } = selectMessage(file, payload)
       return messageJson(reflect(type, decodeMessage(type, bytes)), registry)
     }
   },
 
-  serialized: (source) => Buffer.from(toBinary(FileDescriptorProtoSchema, compile(source).file.proto)).toString('base64'),
+  serialized: (source) => Buffer.from(toBinary(FileDescriptorProtoSchema, compile(source, 'declared').file.proto)).toString('base64'),
 }

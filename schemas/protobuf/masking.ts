@@ -4,7 +4,7 @@
  * declared name is replaced by a mask. A mask contains the position of the original token.
  */
 
-const TOKEN = /(\s+|\/\/[^\n]*|\/\*[\s\S]*?\*\/)|[\w.+-]+|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|\/\*|[\s\S]/g
+const TOKEN = /(\s+|\/\/[^\n]*|\/\*[\s\S]*?\*\/)|[\w.+-]+(?:\/[\w.]+)?|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|\/\*|[\s\S]/g
 const STATEMENT_END = /^[;{}]?$/
 
 export type Mask = string | number
@@ -72,11 +72,9 @@ export class MaskedText {
     while (/^[\w.()]+$/.test(this.original(equals))) equals++
     let end = equals + 1
     for (let depth = depthChange(this.original(end)); depth > 0 && end < this.#tokens.length; ) depth += depthChange(this.original(++end))
-    const name = joined(this.#tokens.slice(start, equals))
-      .replace(/\s+/g, ' ')
-      .replace(/ ?([.()]) ?/g, '$1')
+    const name = joined(this.#tokens.slice(start, equals)).replace(/ ?([.()]) ?/g, '$1')
     const path = name.match(/\([\w.]+\)|\w+/g)
-    if (path?.join('.') !== name || this.original(equals) !== '=')
+    if (path?.join('.') !== name || this.original(equals) !== '=' || !/^[\w.+"'{-]/.test(this.original(equals + 1)))
       throw errorAfter(this.#tokens.slice(0, equals), 'an option must be NAME = VALUE')
     this.options.set(`Mask_${start}`, { path, value: joined(this.#tokens.slice(equals + 1, end + 1)).replace(/^\+/, '') })
     return end
@@ -108,7 +106,7 @@ const isString = (token: string): boolean => /^["']/.test(token)
 const depthChange = (token: string): number => Number(token === '{') - Number(token === '}')
 
 function joined(tokens: readonly Token[]): string {
-  return tokens.reduce((all, { gap, text }) => all + gap + text, '').trim()
+  return tokens.map(({ text }) => text).join(' ')
 }
 
 function errorAfter(tokens: readonly Token[], problem: string): Error {

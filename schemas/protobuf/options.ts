@@ -10,8 +10,10 @@ import {
   toBinary,
 } from '@bufbuild/protobuf'
 import { fromText, toText } from '@bufbuild/protobuf/txtpb'
-import { file_google_protobuf_descriptor } from '@bufbuild/protobuf/wkt'
+import { file_google_protobuf_descriptor, type UninterpretedOption, UninterpretedOptionSchema } from '@bufbuild/protobuf/wkt'
 import type { Option } from './masking.ts'
+
+type Options = Message & { uninterpretedOption: UninterpretedOption[] }
 
 export interface OptionStatement extends Option {
   readonly owner: { options?: Message | undefined }
@@ -56,11 +58,21 @@ export function applyOptions(
   }
 }
 
+/** Stores an undeclared option so that `printOptions` reproduces it. */
+export function keepAsText({ owner, schema, path, value }: OptionStatement): void {
+  owner.options ??= create(schema)
+  const { uninterpretedOption } = owner.options as Options
+  uninterpretedOption.push(create(UninterpretedOptionSchema, { identifierValue: path.join('.'), aggregateValue: value }))
+}
+
 /** Returns `name = value` for each option, in a fixed order. */
 export function printOptions(options: Message | undefined, registry: Registry): string[] {
   if (options === undefined) return []
   const schema = file_google_protobuf_descriptor.messages.find(({ typeName }) => typeName === options.$typeName) as DescMessage
-  const text = toText(schema, options, { registry, printUnknownFields: true })
+  const undeclared = (options as Options).uninterpretedOption
+    .toSorted((a, b) => Number(a.identifierValue > b.identifierValue) - Number(a.identifierValue < b.identifierValue))
+    .map(({ identifierValue, aggregateValue }) => `${identifierValue} = ${aggregateValue}`)
+  const text = toText(schema, { ...options, uninterpretedOption: [] } as Options, { registry, printUnknownFields: true })
   const unknown = /^ *(\d+)/m.exec(text)
   if (unknown !== null) throw new Error(`no imported file declares the option with number ${unknown[1]} in ${schema.name}`)
   return text
@@ -72,4 +84,5 @@ export function printOptions(options: Message | undefined, registry: Registry): 
         .replace(/^\[(.+?)\]/, '($1)')
         .replace(/:? /, ' = '),
     )
+    .concat(undeclared)
 }

@@ -14,7 +14,7 @@ export interface MessageSerializer {
 }
 
 export function serializerOf(source: SchemaSource, name: string | undefined): MessageSerializer {
-  const reader = compile(source, { customOptions: false })
+  const reader = compile(source)
   const type = [...nestedTypes(reader.file)]
     .filter((one) => one.kind === 'message')
     .find(({ typeName }) => name === undefined || typeName === name || typeName === qualify(reader.file.proto.package, name))
@@ -26,7 +26,7 @@ export function serializerOf(source: SchemaSource, name: string | undefined): Me
       return Buffer.concat([prefix, indexes, toBinary(type, create(type, value))])
     },
     decoderOf(writerSource) {
-      const writer = compile(writerSource, { customOptions: false })
+      const writer = compile(writerSource)
       const written = writer.registry.getMessage(type.typeName)
       if (written?.file !== writer.file) throw new Error(`it has no message ${type.typeName}`)
       const problems = messageIncompatibilities(reader, writer, type.typeName)

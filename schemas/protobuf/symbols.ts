@@ -39,13 +39,19 @@ export class Symbols {
   }
 
   /** Returns the full name of a reference. The innermost scope that declares its first component determines the result. */
-  resolve(name: string, scope: string, kinds: readonly SymbolKind[], visible: ReadonlySet<string>): string {
+  find(name: string, scope: string, kinds: readonly SymbolKind[], visible: ReadonlySet<string>): string | undefined {
     const isOneOf = (fullName: string, wanted: readonly (SymbolKind | undefined)[]) => wanted.includes(this.kindOf(fullName, visible))
     const [first = ''] = name.split('.', 1)
     let base = first === '' ? '' : scope
     while (base !== '' && !isOneOf(qualify(base, first), first === name ? kinds : ['package', 'message', 'enum'])) base = parentOf(base)
     const fullName = qualify(base, name.replace(/^\./, ''))
-    if (isOneOf(fullName, kinds)) return fullName
+    return isOneOf(fullName, kinds) ? fullName : undefined
+  }
+
+  /** Like `find`, but throws if there is no result. */
+  resolve(name: string, scope: string, kinds: readonly SymbolKind[], visible: ReadonlySet<string>): string {
+    const fullName = this.find(name, scope, kinds, visible)
+    if (fullName !== undefined) return fullName
     throw new Error(`${scope === '' ? '' : `${scope}: `}the ${kinds.join(' or ')} ${name} is not defined or not imported`)
   }
 }

@@ -130,6 +130,12 @@ describe('Protobuf conversion', () => {
     expect(format.prepare(sourceOf(format.serialized(sourceOf(text)))).text).toContain('[(confluent.field_meta) = { tags: "PII" }]')
   })
 
+  it('keeps undeclared custom options in the text', () => {
+    const source = sourceOf(`${PROTO3} message A { bool a = 1 [(y).n=18446744073709551615, (x)={s:"a  b"}, deprecated=true]; }`)
+    expect(format.prepare(source).text).toContain('[deprecated = true, (x) = { s : "a  b" }, (y).n = 18446744073709551615]')
+    expect(format.prepare(sourceOf(format.serialized(source))).text).toContain('[deprecated = true]')
+  })
+
   it('refuses a descriptor with an option that it would lose', () => {
     const file = create(FileDescriptorProtoSchema, { options: {} })
     Object.assign(file.options ?? {}, { $unknown: [{ no: 5000, wireType: 0, data: Uint8Array.of(1) }] })
@@ -164,7 +170,7 @@ describe('Protobuf conversion', () => {
     ['message A { oneof o {} }', 'a oneof has no fields'],
     ['message A { bool a_b = 1; bool aB = 2; }', 'JSON name aB'],
     ['enum E { X = 1; }', 'first value must be 0'],
-    ['option (missing) = 1;', 'option (missing)'],
+    ['option missing = 1;', 'option missing'],
     ['option java_package = 1;', 'option java_package'],
     ['option go_package = "a"; option go_package = "b";', 'set twice'],
   ])('refuses %s', (text, problem) => {
