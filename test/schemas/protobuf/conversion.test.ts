@@ -1,10 +1,10 @@
 /** Conversion between `.proto` text and descriptors, with `buf` as the oracle. */
 import { create, createFileRegistry, fromBinary, toBinary, toJsonString } from '@bufbuild/protobuf'
 import { type FileDescriptorProto, FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt'
-import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { messagesOf, SCALAR_TYPES } from '../../../schemas/protobuf/descriptors.ts'
 import { protobufFormat as format } from '../../../schemas/protobuf/format.ts'
+import { fc } from '../../support/properties.ts'
 import { bufBuild, PROTO3, sourceOf } from './support.ts'
 
 const FILES = {
