@@ -1,4 +1,5 @@
 /** The JSON Schema codec. */
+import { TidemarkError } from '../../protocol/errors.ts'
 import { isSameNumber, parseNumbers } from '../../schemas/exact-json.ts'
 import { JsonNumber, stringifyLossless } from '../lossless-json.ts'
 import { type SchemaCodec, type SchemaOptions, schemaCodec } from './codec.ts'
@@ -22,7 +23,7 @@ export function jsonSchema<T = unknown>(schema: string | object, options?: Schem
         return {
           encode(value, prefix) {
             const text: string | undefined = stringifyLossless(value)
-            if (text === undefined) throw new Error(`JSON cannot represent a value of type ${typeof value}`)
+            if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent a value of type ${typeof value}`)
             // Consumers validate the parsed text, in which a Date, for example, is a string.
             validate(JSON.parse(text))
             return Buffer.concat([prefix, Buffer.from(text)])

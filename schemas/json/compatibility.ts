@@ -76,8 +76,9 @@ class Comparison {
     if (matched.some((writer) => this.isSame(reader, writer))) return []
     if (reader === NOTHING) return [': the writer allows a value here, but the reader allows none']
     if (!allowsKind(reader, kind)) return [`: the writer allows the type ${kind}, but the reader does not`]
-    if (value !== undefined && reader.accepts !== undefined) {
-      const isSafe = reader.accepts(value) || matched.some((writer) => writer.accepts?.(value) === false)
+    const isAccepted = value === undefined ? undefined : isListed(reader, value) || reader.accepts(value)
+    if (isAccepted !== undefined) {
+      const isSafe = isAccepted || matched.some((writer) => writer.accepts(value) === false)
       return isSafe ? [] : [`: the writer allows the value ${excerpt(value)}, but the reader does not`]
     }
     return [
@@ -181,6 +182,12 @@ class Comparison {
     })
     return isImplied ? [] : [unproven('"contains"')]
   }
+}
+
+/** Whether the subschema is a plain enum with this value. ajv would scan the list for each value. */
+function isListed({ assertions, children, values }: Subschema, value: unknown): boolean {
+  const isPlain = children.size === 0 && Object.keys(assertions).every((keyword) => keyword === 'enum' || keyword === 'type')
+  return isPlain && values?.has(sortedJson(value)) === true
 }
 
 function containsRange({ assertions: { minContains, maxContains } }: Subschema): [number, number] {

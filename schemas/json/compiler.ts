@@ -79,6 +79,8 @@ export function compile(source: SchemaSource): CompiledSchema {
     return uri === undefined ? uriResolver.resolve(base, ref) : uri + fragment
   }
   const ajv = new draft.Validator({ ...OPTIONS, uriResolver: { ...uriResolver, resolve } })
+  // ajv's tracking of evaluated properties can throw if `patternProperties` follows a union, so it is on only where it is needed.
+  if (!documents.some(({ json }) => JSON.stringify(json).includes('"unevaluated'))) ajv.opts.unevaluated = false
   if (draft !== DRAFT_4) ajv.removeKeyword('id')
   ajv.removeKeyword('multipleOf').addKeyword(MULTIPLE_OF)
   const distinct = [...new Map(documents.map((each) => [`${each.uri} ${each.text}`, each])).values()]

@@ -29,15 +29,24 @@ export class Subschema {
   readonly required: ReadonlySet<string>
   /** Whether `enum` has a number that ajv would round, or that has several spellings. */
   readonly hasInexactValues: boolean
-  /** Validates a value with ajv. Subschemas that are not part of a document lack it. */
-  accepts: ((value: unknown) => boolean) | undefined
+  private readonly validate: ((value: unknown) => boolean) | undefined
 
-  constructor(assertions: JsonObject) {
+  constructor(assertions: JsonObject, validate?: (value: unknown) => boolean) {
+    this.validate = validate
     this.assertions = assertions
     this.signature = sortedJson(assertions)
     this.values = Array.isArray(assertions.enum) ? new Map(assertions.enum.map((value) => [sortedJson(value), value])) : undefined
     this.required = new Set(assertions.required as string[] | undefined)
     this.hasInexactValues = hasRawNumber(assertions.enum)
+  }
+
+  /** Undefined if ajv fails, or if the subschema is not part of a document. */
+  accepts(value: unknown): boolean | undefined {
+    try {
+      return this.validate?.(value)
+    } catch {
+      return undefined
+    }
   }
 
   named(keyword: string): ReadonlyMap<string, Subschema> {
@@ -111,9 +120,9 @@ export class SchemaGraph {
     if (!isJsonObject(json)) return json === false ? NOTHING : ANYTHING
     let subschema = this.subschemas.get(json)
     if (subschema === undefined) {
-      subschema = new Subschema(assertionsOf(this.keywordsOf(json)))
       const pointer = this.locations.get(json)?.pointer
-      if (pointer !== undefined) subschema.accepts = (value) => this.ajv.validate(pointer, value)
+      const validate = pointer === undefined ? undefined : (value: unknown) => this.ajv.validate(pointer, value)
+      subschema = new Subschema(assertionsOf(this.keywordsOf(json)), validate)
       this.subschemas.set(json, subschema)
     }
     return subschema

@@ -71,6 +71,15 @@ describe('JSON Schema evolution', () => {
     ])
   })
 
+  it('follows documents that consist of a $ref and definitions', () => {
+    const wrapped = (Main: object) => ({ $ref: '#/definitions/Main', definitions: { Main } })
+    const root = wrapped(open({ a: { $ref: 'n.json' }, b: { $ref: 'n.json#/definitions/Main' } }))
+    const [reader, writer] = [source(root, { 'n.json': wrapped({ maximum: 1 }) }), source(root, { 'n.json': wrapped({ enum: [1, 2] }) })]
+    expect(jsonFormat.incompatibilities(reader, writer)).toEqual(
+      ['a', 'b'].map((name) => `$.${name}: the writer allows the value 2, but the reader does not`),
+    )
+  })
+
   it('refuses a change that it cannot check', () => {
     const dynamic = { $schema: DRAFT_2019, $recursiveAnchor: true, items: { $recursiveRef: '#' } }
     expect(problems(dynamic, dynamic)).toEqual([])

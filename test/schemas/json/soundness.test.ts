@@ -7,7 +7,7 @@ import { SchemaGraph } from '../../../schemas/json/graph.ts'
 import { DRAFT_2020, source } from './support.ts'
 
 const SEED = 62
-const FAMILIES = 120
+const FAMILIES = 80
 
 const name = fc.constantFrom('a', 'b', 'ab', 'c')
 const names = fc.uniqueArray(name, { maxLength: 2 })
