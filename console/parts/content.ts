@@ -1,5 +1,5 @@
 /** Formats and searches record keys, values and headers. */
-import { bytesFrom } from '../api/base64.ts'
+import { base64Of, bytesFrom } from '../api/base64.ts'
 import type { Content, Message } from '../api/records.ts'
 import { indentJson, isJson } from './json.ts'
 
@@ -21,6 +21,8 @@ const SHORT = 240
 export function shortOf({ kind, text }: Content): string {
   if (kind === 'none') return 'null'
   if (kind === 'binary') return `0x${hexOf(text.slice(0, 64))}…`
+  // A schema id or a small integer is valid UTF-8, but not printable.
+  if (text.startsWith('\0')) return shortOf({ kind: 'binary', text: base64Of(bytesOf({ kind, text: text.slice(0, 48) })) })
   return text.length > SHORT ? `${text.slice(0, SHORT)}…` : text
 }
 

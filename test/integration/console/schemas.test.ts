@@ -7,6 +7,7 @@ import { open, shareConsole, valuesOn } from './console-support.ts'
 import { faultsOf } from './visit.ts'
 
 const HTML = '<img src=x>'
+const FIELDS = ['a', 'b', 'c', 'd', 'e', 'f']
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology)
@@ -16,8 +17,8 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
 
   it('shows subjects, versions, references and differences as text', async (context) => {
     const subject = `shop/${HTML}?`
-    await registry().register('Item', avroRecord('Item', ...'abcdef'))
-    await registry().register('Item', avroRecord('Item', ...'abcdef', { name: 'note', type: 'string', default: HTML }))
+    await registry().register('Item', avroRecord('Item', ...FIELDS))
+    await registry().register('Item', avroRecord('Item', ...FIELDS, { name: 'note', type: 'string', default: HTML }))
     for (const version of [1, 2]) await registry().register(encodeURIComponent(subject), avroWrapper('Cart', 'Item', version))
     const page = await open(context, deployment(), '#/schemas?q=SHOP', look)
     await page.getByText('1 subject').waitFor()
