@@ -6,6 +6,17 @@ import { compiled, reachable } from './bundle.ts'
 const RELATIVE_IMPORT = /(?<=from |import\()["'](\.[^"']+)\.[jt]s["']/g
 const BUNDLED_IMPORT = /^import (?:type )?(?:\{ (.+) \}|\* as (\w+)) from ["'](?:@grpc\/grpc-js|@bufbuild\/protobuf\/wire)["'];$/gm
 
+const PROTOBUF_IMPORT = /^import .*\bMessageShape\b.* from ["']@bufbuild\/protobuf["'];$/m
+
+/** Stand-ins for the types of `@bufbuild/protobuf`, whose own need TypeScript 5.7. A generated schema is branded with its message type. */
+const PROTOBUF_TYPES = `interface DescMessage { readonly kind: 'message'; readonly typeName: string }
+type MessageShape<S> = S extends { $codegenv2: { a: infer M } } | { $codegenv1: { a: infer M } } ? M : Record<string, unknown>;
+type MessageInitShape<S> = Init<MessageShape<S>>;
+type Init<T> = T extends Uint8Array | string | number | bigint | boolean ? T
+  : T extends readonly (infer Item)[] ? Init<Item>[]
+  : T extends { $typeName: string } ? T | { [K in keyof T]?: K extends '$typeName' ? never : Init<T[K]> }
+  : { [K in keyof T]: Init<T[K]> };`
+
 /** The declarations need these libraries whatever the application's `target` is. */
 const LIBRARIES = ['es2022.error', 'esnext.disposable'].map((name) => `/// <reference lib="${name}" />\n`).join('')
 
@@ -30,6 +41,7 @@ function convert(text: string): string {
       // uses `tidemark-client`.
       .replaceAll(/^ *#private;\r?\n/gm, '')
       .replaceAll(/(\w+): unique symbol;/g, "$1: '~tidemark.$1';")
+      .replace(PROTOBUF_IMPORT, () => PROTOBUF_TYPES)
       .replaceAll(BUNDLED_IMPORT, (_, names?: string, namespace?: string) =>
         names === undefined
           ? `declare namespace ${namespace} { ${opaque(text.match(new RegExp(`(?<=\\b${namespace}\\.)\\w+`, 'g')) ?? [])} }`

@@ -198,7 +198,9 @@ for (const file of process.argv.slice(2)) {
     await write(
       'consumer.ts',
       `import { connect, json, type Message, TidemarkError, topic } from 'tidemark'
+import { protobuf } from 'tidemark/schemas'
 import { startTidemark } from 'tidemark/testing'
+import { type Value, ValueSchema } from '@bufbuild/protobuf/wkt'
 
 await using node = await startTidemark()
 await using tm = await connect(node.address)
@@ -209,6 +211,11 @@ export const isOurs = (error: unknown): error is TidemarkError => error instance
 export const totalOf = (message: Message<string, { total: number }>): number => message.value?.total ?? 0
 // @ts-expect-error: a record of another shape is refused
 await tm.producer().send(Orders, { key: 'a', value: { total: 'one' } })
+const Values = topic('values', { value: protobuf(ValueSchema) })
+await tm.producer().send(Values, { value: { kind: { case: 'structValue', value: { fields: { a: {} } } } } })
+for await (const { value } of tm.consumer(Values, { start: 'earliest' })) value satisfies Value | null
+// @ts-expect-error: the value does not fit the case
+await tm.producer().send(Values, { value: { kind: { case: 'numberValue', value: 'one' } } })
 `,
     )
     const typeRoots = [join(root, 'node_modules/@types')]
