@@ -1,11 +1,11 @@
 /** The Avro format: parsing, resolution, encoding and conversion to JSON. */
 import avsc from 'avsc'
-import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { avroFormat } from '../../../schemas/avro/format.ts'
 import { parseAvro } from '../../../schemas/avro/parser.ts'
 import { encodePayload, payloadDecoder } from '../../../schemas/avro/payload.ts'
 import type { SchemaSource } from '../../../schemas/format.ts'
+import { fc } from '../../support/properties.ts'
 
 const LONG_MAX = 2n ** 63n - 1n
 

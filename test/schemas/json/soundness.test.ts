@@ -1,9 +1,9 @@
 /** Checks the compatibility rules against ajv, with random schemas and small changes to them. */
-import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { incompatibilities } from '../../../schemas/json/compatibility.ts'
 import { compile } from '../../../schemas/json/compiler.ts'
 import { SchemaGraph } from '../../../schemas/json/graph.ts'
+import { fc } from '../../support/properties.ts'
 import { DRAFT_2020, source } from './support.ts'
 
 const SEED = 62
