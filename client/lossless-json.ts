@@ -41,7 +41,7 @@ function exactNumber(rounded: number, source: string): number | bigint | JsonNum
  * Serializes a value like `JSON.stringify`, but writes each `bigint` as an exact JSON number. Throws `SERIALIZATION_FAILED` for `NaN` and
  * infinities, which `JSON.stringify` would write as `null`.
  */
-export function stringifyLossless(root: unknown): string {
+export function stringifyLossless(root: unknown, check?: (value: unknown, name: string) => void): string {
   return JSON.stringify(root, function (this: Readonly<Record<string, unknown>>, name, value: unknown) {
     // Check the original property, because `value` has already been through `toJSON`, which some applications define for bigints.
     const original = this[name]
@@ -49,6 +49,7 @@ export function stringifyLossless(root: unknown): string {
     if (typeof value === 'bigint') return rawJson(String(value))
     if (typeof value === 'number' && !Number.isFinite(value))
       throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent ${value}${name === '' ? '' : ` in ${JSON.stringify(name)}`}`)
+    check?.(value, name)
     return Object.is(value, -0) ? rawJson('-0') : value
   })
 }

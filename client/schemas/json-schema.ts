@@ -22,7 +22,7 @@ export function jsonSchema<T = unknown>(schema: string | object, options?: Schem
         const validate = (await import('../../schemas/json/document.ts')).documentValidator(source)
         return {
           encode(value, prefix) {
-            const text: string | undefined = stringifyLossless(value)
+            const text: string | undefined = stringifyLossless(value, refuseLossy)
             if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent a value of type ${typeof value}`)
             // Consumers validate the parsed text, in which a Date, for example, is a string.
             validate(JSON.parse(text))
@@ -39,6 +39,15 @@ export function jsonSchema<T = unknown>(schema: string | object, options?: Schem
     },
     options,
   )
+}
+
+/** Below 1e21, a large double is written as an integer, which would be read as a different bigint. */
+function refuseLossy(value: unknown, name: string): void {
+  if (typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) < 1e21)
+    throw new TidemarkError('SERIALIZATION_FAILED', `${JSON.stringify(name)} is not a safe integer; use a bigint or a JsonNumber`)
+  const tag = typeof value === 'object' && value !== null && Reflect.get(value, Symbol.toStringTag)
+  if (tag === 'Map' || tag === 'Set' || tag === 'Promise')
+    throw new TidemarkError('SERIALIZATION_FAILED', `${JSON.stringify(name)} is a ${tag}, whose contents JSON would drop`)
 }
 
 function exactNumber(rounded: number, source: string): number | bigint | JsonNumber {

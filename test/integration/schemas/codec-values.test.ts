@@ -30,6 +30,8 @@ it('preserves JSON numbers, and validates on produce and consume', async () => {
   await tm.producer().send(Orders, { value })
   const invalid = tm.producer().send(Orders, { value: { prices: [1, 0.001] } })
   await expect(invalid).rejects.toMatchObject(failure('$.prices[1]: must be a multiple of 0.01'))
+  for (const lossy of [new Map([['a', 1]]), new Set([1]), Promise.resolve(1), 2 ** 60])
+    await expect(tm.producer().send(Orders, { value: { lossy } })).rejects.toMatchObject(failure('"lossy"'))
   expect(await valuesOf(tm, Orders)).toEqual([value])
   await expect(valuesOf(tm, topic('orders', { value: jsonSchema({ required: ['name'] }) }))).rejects.toMatchObject(failure('$.name:'))
 })
