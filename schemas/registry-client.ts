@@ -5,6 +5,7 @@ import type { SchemaId } from './framing.ts'
 import type { RegistrySchema, RegistryTransport, SchemaReference } from './registry-api.ts'
 
 export function subjectPath(subject: string): string {
+  if (/^\.{0,2}$/.test(subject)) throw new TidemarkError('INVALID_REQUEST', `${JSON.stringify(subject)} is not a valid subject`)
   return `/subjects/${encodeURIComponent(subject)}`
 }
 

@@ -24,9 +24,16 @@ export async function readSchemaFile(path: string, { type, reference = [] }: Sch
   if (bytes === undefined) throw new TidemarkError('INVALID_SCHEMA', `${name} exceeds the limit of ${SCHEMA_BYTES_MAX} bytes`)
   const schema = asUsage(() => decodeText(bytes, name))
   if (schema.trim() === '') throw new TidemarkError('INVALID_SCHEMA', `${name} is empty`)
-  if (type === undefined && schemaType === 'JSON' && /"type"\s*:\s*"record"/.test(schema))
-    throw new TidemarkError('USAGE', `${name} looks like an Avro schema; pass --type avro, or --type json for JSON Schema`)
+  if (type === undefined && schemaType === 'JSON') checkIsJsonSchema(schema, name)
   return { schema, schemaType, references }
+}
+
+/** Almost any JSON object is a valid JSON Schema, so the registry would accept the wrong file. */
+function checkIsJsonSchema(text: string, name: string): void {
+  if (/"type"\s*:\s*"record"/.test(text))
+    throw new TidemarkError('USAGE', `${name} looks like an Avro schema; pass --type avro, or --type json for JSON Schema`)
+  if (!/"(\$schema|\$ref|type|properties|enum|const|(all|any|one)Of)"\s*:/.test(text))
+    throw new TidemarkError('USAGE', `${name} has no keyword such as "$schema" or "type"; if it is a JSON Schema, pass --type json`)
 }
 
 /** The version -1 is the latest. */

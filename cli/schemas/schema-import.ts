@@ -3,7 +3,7 @@ import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { forEachConcurrently } from '../../runtime/concurrently.ts'
 import type { SchemaReference, SubjectVersion } from '../../schemas/registry-api.ts'
 import { type RegistryClient, subjectPath } from '../../schemas/registry-client.ts'
-import { startStatusLine } from '../terminal/progress.ts'
+import { type StatusLine, startStatusLine } from '../terminal/progress.ts'
 
 export interface ImportResult {
   readonly subjects: number
@@ -23,15 +23,9 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set(['INVALID_SCHEMA', 'INVALID_REQ
 export async function importRegistry(source: RegistryClient, target: RegistryClient, ignoresRules: boolean): Promise<ImportResult> {
   const status = startStatusLine()
   using _status = { [Symbol.dispose]: () => status.stop() }
-  const subjects = await source.call<string[]>('GET', '/subjects?deleted=true')
-  if (!Array.isArray(subjects)) throw new TidemarkError('REGISTRY_UNAVAILABLE', 'the response to GET /subjects is not a list')
-  const stored = new Map<string, readonly SubjectVersion[]>()
-  const configs = new Map([['/config', await source.find<Config>('GET', '/config')]])
-  await forEachConcurrently(subjects, 4, async (subject) => {
-    status.update(`read ${stored.size} of ${subjects.length} subjects`)
-    stored.set(subject, await readVersions(source, subject))
-    const path = `/config/${encodeURIComponent(subject)}`
-    configs.set(path, await source.find<Config>('GET', path))
+  const { stored, configs } = await readRegistry(source, status).catch((cause: unknown) => {
+    const { code, message } = TidemarkError.from(cause)
+    throw new TidemarkError(code, `cannot read the source registry: ${message}`, { cause })
   })
   const failures: string[] = []
   const attempt = async (name: string, request: Promise<unknown>): Promise<boolean> => {
@@ -59,11 +53,26 @@ export async function importRegistry(source: RegistryClient, target: RegistryCli
     const body = { ...(!ignoresRules && rest), compatibility, normalize }
     if (JSON.stringify(body) !== '{}') await attempt(path, target.call('PUT', path, body))
   }
-  return { subjects: subjects.length, versions: imported.length, failures }
+  return { subjects: stored.size, versions: imported.length, failures }
 }
 
 function nameOf({ subject, version, id }: SubjectVersion): string {
   return `${subject} version ${version} (id ${id})`
+}
+
+/** Returns the versions by subject, and the settings by path. */
+async function readRegistry(source: RegistryClient, status: StatusLine) {
+  const subjects = await source.call<string[]>('GET', '/subjects?deleted=true')
+  if (!Array.isArray(subjects)) throw new TidemarkError('REGISTRY_UNAVAILABLE', 'the response to GET /subjects is not a list')
+  const stored = new Map<string, readonly SubjectVersion[]>()
+  const configs = new Map([['/config', await source.find<Config>('GET', '/config')]])
+  await forEachConcurrently(subjects, 4, async (subject) => {
+    status.update(`read ${stored.size} of ${subjects.length} subjects`)
+    stored.set(subject, await readVersions(source, subject))
+    const path = `/config/${encodeURIComponent(subject)}`
+    configs.set(path, await source.find<Config>('GET', path))
+  })
+  return { stored, configs }
 }
 
 async function readVersions(source: RegistryClient, subject: string): Promise<SubjectVersion[]> {

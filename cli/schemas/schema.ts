@@ -135,6 +135,7 @@ async function copy(url: string, options: Options): Promise<void> {
   const source = external(url, options)
   const { failures, ...counts } = await withRegistry(options, (target) => importRegistry(source, target, options.ignoreRules === true))
   await printOne(options.output === 'table' ? counts : { ...counts, failures }, options.output)
+  if (counts.subjects === 0) note('warning: the source lists no subjects; check the URL and the permissions of its user')
   if (failures.length === 0) return
   for (const failure of failures) note(`not imported: ${failure}`)
   note(

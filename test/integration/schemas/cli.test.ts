@@ -72,6 +72,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await cli('schema check shop.orders shown.avsc --reference Money=shop.Money:1')).toMatchObject({ code: 0, stderr: '' })
     expect(await cli('schema check shop.orders v2.json')).toMatchObject({ code: 2, stderr: expect.stringContaining('--type avro') })
     expect(await cli('schema check shop.orders v2.json --type avro')).toMatchObject({ code: 1, stdout: expect.stringContaining('added: ') })
+    save('body.json', JSON.stringify(avroRecord('Order')))
+    expect(await cli('schema register body body.json')).toMatchObject({ code: 2, stderr: expect.stringContaining('no keyword') })
     expect((await cli('schema list shop.')).stdout).toMatch(/type\nshop.Money +1 +\d+ +AVRO\nshop.orders +1 .*\n$/)
   })
 
