@@ -41,7 +41,7 @@ export interface SchemaFormat {
   incompatibilities(reader: SchemaSource, writer: SchemaSource): string[]
   /**
    * Returns a function that converts the bytes after a record's schema id to JSON text, without rounding numbers. That function throws if
-   * the bytes do not match the schema.
+   * it cannot decode the bytes. It does not validate JSON against its schema.
    */
   jsonDecoder(source: SchemaSource): (payload: Buffer) => string
   /** The result of `format=serialized`, if it differs from the text. */

@@ -30,6 +30,14 @@ export function checkLimits({ text, dependencies }: SchemaSource): void {
   }
 }
 
+/** Classifies an error of `jsonDecoder`'s function. A record that exceeds a limit may be valid, so a filter must not skip it. */
+export function decodingError(caught: unknown): TidemarkError {
+  const error = TidemarkError.from(caught, 'SERIALIZATION_FAILED')
+  // V8 and the Protobuf library report their limits without a code.
+  const isLimit = /^Maximum call stack size|^Invalid string length|maximum recursion depth/.test(error.message)
+  return isLimit ? new TidemarkError('LIMIT_EXCEEDED', `the record is too large or nested too deeply: ${error.message}`) : error
+}
+
 function refuse(problem: string): never {
   throw new TidemarkError('INVALID_SCHEMA', `the schema ${problem}`)
 }

@@ -1,8 +1,8 @@
 /** The entry point of a schema thread. See `threads.ts`. */
 import workerpool from 'workerpool'
-import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import type { ErrorCode } from '../../protocol/errors.ts'
 import type { PreparedSchema, SchemaFormat, SchemaSource } from '../../schemas/format.ts'
-import { checkLimits, loadFormat } from '../../schemas/formats.ts'
+import { checkLimits, decodingError, loadFormat } from '../../schemas/formats.ts'
 import { BoundedCache } from './bounded-cache.ts'
 
 /** The total size of the schemas whose decoders are kept. A decoder is many times as large as its schema. */
@@ -76,8 +76,8 @@ function decodeOne(decoder: (payload: Buffer) => string, payload: Buffer): Paylo
     if (json.length <= JSON_LENGTH_MAX) return json
     return { code: 'LIMIT_EXCEEDED', message: `the decoded JSON exceeds the limit of ${JSON_LENGTH_MAX} characters` }
   } catch (error) {
-    const { code, message } = TidemarkError.from(error)
-    return code === 'LIMIT_EXCEEDED' ? { code, message } : { code: 'SERIALIZATION_FAILED', message }
+    const { code, message } = decodingError(error)
+    return { code, message }
   }
 }
 

@@ -7,7 +7,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter, NOT_JSON } from '../../protocol/filter.ts'
 import { compactJson } from '../../protocol/json-source.ts'
 import type { SchemaType } from '../../schemas/format.ts'
-import { checkLimits, loadFormat } from '../../schemas/formats.ts'
+import { checkLimits, decodingError, loadFormat } from '../../schemas/formats.ts'
 import { frameOf, isJsonContainer, SCHEMA_ID_HEADERS, type SchemaId } from '../../schemas/framing.ts'
 import type { RegistryClient } from '../../schemas/registry-client.ts'
 import { startStatusLine } from '../terminal/progress.ts'
@@ -62,7 +62,7 @@ export class RecordDecoder {
       if (isJsonContainer(payload)) return { json: compactJson(payload.toString()), schema: { ...name, type: 'JSON' } }
       throw decoder
     } catch (caught) {
-      const { code, message: reason, retriable } = TidemarkError.from(caught, 'SERIALIZATION_FAILED')
+      const { code, message: reason, retriable } = decodingError(caught)
       const problem = `cannot decode the ${part} at offset ${message.offset} of ${message.topic}-${message.partition} with schema ${id}: ${reason}`
       const isUndecided = part === 'value' && this.#filter.needsFields && code !== 'SERIALIZATION_FAILED'
       if (retriable || isUndecided) throw new TidemarkError(code, problem, { cause: caught })

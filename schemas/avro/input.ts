@@ -1,5 +1,6 @@
 /** A strict cursor for Avro's binary encoding. avsc's own cursor trusts block counts, rounds longs and replaces invalid UTF-8. */
 import { isUtf8 } from 'node:buffer'
+import { TidemarkError } from '../../protocol/errors.ts'
 import { Tap } from './avsc.ts'
 
 /** Nulls and records occupy no bytes, so the size of a payload does not bound the number of its array items and record fields. */
@@ -23,7 +24,8 @@ export class Input extends Tap {
     this.values += count
     this.checkBounds()
     const limit = VALUES_BASE + VALUES_PER_BYTE * this.buf.length
-    if (!(this.values <= limit)) throw new Error(`the Avro payload declares more than ${limit} values in ${this.buf.length} bytes`)
+    if (!(this.values <= limit))
+      throw new TidemarkError('LIMIT_EXCEEDED', `the Avro payload declares more than ${limit} values in ${this.buf.length} bytes`)
   }
 
   checkBounds(): void {
@@ -67,7 +69,11 @@ export class Input extends Tap {
 
   readArray(items: Decoder): unknown[] {
     const array: unknown[] = []
-    for (let count = this.readBlockCount(); count > 0; count = count - 1 || this.readBlockCount()) array.push(items._read(this))
+    for (let count = this.readBlockCount(); count > 0; count = count - 1 || this.readBlockCount()) {
+      // Counting each item, not the declared number, tells a truncated payload from one that exceeds the limit.
+      this.countValues(1)
+      array.push(items._read(this))
+    }
     return array
   }
 
@@ -94,7 +100,6 @@ export class Input extends Tap {
     const count = this.readLong()
     // A negative count is followed by the size of the block.
     if (count < 0) this.readLong()
-    this.countValues(Math.abs(count))
     return Math.abs(count)
   }
 }

@@ -3,6 +3,7 @@ import { isUtf8 } from 'node:buffer'
 import { type DescField, type DescFile, type DescMessage, fromBinary, type Message, ScalarType } from '@bufbuild/protobuf'
 import { BinaryReader, BinaryWriter, WireType } from '@bufbuild/protobuf/wire'
 import { FeatureSet_FieldPresence as Presence } from '@bufbuild/protobuf/wkt'
+import { TidemarkError } from '../../protocol/errors.ts'
 
 /** The maximum nesting depth of messages in a record, as in the Protobuf runtimes. */
 export const MESSAGE_DEPTH_MAX = 100
@@ -119,7 +120,7 @@ function wireTypeOf(scalar: ScalarType): WireType {
 
 function checkFields({ slots, required }: Layout, reader: BinaryReader, depth: number, group?: number): void {
   // Map entries count as a level here. `fromBinary` enforces the exact limit.
-  if (depth > 2 * MESSAGE_DEPTH_MAX) throw new Error(`messages are nested more than ${MESSAGE_DEPTH_MAX} deep`)
+  if (depth > 2 * MESSAGE_DEPTH_MAX) throw new TidemarkError('LIMIT_EXCEEDED', `messages are nested more than ${MESSAGE_DEPTH_MAX} deep`)
   const missing = required.length === 0 ? undefined : new Set(required)
   while (reader.pos < reader.len) {
     const [number, wireType] = reader.tag()

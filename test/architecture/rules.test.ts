@@ -26,7 +26,7 @@ describe('imports', () => {
     ['log/segment.ts', "import type { X } from '../client/types.ts'", /log\/ may import/],
     ['log/segment.ts', "export { x } from '../controller/image.ts'", /log\/ may import/],
     ['log/segment.ts', "type X = import('../controller/image.ts').X", /log\/ may import/],
-    ['client/connect.ts', "const x = await import('../broker/node/server.ts')", /client\/ may import protocol, runtime/],
+    ['client/connect.ts', "const x = await import('../broker/node/server.ts')", /client\/ may import schemas, protocol, runtime/],
     ['client/connect.ts', "import { Level } from 'level'", /client\/ may import only the packages @grpc\/grpc-js/],
     ['broker/partitions/partition.ts', "import { connect } from '../../client/connect.ts'", /broker\/ may import/],
     ['log/segment.ts', "import { open } from 'node:fs/promises'", /come from the Runtime/],

@@ -155,6 +155,19 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     ])
   })
 
+  it('does not filter past a valid record that exceeds a limit of its format', async () => {
+    const tree = await registry.register('tree', { schemaType: 'PROTOBUF', schema: 'syntax = "proto3"; message M { M x = 1; }' })
+    const wrap = (inner: string) => `\n${String.fromCharCode(128 + (inner.length % 128), inner.length >> 7)}${inner}`
+    const values = [
+      framed(await registry.register('nulls', { schema: '{"type":"array","items":"null"}' }), '\x80\xb5\x18\0'),
+      framed(await registry.register('chain', avroRecord('R', { name: 'x', type: ['null', 'R'] })), `${'\x02'.repeat(200_000)}\0`),
+      ...[150, 300].map((depth) => framed(tree, `\0${times(depth, String).reduce(wrap, '')}`)),
+    ]
+    await fill(cluster, 'deep', values)
+    for (const at of values.keys())
+      expect(await (await cluster.fetch(recordsPath('deep', [...GERMAN, `key=${at}`]))).text(), `record ${at}`).toContain('LIMIT_EXCEEDED')
+  })
+
   it('stops a partition at a permanently deleted schema, and resumes when it is imported', async () => {
     const id = await registry.register('Order', orderSchema('Order'))
     const lost = await registry.register('lost', orderSchema('Lost'))

@@ -152,7 +152,7 @@ describe('Avro payloads', () => {
     ['string', '02ff', 'not valid UTF-8'],
     [array('null'), 'feffffff0f00', 'declares more than'],
     [array(array('null')), `14${'c09a0c00'.repeat(10)}00`, 'declares more than'],
-    [map('null'), 'feffffff0f00', 'declares more than'],
+    [map('null'), 'feffffff0f00', 'truncated'],
   ])('refuses to read %j from %s, even in a field that is skipped', (schema, bytes, problem) => {
     expect(() => avroFormat.jsonDecoder(source(schema))(hex(bytes))).toThrow(problem)
     const skip = payloadDecoder(parseAvro(source(record('R'))), parseAvro(source(record('R', field('x', schema)))))
