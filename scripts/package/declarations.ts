@@ -4,14 +4,14 @@ import { dirname, join, posix } from 'node:path'
 import { compiled, reachable } from './bundle.ts'
 
 const RELATIVE_IMPORT = /(?<=from |import\()["'](\.[^"']+)\.[jt]s["']/g
-const BUNDLED_IMPORT = /^import (?:type )?(?:\{ (.+) \}|\* as (\w+)) from ["'](?:@grpc\/grpc-js|@bufbuild\/protobuf\/wire)["'];$/gm
+const BUNDLED_IMPORT = /^import (?:type )?(?:\{ (.+) \}|\* as (\w+)) from ["'](?:@grpc\/grpc-js|@bufbuild\/protobuf(?:\/wire)?)["'];$/gm
 
-const PROTOBUF_IMPORT = /^import .*\bMessageShape\b.* from ["']@bufbuild\/protobuf["'];$/m
+const PROTOBUF_EXPORT = /^export .*\bMessageShape\b.* from ["']@bufbuild\/protobuf["'];$/m
 
 /** Stand-ins for the types of `@bufbuild/protobuf`, whose own need TypeScript 5.7. A generated schema is branded with its message type. */
-const PROTOBUF_TYPES = `interface DescMessage { readonly kind: 'message'; readonly typeName: string }
-type MessageShape<S> = S extends { $codegenv2: { a: infer M } } | { $codegenv1: { a: infer M } } ? M : Record<string, unknown>;
-type MessageInitShape<S> = Init<MessageShape<S>>;
+const PROTOBUF_TYPES = `export interface DescMessage { readonly kind: 'message'; readonly typeName: string }
+export type MessageShape<S> = S extends { $codegenv2: { a: infer M } } | { $codegenv1: { a: infer M } } ? M : Record<string, unknown>;
+export type MessageInitShape<S> = Init<MessageShape<S>>;
 type Init<T> = T extends Uint8Array | string | number | bigint | boolean ? T
   : T extends readonly (infer Item)[] ? Init<Item>[]
   : T extends { $typeName: string } ? T | { [K in keyof T]?: K extends '$typeName' ? never : Init<T[K]> }
@@ -41,11 +41,11 @@ function convert(text: string): string {
       // uses `tidemark-client`.
       .replaceAll(/^ *#private;\r?\n/gm, '')
       .replaceAll(/(\w+): unique symbol;/g, "$1: '~tidemark.$1';")
-      .replace(PROTOBUF_IMPORT, () => PROTOBUF_TYPES)
+      .replace(PROTOBUF_EXPORT, () => PROTOBUF_TYPES)
       .replaceAll(BUNDLED_IMPORT, (_, names?: string, namespace?: string) =>
         names === undefined
           ? `declare namespace ${namespace} { ${opaque(text.match(new RegExp(`(?<=\\b${namespace}\\.)\\w+`, 'g')) ?? [])} }`
-          : opaque(names.split(', ')),
+          : opaque(names.replaceAll('type ', '').split(', ')),
       )
   )
 }
