@@ -10,7 +10,8 @@ import { isMultiple } from './numbers.ts'
 
 /** Draft 7 only adds keywords to draft 6. It also applies if no known draft is declared. */
 const DRAFT_7 = { uri: /draft-0[67]/, Validator: Ajv }
-const DRAFT_4 = { uri: /draft-04/, Validator: draft04.default }
+/** The package exports its class as `module.exports`, which its declarations do not show. */
+const DRAFT_4 = { uri: /draft-04/, Validator: draft04 as unknown as typeof Ajv }
 const DRAFTS = [{ uri: /draft\/2020-12/, Validator: Ajv2020 }, { uri: /draft\/2019-09/, Validator: Ajv2019 }, DRAFT_7, DRAFT_4]
 const ROOT_NAME = 'tidemark-root-schema'
 
