@@ -116,6 +116,7 @@ export interface BrokerParts {
   readonly audit: Audit | undefined
   readonly failingTasks: FailingTasks
   readonly damage: () => DamageView | undefined
+  readonly servesAsFollower: (partition: Partition) => boolean
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
   readonly controllerId: () => number
@@ -142,6 +143,7 @@ export class Broker implements PartitionServices {
   readonly audit: Audit | undefined
   readonly failingTasks: FailingTasks
   readonly damage: () => DamageView | undefined
+  readonly servesAsFollower: (partition: Partition) => boolean
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
   readonly catchUp: MetadataCatchUp
@@ -206,6 +208,7 @@ export class Broker implements PartitionServices {
     this.audit = parts.audit
     this.failingTasks = parts.failingTasks
     this.damage = parts.damage
+    this.servesAsFollower = parts.servesAsFollower
     this.view = parts.view
     this.controller = parts.controller
     this.catchUp = new MetadataCatchUp(parts.controller, parts.view, runtime.timers)

@@ -59,12 +59,14 @@ export class ClusterClient {
   readonly changes: ChangeQueue
   /** The client id from the `connect` options. Empty if the application did not set one. */
   readonly clientId: string
+  readonly rack: string | undefined
   readonly tracing: Tracing
   readonly warnings: Warnings
   readonly slice: TimeSlice
   readonly #nodes: KnownNodes
   readonly #metadata: TopicMetadata
   #metadataVersion = 0
+  #isRefreshingNodes = false
   readonly #closed = new AbortController()
 
   constructor(parts: {
@@ -73,6 +75,7 @@ export class ClusterClient {
     readonly bootstrap: readonly string[]
     readonly requestTimeoutMs: number
     readonly clientId?: string | undefined
+    readonly rack?: string | undefined
     readonly tracing?: Tracing
     /** Default: warnings are discarded. */
     readonly emitWarning?: (message: string, code: string) => void
@@ -82,6 +85,7 @@ export class ClusterClient {
     this.requestTimeoutMs = parts.requestTimeoutMs
     this.changes = new ChangeQueue(parts.runtime.clock, parts.requestTimeoutMs)
     this.clientId = parts.clientId ?? ''
+    this.rack = parts.rack || undefined
     this.tracing = parts.tracing ?? new Tracing(false, this.clientId)
     this.warnings = new Warnings(parts.runtime.clock, parts.emitWarning)
     this.slice = new TimeSlice(parts.runtime)
@@ -171,6 +175,23 @@ export class ClusterClient {
     this.#nodes.learnAll(response.nodes)
     this.#metadataVersion = Math.max(this.#metadataVersion, response.metadataVersion)
     return response
+  }
+
+  /** The last known address of a node. If there is none, refreshes the addresses in the background. */
+  addressOf(nodeId: number): string | undefined {
+    const address = this.#nodes.addressOf(nodeId)
+    if (address === undefined) this.refreshNodes()
+    return address
+  }
+
+  /** Refreshes the addresses of the nodes in the background. Topic metadata includes only those of leaders. */
+  refreshNodes(): void {
+    if (this.#isRefreshingNodes) return
+    this.#isRefreshingNodes = true
+    const done = (): void => {
+      this.#isRefreshingNodes = false
+    }
+    this.describeCluster().then(done, done)
   }
 
   /** Returns the cached metadata of a topic, or fetches it. Throws `UNKNOWN_TOPIC`. */

@@ -6,6 +6,7 @@ import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } f
 import { parseBootstrap } from './addresses.ts'
 import { Admin } from './admin/admin.ts'
 import { withArgumentChecks } from './admin/argument-checks.ts'
+import { argumentError } from './arguments.ts'
 import { ClusterClient } from './cluster-client.ts'
 import { Consumer } from './consumer/consumer.ts'
 import { GroupConsumer, type TransactionalConsumer } from './group/group-consumer.ts'
@@ -27,6 +28,7 @@ import type { ConnectOptions, ConsumerOptions, ProducerOptions } from './types.t
 
 const KNOWN_OPTIONS: KnownOptions<ConnectOptions> = {
   clientId: true,
+  rack: true,
   requestTimeout: true,
   connectTimeout: true,
   proxy: true,
@@ -219,6 +221,7 @@ export async function connect(bootstrap: string | number | readonly string[], op
   checkKnown(options, KNOWN_OPTIONS, 'a connection')
   if (options.tracing !== undefined && typeof options.tracing !== 'boolean')
     throw new TidemarkError('USAGE', `tracing is ${JSON.stringify(options.tracing)}, expected true or false`)
+  if (typeof (options.rack ?? '') !== 'string') throw argumentError('rack', options.rack, 'a string')
   const addresses = parseBootstrap(bootstrap)
   const { createGrpcTransport } = await import('./transport/grpc-transport.ts')
   const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
@@ -240,6 +243,7 @@ export async function connect(bootstrap: string | number | readonly string[], op
     emitWarning,
     bootstrap: addresses,
     requestTimeoutMs: parseDuration(options.requestTimeout ?? '30s', 'requestTimeout'),
+    rack: options.rack,
     clientId: options.clientId,
   })
   const timeoutMs = parseDuration(options.connectTimeout ?? '10s', 'connectTimeout')

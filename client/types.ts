@@ -262,6 +262,11 @@ export type AuthOptions = { readonly user: string; readonly password: string } |
 export interface ConnectOptions {
   /** Identifies the application in node logs and for quotas. */
   readonly clientId?: string
+  /**
+   * The rack or availability zone of the application. Consumers and tables read from an in-sync replica on a node with the same `rack`
+   * setting, if there is one. Default: they read from the leader.
+   */
+  readonly rack?: string | undefined
   /** The deadline for each call, including retries. Default 30 s. */
   readonly requestTimeout?: Duration
   /** How long `connect` may take before it fails with `UNAVAILABLE`. Default 10 s. */

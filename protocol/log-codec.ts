@@ -51,6 +51,7 @@ export interface PartitionFetchResultMessage {
   readonly logStartOffset: number
   /** Each buffer holds one or more complete batches. */
   readonly batches: readonly Buffer[]
+  readonly preferredReplica?: number | undefined
 }
 
 export interface FetchResponseMessage {
@@ -146,6 +147,7 @@ export function encodeFetchRequest(message: FetchRequest): Buffer {
     writer.endMessage(start)
   }
   if (message.uncommitted !== undefined) writer.optionalUint(6, Number(message.uncommitted))
+  writer.string(7, message.rack ?? '')
   return writer.slice()
 }
 
@@ -159,6 +161,7 @@ export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
     if (result.error !== undefined) writer.bytes(3, ErrorDetail.encode(result.error).finish())
     writer.uint(4, result.highWatermark)
     writer.uint(5, result.logStartOffset)
+    writer.optionalUint(7, result.preferredReplica)
     writer.endMessageWith(start, 6, result.batches)
   }
   return scatter(writer.pieces())
@@ -187,6 +190,7 @@ function decodePartitionFetchResult(bytes: Buffer): PartitionFetchResultMessage 
     highWatermark: 0,
     logStartOffset: 0,
     batches: [] as Buffer[],
+    preferredReplica: undefined as number | undefined,
   }
   while (reader.pos < bytes.length) {
     const [field, wire] = reader.tag()
@@ -196,6 +200,7 @@ function decodePartitionFetchResult(bytes: Buffer): PartitionFetchResultMessage 
     else if (field === 4 && wire === WIRE.varint) result.highWatermark = uint53(reader)
     else if (field === 5 && wire === WIRE.varint) result.logStartOffset = uint53(reader)
     else if (field === 6 && wire === WIRE.bytes) result.batches = [slice(reader, bytes)]
+    else if (field === 7 && wire === WIRE.varint) result.preferredReplica = reader.uint32()
     else reader.skip(wire, field)
   }
   return result

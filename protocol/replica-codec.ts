@@ -51,6 +51,7 @@ export function encodeReplicaFetchRequest(request: ReplicaFetchRequest): Buffer 
     writer.uint(8, position.maxBytes)
     writer.uint(9, Number(position.suspect))
     writer.optionalUint(10, position.throttledMaxBytes)
+    if (position.hasConsumers !== undefined) writer.optionalUint(11, Number(position.hasConsumers))
     writer.endMessage(start)
   }
   writer.uint(9, request.sessionEpoch)
@@ -101,6 +102,7 @@ function readPosition(reader: FieldReader): ReplicaFetchPartition {
     maxBytes: 0,
     suspect: false,
     throttledMaxBytes: undefined,
+    hasConsumers: undefined,
   }
   while (reader.hasMore) {
     const tag = reader.uint()
@@ -114,6 +116,7 @@ function readPosition(reader: FieldReader): ReplicaFetchPartition {
     else if (tag === varintTag(8)) position.maxBytes = reader.uint32()
     else if (tag === varintTag(9)) position.suspect = reader.uint() !== 0
     else if (tag === varintTag(10)) position.throttledMaxBytes = reader.uint32()
+    else if (tag === varintTag(11)) position.hasConsumers = reader.uint() !== 0
     else reader.skip(tag)
   }
   return position

@@ -47,6 +47,7 @@ export class Counters {
   produceFailedCount = 0
   backlogRefusedCount = 0
   fetchedBytes = 0
+  followerFetchedBytes = 0
   coldReadCount = 0
   retentionDeletedSegmentCount = 0
   readonly compaction: CompactionCounters = new CompactionCounters()

@@ -385,6 +385,7 @@ class Node implements RunningNode {
       audit: this.#audit?.audit,
       failingTasks: this.#failingTasks,
       damage: () => this.#replication?.damage,
+      servesAsFollower: (partition) => cluster.isUpToDate && this.#replication?.admitConsumer(partition) === true,
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
       connect: (hop) => remoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),

@@ -73,6 +73,8 @@ export class Partition implements LogListener, ParkingPlace {
   #acknowledgedEnd = 0
   /** The log end offset when this replica became the leader. */
   #leadershipOffset = 0
+  /** On a follower, the approximate size of the records above the high watermark. */
+  #replicatedBytes = 0
   #isChanging = false
   #resignedEpoch = -1
   #sealedEpoch = -1
@@ -393,6 +395,11 @@ export class Partition implements LogListener, ParkingPlace {
     this.advanced()
   }
 
+  /** Called when a follower has appended records. */
+  replicated(bytes: number): void {
+    this.#replicatedBytes += bytes
+  }
+
   /** Applies the offsets from the leader's fetch response. */
   applyLeaderOffsets(highWatermark: number, replicatedBelow: number): void {
     this.#log.compactor.setReplicatedOffset(replicatedBelow)
@@ -505,14 +512,22 @@ export class Partition implements LogListener, ParkingPlace {
     return condition === 'durable' ? durableOffset(this.#log, this.#config) : (this.#leader?.deletedBelow(this.#log.logStartOffset) ?? 0)
   }
 
+  /** Estimates how many bytes become readable on a follower when the high watermark advances to `offset`. */
+  #takeReplicatedBytes(offset: number): number {
+    const bytes = Math.ceil((this.#replicatedBytes * (offset - this.#highWatermark)) / (this.#log.logEndOffset - this.#highWatermark))
+    this.#replicatedBytes -= bytes
+    return Math.max(1, bytes)
+  }
+
   #advanceHighWatermark(offset: number): void {
     if (offset <= this.#highWatermark) return
     const { transactions } = this.#log
     const blockedAt = transactions !== undefined && this.stableOffset < this.#highWatermark ? this.stableOffset : undefined
+    const replicatedBytes = this.#leader === undefined ? this.#takeReplicatedBytes(offset) : 0
     this.#highWatermark = offset
     this.#log.noteCommitted(offset, this.#metadata.replicas.length === 1)
     transactions?.committedBelow(offset)
-    const bytes = this.#acks.committed(offset)
+    const bytes = this.#acks.committed(offset) + replicatedBytes
     // A marker makes the records behind its transaction readable. Their size is not tracked, so let the fetches read again.
     const isUnblocked = blockedAt !== undefined && this.stableOffset > blockedAt
     if (this.parked.size > 0) for (const fetch of [...this.parked]) fetch.bytesCommitted(isUnblocked ? Number.POSITIVE_INFINITY : bytes)

@@ -20,6 +20,8 @@ export interface PartitionServices extends AccessServices {
   readonly partitions: PartitionRegistry
   readonly purgatory: Purgatory
   readonly damage: () => DamageView | undefined
+  /** Whether a consumer may read from this follower now. If so, the node keeps the partition's high watermark current for a while. */
+  readonly servesAsFollower: (partition: Partition) => boolean
   /** The memory budget for all unacknowledged produce requests on this node. */
   readonly produceBudget: ByteBudget
   /** The memory budget for the unacknowledged produce requests of the connection from `peer`. */

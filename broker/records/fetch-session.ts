@@ -122,7 +122,7 @@ export class FetchSession implements FetchSelection {
       sent.logStartOffset === logStartOffset &&
       sent.watermarks?.highWatermark === watermarks?.highWatermark &&
       sent.watermarks?.lastStableOffset === watermarks?.lastStableOffset
-    if (isRepeated && error === undefined && batches.length === 0) return false
+    if (isRepeated && error === undefined && batches.length === 0 && result.preferredReplica === undefined) return false
     entry.sent = { topic, partition, error, highWatermark, logStartOffset, ...(watermarks && { watermarks }) }
     return true
   }

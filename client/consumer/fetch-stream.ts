@@ -112,6 +112,7 @@ export class FetchStream {
         // Ignore `minBytes` if a partition has an end position, because less data than that may remain before the end.
         minBytes: pending.some(({ partition }) => Number.isFinite(partition.endOffset)) ? 1 : this.#settings.minBytes,
         maxBytes,
+        rack: this.#client.rack,
         uncommitted: this.#settings.isUncommitted || undefined,
         partitions: pending.map(({ partition }) => {
           const info = this.#client.knownTopic(partition.topic)

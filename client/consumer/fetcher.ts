@@ -1,5 +1,5 @@
 /**
- * Prefetches records within a memory budget, by keeping long polls open to each leader.
+ * Prefetches records within a memory budget, by keeping long polls open to each leader, or to the follower that it selects.
  *
  * - A partition is in at most one request at a time. It is fetched again as soon as its response arrives and the budget allows, while the
  *   application is still processing earlier records.
@@ -148,7 +148,7 @@ export class Fetcher {
   /** Call after a metadata refresh. Redirects pending fetches whose partition has a new leader. */
   followLeaders(): void {
     for (const partition of this.#partitions) {
-      const address = this.#client.knownTopic(partition.topic)?.partitions[partition.partition]?.address
+      const address = this.#addressOf(partition)
       if (address !== undefined && partition.pending !== undefined && partition.pending.address !== address) partition.pending = undefined
     }
     this.schedule()
@@ -168,7 +168,7 @@ export class Fetcher {
     const shareBytes = freeBytes > 0 ? prefetchBytes / this.#partitions.size : 0
     for (const partition of this.#partitions) {
       if (!this.#isFetchable(partition, shareBytes)) continue
-      const address = this.#client.knownTopic(partition.topic)?.partitions[partition.partition]?.address
+      const address = this.#addressOf(partition)
       if (address === undefined) {
         this.#findLeader(partition)
         continue
@@ -194,6 +194,10 @@ export class Fetcher {
       for (const pending of lagging) this.#expect(pending, Math.ceil(maxBytes / lagging.length))
       this.#streamTo(address).fetch(part, maxBytes)
     }
+  }
+
+  #addressOf({ follower, topic, partition }: PartitionFetch): string | undefined {
+    return follower ?? this.#client.knownTopic(topic)?.partitions[partition]?.address
   }
 
   #linkTo(address: string): Link {
@@ -265,6 +269,7 @@ export class Fetcher {
     partition.pending = undefined
     partition.failureCount = 0
     partition.highWatermark = result.highWatermark
+    if (result.preferredReplica !== undefined) partition.follower = this.#client.addressOf(result.preferredReplica)
     // Nodes fill a response in request order. Move a partition that received batches to the end, for fairness.
     if (result.batches.length > 0 && this.#partitions.delete(partition)) this.#partitions.add(partition)
     try {
@@ -297,7 +302,12 @@ export class Fetcher {
     const { partition } = pending
     if (partition.pending !== pending || this.#isClosed) return
     partition.pending = undefined
-    if (error.code === 'OFFSET_OUT_OF_RANGE') this.#events.outOfRange(partition, error)
+    if (partition.follower !== undefined) {
+      // Return to the leader, whatever the error is. The leader or the follower's address may have changed.
+      partition.follower = undefined
+      this.#client.updateLeader(partition.topic, partition.partition, error)
+      this.#client.refreshNodes()
+    } else if (error.code === 'OFFSET_OUT_OF_RANGE') this.#events.outOfRange(partition, error)
     else if (error.code === 'UNKNOWN_TOPIC_ID' || error.code === 'UNKNOWN_PARTITION') this.#checkTopic(pending, error)
     else if (this.#events.isRetriable(error)) this.#retryLater(partition, error)
     else this.#fail(partition, error)

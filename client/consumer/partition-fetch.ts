@@ -41,6 +41,8 @@ export class PartitionFetch {
   bufferedBytes = 0
   /** The current fetch. Responses to earlier fetches are discarded. */
   pending: PendingFetch | undefined
+  /** The address of the follower to which the leader has redirected this partition. */
+  follower: string | undefined
   isPaused = false
   isWaiting = false
   /** Incremented by each seek, to invalidate batches that were taken before it. */

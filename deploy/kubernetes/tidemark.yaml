@@ -123,6 +123,11 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
             - name: TIDEMARK_ADVERTISE
               value: tidemark-$(TIDEMARK_NODE_ID).tidemark-nodes.tidemark.svc:9092
+            # In a cluster with several zones, uncomment this to spread replicas across the zones and let consumers read in their own.
+            # Pods have this label since Kubernetes 1.35. For older versions, see "Zones" in docs/deployment.md.
+            # - name: TIDEMARK_RACK
+            #   valueFrom:
+            #     fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             # For the startup probe and `kubectl exec`.
             - name: TIDEMARK_BOOTSTRAP
               value: $(TIDEMARK_ADVERTISE)

@@ -25,6 +25,8 @@ export interface ClientSettings {
   readonly webhookAddress?: string
   /** Authentication token. Without one, the client is anonymous. */
   readonly token?: string
+  /** The rack from whose replicas the client reads. Empty or omitted: it reads from leaders. */
+  readonly rack?: string
 }
 
 export interface Life {
@@ -74,11 +76,12 @@ export async function lead(settings: ClientSettings, start: Happened, work: (lif
 }
 
 /** Connects to the cluster. Retries until a node responds, because a client may start during any fault. */
-async function reach({ addresses, name, token }: ClientSettings, signal: AbortSignal): Promise<Tidemark> {
+async function reach({ addresses, name, token, rack }: ClientSettings, signal: AbortSignal): Promise<Tidemark> {
   for (;;) {
     try {
       return await connect([...addresses], {
         clientId: name,
+        rack,
         connectTimeout: '30s',
         signal,
         ...(token !== undefined && { auth: { token } }),

@@ -101,6 +101,7 @@ export const KAFKAJS: KafkaClients = {
     const broken = Promise.withResolvers<void>()
     const member = new Member(life)
     const consumer = member.kafka.consumer({
+      rackId: settings.rack ?? '',
       groupId: settings.group,
       sessionTimeout: 3000,
       heartbeatInterval: 500,

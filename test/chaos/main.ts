@@ -3,11 +3,12 @@
  *
  *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
  *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
- *     [--transactions 0] [--all-features]
+ *     [--transactions 0] [--all-features] [--racks]
  *
  * `--network proxy`, the default, needs no privileges; `namespaces` injects packet-level faults and needs root.
  * `--roles split`: three dedicated controllers and three dedicated brokers.
  * `--auth`: the nodes enforce ACLs, and the HTTP clients authenticate with a token.
+ * `--racks`: consumers read from the replica in their rack.
  * `--transactions 1`: adds the transaction workload.
  * `--all-features`: implies `--auth` and transactions, adds the workloads in `features/`, and has defaults that fit two cores.
  * Runs until both `--minutes` and `--faults` are reached. Prints a table, writes `result.json` next to the histories, and exits with status 1
@@ -24,6 +25,7 @@ import { FAULTS, heal } from './faults.ts'
 import { finishFeatures } from './features/drain.ts'
 import { verifyAndRestore } from './features/restore.ts'
 import { STORE_FAULTS } from './features/store.ts'
+import { countFollowerReads } from './follower-reads.ts'
 import { noteFigures } from '../support/figures.ts'
 import { S3_SERVER_MISSING, type S3Server, startS3Server } from '../support/s3-server.ts'
 import { countOf, flagsOf, knownOf, refuse } from '../../scripts/flags.ts'
@@ -48,6 +50,7 @@ const { values: flags } = flagsOf({
     roles: { type: 'string', default: 'combined' },
     auth: { type: 'boolean', default: false },
     'all-features': { type: 'boolean', default: false },
+    racks: { type: 'boolean', default: false },
     producers: { type: 'string' },
     readers: { type: 'string' },
     members: { type: 'string' },
@@ -85,7 +88,7 @@ knownOf('network', [flags.network], ['proxy', 'namespaces'])
 knownOf('roles', [flags.roles], ['combined', 'split'])
 const libraries = knownOf('library', flags.libraries.split(','), KAFKA_LIBRARIES)
 /** The suite name for the recorded results: `chaos`, or a variant such as `chaos-namespaces` or `chaos-split`. */
-const suite = ['chaos', flags.network, flags.roles, ...(hasAllFeatures ? ['all-features'] : [])]
+const suite = ['chaos', flags.network, flags.roles, ...(hasAllFeatures ? ['all-features'] : []), ...(flags.racks ? ['racks'] : [])]
   .filter((word) => word !== 'proxy' && word !== 'combined')
   .join('-')
 const directory = resolve(flags.out ?? mkdtempSync(join(tmpdir(), `tidemark-chaos-${seed}-`)))
@@ -128,13 +131,14 @@ async function run(): Promise<void> {
     recordsPerSecond: counts.rate,
     controllers: flags.roles === 'split' ? CONTROLLERS : 0,
     store,
+    hasRacks: flags.racks,
   }
   const auth = flags.auth || hasAllFeatures ? prepareAuthentication(directory) : undefined
   const world = await World.begin(directory, network, crowd, environment, auth)
   try {
     const log = (text: string): void => console.log(`${Math.round((performance.now() - startedMs) / 1000)} s, ${text}`)
     if (hasAllFeatures) world.nemesis.write({ op: 'all-features' })
-    await injectFaults(world, log)
+    await injectFaults(world, auth, log)
     await finish(world, auth)
     log('all clients have finished')
     if (store !== undefined) await verifyAndRestore(world, store, PATIENCE_MS).then(() => log('the restore has finished'))
@@ -172,15 +176,20 @@ async function startStore(): Promise<S3Server | undefined> {
   return undefined
 }
 
-async function injectFaults(world: World, log: (text: string) => void): Promise<void> {
+async function injectFaults(world: World, auth: Authentication | undefined, log: (text: string) => void): Promise<void> {
   const nemesis = new Nemesis(world, { seed, kinds, minutes, faults: faultCount, patienceMs: PATIENCE_MS })
   const trouble = await nemesis.whole()
   if (trouble !== undefined) throw new Error(`it does not even begin: ${trouble}`)
   await checkNetwork(world)
   const done = new AbortController()
   const growth = httpClients > 0 ? growHttpTopic(world, () => nemesis.count, done.signal) : undefined
+  const followerReads = flags.racks ? countFollowerReads(world, done.signal, auth) : undefined
   await nemesis.run(log).finally(() => done.abort())
   await growth
+  if (followerReads === undefined) return
+  const { followerBytes, totalBytes } = await followerReads
+  log(`followers served ${followerBytes} of ${totalBytes} fetched bytes`)
+  if (followerBytes === 0) throw new Error('no consumer read from a follower')
 }
 
 /** Verifies that all traffic goes through the test network; otherwise network faults would have no effect. */

@@ -50,6 +50,7 @@ export const PLATFORMATIC: KafkaClients = {
     const consumer = new Consumer({
       ...reach(settings),
       groupId: group,
+      clientRack: settings.rack ?? '',
       deserializers: stringDeserializers,
       sessionTimeout: 3000,
       heartbeatInterval: 500,

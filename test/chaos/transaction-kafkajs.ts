@@ -74,6 +74,7 @@ async function consume(life: Life): Promise<void> {
   const consumer = kafkaOf(life).consumer({
     groupId: settings.name,
     readUncommitted: false,
+    rackId: settings.rack ?? '',
     maxBytesPerPartition: FETCH_PARTITION_BYTES,
     sessionTimeout: 3000,
     heartbeatInterval: 500,

@@ -79,6 +79,8 @@ export interface Crowd {
   readonly recordsPerSecond: number
   /** The number of dedicated controllers, numbered after the brokers. With 0, the brokers are also the controllers. */
   readonly controllers: number
+  /** Whether each node has its own rack. The clients are then spread over the brokers' racks. */
+  readonly hasRacks: boolean
   /** The object store. With it, the run also has the archive, routes, a schedule and the feature clients. */
   readonly store: S3Server | undefined
 }
@@ -141,7 +143,12 @@ export class World {
     if (crowd.controllers > 0) splitRoles(cluster)
     for (const [at, node] of cluster.nodes.entries()) {
       network.listens(nameOfNode(at + 1), node.port)
-      node.environment = { ...node.environment, ...environment(at + 1), ...places[at]?.environment }
+      node.environment = {
+        ...node.environment,
+        ...(crowd.hasRacks && { TIDEMARK_RACK: `rack-${at}` }),
+        ...environment(at + 1),
+        ...places[at]?.environment,
+      }
       node.wrapper = places[at]?.through ?? []
       watch(nameOfNode(at + 1), node)
     }
@@ -155,9 +162,9 @@ export class World {
     const groups = [...GROUPS, ...(crowd.kafka > 0 ? crowd.libraries : [])]
     const shared = { addresses: cluster.addresses, topic: TOPIC, groups, history: histories, recordsPerSecond: crowd.recordsPerSecond }
     const clients = await Promise.all(
-      rolesOf(crowd).map(async (one) => {
+      rolesOf(crowd).map(async (one, at) => {
         const token = tokenOf?.(one.name)
-        const own = { ...one, ...shared, ...(token !== undefined && { token }) }
+        const own = { ...one, ...shared, rack: crowd.hasRacks ? `rack-${at % REPLICAS}` : '', ...(token !== undefined && { token }) }
         if (one.name === RECEIVER && receiver !== undefined)
           return new ChaosClient({ ...own, webhookAddress: receiver.address }, receiver.place)
         const place = await network.place(one.name)

@@ -49,6 +49,8 @@ export interface DeployOptions {
   readonly shared?: boolean
   /** Stores the data in temporary directories instead of in memory, so that writes and fsyncs take real time. */
   readonly onDisk?: boolean
+  /** On three nodes, puts node n in the rack `rack-n`. */
+  readonly racks?: boolean
 }
 
 export interface User {
@@ -99,6 +101,7 @@ export class Deployment {
     const { auth, ...settings } = options.settings ?? {}
     const nodes = await guardedNodes(3, auth, { ...(options.failover !== true && { defaultReplicas: 2 }), ...settings })
     for (const node of nodes) await giveCertificate(node)
+    if (options.racks) for (const node of nodes) node.settings = { ...node.settings, rack: `rack-${node.nodeId}` }
     if (options.onDisk) for (const node of nodes) await node.useDisk()
     const deployment = new Deployment(nodes, true, options)
     await deployment.#start()

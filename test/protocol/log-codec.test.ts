@@ -32,6 +32,7 @@ const fetchRequest = fc.record({
   maxWaitMs: fc.nat(),
   minBytes: fc.nat(),
   maxBytes: fc.nat(),
+  rack: fc.option(fc.string({ minLength: 1 }), { nil: undefined }),
   uncommitted: fc.option(fc.boolean(), { nil: undefined }),
   partitions: fc.array(
     fc.record({
@@ -57,6 +58,7 @@ const fetchResponse = fc.record({
       error,
       highWatermark: uint53,
       logStartOffset: uint53,
+      preferredReplica: fc.option(fc.nat(), { nil: undefined }),
       batches: fc.array(bytes, { maxLength: 3 }),
     }),
     { maxLength: 4 },

@@ -62,6 +62,7 @@ const request = fc.record({
       logStartOffset: uint53,
       maxBytes: uint32,
       suspect: fc.boolean(),
+      hasConsumers: fc.option(fc.boolean(), { nil: undefined }),
       throttledMaxBytes: fc.constantFrom(undefined, 0, 70_000),
     }),
   ),

@@ -29,6 +29,8 @@ export interface ClusterOptions {
   readonly archiveCacheBytes?: number | undefined
   /** Whether some nodes journal every write. Without it, they use the journal only when several partitions are written. */
   readonly variesJournals?: boolean
+  /** Puts each node in its own rack, and each client in the rack of the node that it tries first. */
+  readonly hasRacks?: boolean | undefined
   /** Receives every line of the trace. */
   readonly print?: (line: string) => void
 }
@@ -90,6 +92,7 @@ export class SimCluster {
   readonly #controllerCount: number
   readonly #tailCacheBytes: number
   readonly #archiveCacheBytes: number | undefined
+  readonly #hasRacks: boolean
   readonly #variesJournals: boolean
   /** The client processes that are alive. */
   readonly #clients = new Set<SimProcess>()
@@ -105,12 +108,14 @@ export class SimCluster {
     tailCacheBytes = 64 * 1024,
     archiveCacheBytes,
     variesJournals = true,
+    hasRacks = false,
     print,
   }: ClusterOptions) {
     this.seed = seed
     this.pace = isShipped ? SHIPPED_PACE : 1
     this.#tailCacheBytes = tailCacheBytes
     this.#archiveCacheBytes = archiveCacheBytes
+    this.#hasRacks = hasRacks
     this.#variesJournals = variesJournals
     this.#controllerCount = controllerCount
     this.#chance = streamOf(seed, 'processes')
@@ -140,7 +145,11 @@ export class SimCluster {
       tailCacheBytes: this.#tailCacheBytes,
       archiveCacheBytes: this.#archiveCacheBytes,
       journal: this.#variesJournals ? (JOURNALS[(this.seed + nodeId) % JOURNALS.length] as (typeof JOURNALS)[number]) : {},
-      config: { ...this.#config, roles: nodeId > this.#controllerCount ? ['broker'] : ['broker', 'controller'] },
+      config: {
+        ...this.#config,
+        ...(this.#hasRacks && { rack: `rack-${nodeId}` }),
+        roles: nodeId > this.#controllerCount ? ['broker'] : ['broker', 'controller'],
+      },
       ended: (ended, failure) => this.#supervise(ended, failure),
       log: (id, level, event, fields) => {
         this.onEvent(id, event, fields)
@@ -296,6 +305,7 @@ export class SimCluster {
       transport: createGrpcTransport(process.clock, { dial: simDial(this.network, process) }),
       bootstrap: [first, ...this.nodes.flatMap(({ nodeId }) => (nodeId === first ? [] : [nodeId]))].map(addressOf),
       requestTimeoutMs,
+      rack: this.#hasRacks ? `rack-${first}` : undefined,
     })
     return { process, client, tm: new Tidemark(client) }
   }

@@ -35,6 +35,8 @@ const { values } = flagsOf({
     archive: { type: 'boolean', default: false },
     /** Runs transactions, queues and the archive together in every seed. */
     combined: { type: 'boolean', default: false },
+    /** Makes consumers read from the replica in their rack. */
+    racks: { type: 'boolean', default: false },
     /** Stops at the first seed that fails. */
     'first-failure': { type: 'boolean', default: false },
     /** Prints the summary as one line of JSON. */
@@ -71,6 +73,7 @@ const runFlags = [
   ...(values.transactions ? ['--transactions'] : []),
   ...(values.archive ? ['--archive'] : []),
   ...(values.combined ? ['--combined'] : []),
+  ...(values.racks ? ['--racks'] : []),
 ]
 
 // Faults cause many errors, and capturing their stack traces is slow. `--trace` keeps the stack traces.
@@ -138,6 +141,7 @@ function runOne(seed: number): Promise<RunResult> {
     ...(faultMs !== undefined && { faultMs }),
     ...(calm !== undefined && { calm }),
     isShipped: values.shipped,
+    hasRacks: values.racks,
     ...(values.transactions && { hasTransactions: true }),
     ...(values.archive && { hasArchive: true }),
     ...(values.combined && { isCombined: true }),

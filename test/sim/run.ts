@@ -32,6 +32,8 @@ export interface RunOptions {
   readonly hasArchive?: boolean
   /** Runs transactions, queues and the archive together. By default, the seed decides. */
   readonly isCombined?: boolean
+  /** Makes consumers read from the replica in their rack. */
+  readonly hasRacks?: boolean
   readonly print?: (line: string) => void
 }
 
@@ -66,7 +68,7 @@ const QUICK_SEEDS = 10
 let warmedUp: Promise<void> | undefined
 
 export async function runSeed(options: RunOptions): Promise<RunResult> {
-  const { seed, faultMs = FAULT_MS, calm = 1, isShipped = false, print } = options
+  const { seed, faultMs = FAULT_MS, calm = 1, isShipped = false, hasRacks, print } = options
   const { hasTransactions, hasQueue, hasArchive } = workloadsOf(options)
   if (hasTransactions || hasArchive) await (warmedUp ??= warmUpTransactions())
   const config = {
@@ -75,7 +77,14 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     ...(hasArchive && ARCHIVE_CONFIG),
     ...(dataFaultOf(seed) === 'damage' && DAMAGE_CONFIG),
   }
-  const cluster = new SimCluster({ seed, isShipped, config, nodeCount: seed % 5 === 0 ? 4 : 3, ...(print !== undefined && { print }) })
+  const cluster = new SimCluster({
+    seed,
+    isShipped,
+    hasRacks,
+    config,
+    nodeCount: seed % 5 === 0 ? 4 : 3,
+    ...(print !== undefined && { print }),
+  })
   const history = new History()
   const faults = new Faults(cluster, streamOf(seed, 'faults'))
   let failure: Error | undefined

@@ -3,7 +3,7 @@
  *
  * A fetch is a long poll. It completes immediately if there are records to send, an error, or a log divergence. Otherwise it is parked
  * until records are written. A request with `maxBytes` 0 only reports progress. Throttled records are treated as unavailable until the
- * throttle releases them.
+ * throttle releases them. If the follower has consumers, a new high watermark also completes the fetch.
  *
  * A fetch reads only the pending partitions of its session (`../replication/leader-session.ts`).
  */
@@ -182,6 +182,7 @@ class ReplicaFetch implements SessionFetch {
       results.set(entry, result)
       budgetBytes -= totalBytes(result.batches)
       hasUpdates ||= result.error !== undefined || result.diverging !== undefined || result.batches.length > 0
+      hasUpdates ||= awaitsWatermark(entry, result)
     }
     this.#isReading = false
     if (hasUpdates || this.#isDue) this.#respond(results)
@@ -209,7 +210,7 @@ class ReplicaFetch implements SessionFetch {
       const maxBytes = Math.min(wantedBytes, limit?.bytes ?? wantedBytes)
       if (maxBytes <= 0) {
         // A higher log start offset does not end the long poll by itself, but is repeated in every response until the follower adopts it.
-        if (log.logStartOffset > position.logStartOffset) return resultOf(partition, NO_BATCHES, 0)
+        if (log.logStartOffset > position.logStartOffset || awaitsWatermark(entry, partition)) return resultOf(partition, NO_BATCHES, 0)
         if (!hasRecords) this.#session.pending.delete(entry)
         return undefined
       }
@@ -247,6 +248,10 @@ class ReplicaFetch implements SessionFetch {
     this.cancel()
     this.#done({ error: undefined, partitions: [...results.values()], hasSession: session.isRetained })
   }
+}
+
+function awaitsWatermark({ position, sentHighWatermark }: SessionPartition, { highWatermark }: Pick<Partition, 'highWatermark'>): boolean {
+  return position.hasConsumers === true && highWatermark !== sentHighWatermark
 }
 
 function resultOf(source: Partition, batches: readonly Buffer[], fetchOffset: number): ReplicaFetchResult {

@@ -26,6 +26,12 @@ export interface FetchState {
   hasLoggedCorruption: boolean
   /** The position that the leader has for the partition. Undefined if the last fetch left the partition out. */
   sent: ReplicaFetchPartition | undefined
+  /** The number of the fetch whose response shows that the log is a prefix of the leader's. Infinity until that fetch is sent. */
+  verifiedBy: number
+  /** The last high watermark from the leader. It exceeds the log end offset if this replica has fallen behind. */
+  leaderHighWatermark: number
+  /** The partition counts as having consumers until this time (monotonic). */
+  consumedUntilMs: number
 }
 
 export type SessionRequest = Pick<ReplicaFetchRequest, 'sessionEpoch' | 'partitions' | 'forgotten'>
@@ -54,6 +60,7 @@ export class FollowerSession {
   #forgotten: ForgottenPartition[] = []
   #epoch = 0
   #isConfirmed = false
+  #fetchCount = 0
 
   constructor(nodeId: number) {
     this.#nodeId = nodeId
@@ -61,6 +68,11 @@ export class FollowerSession {
 
   get size(): number {
     return this.#followed.size
+  }
+
+  /** The number of the last fetch. */
+  get fetchCount(): number {
+    return this.#fetchCount
   }
 
   /** True if all fetched records have been written to the logs. */
@@ -78,7 +90,17 @@ export class FollowerSession {
 
   add(partition: Partition): FetchState {
     const { leaderEpoch } = partition
-    const state = { partition, leaderEpoch, retryAtMs: 0, isSuspect: false, hasLoggedCorruption: false, sent: undefined }
+    const state = {
+      partition,
+      leaderEpoch,
+      retryAtMs: 0,
+      isSuspect: false,
+      hasLoggedCorruption: false,
+      sent: undefined,
+      verifiedBy: Number.POSITIVE_INFINITY,
+      leaderHighWatermark: 0,
+      consumedUntilMs: Number.NEGATIVE_INFINITY,
+    }
     this.#followed.set(partition, state)
     this.#byId.set(partition, state)
     return state
@@ -126,6 +148,7 @@ export class FollowerSession {
     const examined = [...(isFull ? this.#followed.values() : this.#changed)]
     const unready = examined.filter((state) => !isReady(state, nowMs))
     if (unready.length === this.#followed.size) return undefined
+    this.#fetchCount++
     this.#changed.clear()
     this.#unreported.clear()
     for (const state of unready) {
@@ -137,6 +160,8 @@ export class FollowerSession {
     for (const state of examined) {
       if (!isReady(state, nowMs)) continue
       const position = positionOf(state)
+      if (nowMs < state.consumedUntilMs) position.hasConsumers = true
+      state.verifiedBy = Math.min(state.verifiedBy, this.#fetchCount)
       if (!state.partition.metadata.isr.includes(this.#nodeId)) {
         const grant = grantFor(state.partition)
         if (grant === undefined) this.#unthrottled.add(state)
@@ -184,6 +209,7 @@ export class FollowerSession {
     if (state.sent === undefined) return
     this.#forgotten.push({ topicId: state.sent.topicId, partition: state.sent.partition })
     state.sent = undefined
+    state.verifiedBy = Number.POSITIVE_INFINITY
   }
 }
 
@@ -203,6 +229,7 @@ function isSame(a: ReplicaFetchPartition, b: ReplicaFetchPartition): boolean {
     a.leaderEpoch === b.leaderEpoch &&
     a.lastFetchedEpochPlusOne === b.lastFetchedEpochPlusOne &&
     a.suspect === b.suspect &&
+    a.hasConsumers === b.hasConsumers &&
     a.throttledMaxBytes === b.throttledMaxBytes
   )
 }

@@ -10,6 +10,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { EpochEnd, ReplicaFetchPartition, ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import type { Partition } from '../partition.ts'
+import type { FetchWatcher } from '../purgatory.ts'
 import type { PartitionServices } from '../services.ts'
 import { matchingProgress, noteProgress } from './leader-rules.ts'
 import { PartitionMap } from './partition-map.ts'
@@ -52,6 +53,8 @@ export interface SessionPartition {
   sentHighWatermark: number
   sentReplicatedBelow: number
   readonly watcher: () => void
+  /** Watches the high watermark. Undefined until the follower has consumers. */
+  commitWatcher: FetchWatcher | undefined
 }
 
 export class LeaderSession {
@@ -135,8 +138,8 @@ export class LeaderSession {
   }
 
   /**
-   * Yields the partitions whose high watermark or replicated offset the follower has not received. These offsets are not urgent, so they
-   * are compared only once per sweep interval, and when a full fetch expires (`isDue`).
+   * Yields the partitions whose high watermark or replicated offset the follower has not received. Without consumers on the follower,
+   * these offsets are not urgent. They are compared only once per sweep interval, and when a full fetch expires (`isDue`).
    */
   *outdated(isDue: boolean): Iterable<readonly [SessionPartition, Partition]> {
     const nowMs = this.#source.runtime.clock.monotonic()
@@ -173,7 +176,7 @@ export class LeaderSession {
 
   #remove(entry: SessionPartition | undefined): void {
     if (entry === undefined) return
-    entry.partition?.replicaWatchers.delete(entry.watcher)
+    unwatch(entry)
     this.#entries.delete(entry)
     this.#byId.delete(entry.position)
     this.pending.delete(entry)
@@ -209,6 +212,7 @@ export class LeaderSession {
       diverging: undefined,
       sentHighWatermark: -1,
       sentReplicatedBelow: -1,
+      commitWatcher: undefined,
       watcher: () => {
         this.pending.add(entry)
         this.#fetch?.wake()
@@ -226,6 +230,7 @@ export class LeaderSession {
     entry.refused = undefined
     try {
       const partition = this.#resolve(entry)
+      watchCommits(entry, partition)
       partition.checkLeadership(position.leaderEpoch)
       // Report a follower for missing records only if its node epoch matches this node's metadata. With a newer epoch the follower has
       // registered again, which tells the controller whether its disk was replaced, so the controller may already treat the replica as
@@ -248,12 +253,25 @@ export class LeaderSession {
   /** Returns the entry's partition, and starts to watch it if it is new or has been reopened. Throws if it is not open on this node. */
   #resolve(entry: SessionPartition): Partition {
     if (entry.partition?.isRetired === false) return entry.partition
-    entry.partition?.replicaWatchers.delete(entry.watcher)
+    unwatch(entry)
     entry.partition = undefined
     entry.partition = this.#source.partitions.findById(entry.position.topicId, entry.position.partition)
     entry.partition.replicaWatchers.add(entry.watcher)
     return entry.partition
   }
+}
+
+/** While the follower has consumers, each commit makes the partition pending. */
+function watchCommits(entry: SessionPartition, { parked }: Partition): void {
+  if (entry.position.hasConsumers === true) {
+    entry.commitWatcher ??= { bytesCommitted: entry.watcher, wake: entry.watcher }
+    parked.add(entry.commitWatcher)
+  } else if (entry.commitWatcher !== undefined) parked.delete(entry.commitWatcher)
+}
+
+function unwatch({ partition, watcher, commitWatcher }: SessionPartition): void {
+  partition?.replicaWatchers.delete(watcher)
+  if (commitWatcher !== undefined) partition?.parked.delete(commitWatcher)
 }
 
 /**

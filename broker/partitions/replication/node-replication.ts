@@ -124,6 +124,12 @@ export class NodeReplication implements RegistryHost {
     this.damage.forget(partition)
   }
 
+  /** Returns true if this node is an intact, in-sync follower of the partition, so that a consumer may read from it. */
+  admitConsumer(partition: Partition): boolean {
+    if (partition.isChanging || partition.isRetired || !partition.metadata.isr.includes(this.nodeId)) return false
+    return !this.damage.has(partition) && this.#fetchers.admitConsumer(partition)
+  }
+
   /** Called when a log has found corrupt records on disk. */
   damaged(log: PartitionLog, error: TidemarkError): void {
     this.damage.found(log, log, error)

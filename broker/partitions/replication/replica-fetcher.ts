@@ -44,6 +44,11 @@ const RETRY_MAX_MS = 1000
 const RESPONSE_TIMEOUT_MS = 5000
 const RESPONSE_TIMEOUT_MAX_MS = 600_000
 
+/** A follower serves consumers for this long after it sent a fetch that succeeded. That covers two long polls, with a margin. */
+const READ_LEASE_MS = 2000
+/** For this long after a consumer's last read, the leader sends each new high watermark immediately. */
+const CONSUMED_MS = 10_000
+
 /** The node services that fetchers depend on. */
 export interface FollowerNode {
   readonly nodeId: number
@@ -121,6 +126,11 @@ export class ReplicaFetchers {
     if (leader !== undefined) this.#fetchers.get(leader)?.progressed(partition)
   }
 
+  /** See `ReplicaFetcher.admitConsumer`. */
+  admitConsumer(partition: Partition): boolean {
+    return this.#fetchers.get(partition.metadata.leader)?.admitConsumer(partition) === true
+  }
+
   close(): void {
     this.#isClosed = true
     for (const fetcher of this.#fetchers.values()) fetcher.close()
@@ -153,8 +163,11 @@ export class ReplicaFetcher {
   #fetch: PendingFetch | undefined
   /** The correlation id of the progress report in flight. Only a report outside a session gets a response. */
   #reportId: number | undefined
+  /** The number of the last successful fetch, and the read lease that it has granted. */
+  #succeededFetch = 0
+  #leaseUntilMs = Number.NEGATIVE_INFINITY
   #isSendDue = false
-  /** True if the long poll in flight must be abandoned, so that a newly followed partition does not wait for it to return. */
+  /** True if the long poll in flight must be abandoned, so that a newly followed or consumed partition does not wait for it to return. */
   #isRestartDue = false
   #isClosed = false
 
@@ -193,6 +206,23 @@ export class ReplicaFetcher {
     if (this.#fetch !== undefined || this.#session.isWritten) this.#sendSoon()
   }
 
+  /**
+   * Returns true if a recent response shows that the log is a prefix of the leader's and has all committed records. If so, subscribes to
+   * the partition's high watermark.
+   */
+  admitConsumer(partition: Partition): boolean {
+    const followed = this.#session.stateOf(partition)
+    const nowMs = this.#node.runtime.clock.monotonic()
+    if (followed?.sent?.leaderEpoch !== partition.leaderEpoch || followed.verifiedBy > this.#succeededFetch) return false
+    if (nowMs >= this.#leaseUntilMs || followed.leaderHighWatermark > partition.log.logEndOffset) return false
+    followed.consumedUntilMs = nowMs + CONSUMED_MS
+    if (followed.sent.hasConsumers !== true) {
+      this.#isRestartDue = true
+      this.progressed(partition)
+    }
+    return true
+  }
+
   close(): void {
     this.#isClosed = true
     this.#retry?.cancel()
@@ -203,6 +233,7 @@ export class ReplicaFetcher {
 
   #startEpoch(followed: FetchState, partition: Partition): void {
     followed.leaderEpoch = partition.leaderEpoch
+    followed.verifiedBy = Number.POSITIVE_INFINITY
     followed.isSuspect = false
     followed.hasLoggedCorruption = false
     this.#isRestartDue = true
@@ -305,8 +336,13 @@ export class ReplicaFetcher {
     this.#pace.onResponse({ bytes, requestedAtMs: sentMs, nowMs, mayHaveWaited: false })
     this.#timeoutMs = Math.max(RESPONSE_TIMEOUT_MS, 2 * (nowMs - sentMs))
     this.#applyResponse(response, true)
-    if (response.error === undefined) this.#fetchNext()
-    else this.#fetchLater(this.#backoff())
+    if (response.error !== undefined) {
+      this.#fetchLater(this.#backoff())
+      return
+    }
+    this.#succeededFetch = this.#session.fetchCount
+    this.#leaseUntilMs = sentMs + READ_LEASE_MS
+    this.#fetchNext()
   }
 
   #charge(grants: PendingFetch['grants'], { partitions }: ReplicaFetchResponseMessage): void {
@@ -340,6 +376,7 @@ export class ReplicaFetcher {
         partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
       return
     }
+    followed.leaderHighWatermark = result.highWatermark
     const step = stepFor(log, fetchOffset, result)
     switch (step.kind) {
       case 'append':
@@ -351,6 +388,7 @@ export class ReplicaFetcher {
         followed.isSuspect = false
         this.#session.touch(followed)
         this.#session.rotate(followed)
+        partition.replicated(totalBytes(step.batches))
         break
       case 'truncate':
         this.#node.runtime.log.info('replica.truncated', {
@@ -388,6 +426,7 @@ export class ReplicaFetcher {
   }
 
   #change(followed: FetchState, change: Promise<void>): void {
+    followed.verifiedBy = Number.POSITIVE_INFINITY
     // Only a failed truncation or reset needs handling here. After a successful one, the partition notifies its current fetcher, which
     // resumes fetching.
     change.catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
@@ -395,6 +434,7 @@ export class ReplicaFetcher {
 
   #postpone(followed: FetchState, error: TidemarkError): void {
     const { runtime } = this.#node
+    followed.verifiedBy = Number.POSITIVE_INFINITY
     followed.retryAtMs = runtime.clock.monotonic() + RETRY_MS * (1 + runtime.random.float())
     this.#session.touch(followed)
     const { topic, partition } = followed.partition

@@ -11,6 +11,8 @@
  * records, it starts a download only if none of them are its own.
  *
  * By default a fetch is read-committed: it ends at the last stable offset, and returns aborted batches and markers without their records.
+ *
+ * Only the leader serves a fetch, unless the consumer has a rack (`../rack-fetch.ts`).
  */
 import {
   type BatchesWithAborted,
@@ -31,11 +33,10 @@ import type { Partition } from '../../partitions/partition.ts'
 import { leadershipUnknown, replicaCorrupt } from '../../partitions/partition-errors.ts'
 import type { ParkedFetch, ParkingPlace } from '../../partitions/purgatory.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import { RACK_REVIEW_MS, type RackDeps, RackFetch } from '../rack-fetch.ts'
 
-export type FetchDeps = Pick<
-  PartitionServices,
-  'catchUp' | 'checkServing' | 'config' | 'counters' | 'damage' | 'isStopping' | 'partitions' | 'purgatory' | 'quotas' | 'runtime'
->
+export type FetchDeps = RackDeps &
+  Pick<PartitionServices, 'catchUp' | 'checkServing' | 'counters' | 'damage' | 'partitions' | 'purgatory' | 'quotas'>
 
 /** The response size for requests without `maxBytes`. By default, gRPC clients reject messages larger than 4 MiB. */
 const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
@@ -82,6 +83,8 @@ export type Isolation = 'committed' | 'client-filtered' | 'uncommitted'
 export interface FetchRequest {
   /** The default is `committed`. */
   readonly isolation?: Isolation | undefined
+  /** The consumer's rack. Empty or undefined if it reads only from leaders. */
+  readonly rack?: string | undefined
   readonly maxWaitMs: number
   readonly minBytes: number
   /** Maximum bytes in the response. 0 selects `DEFAULT_RESPONSE_BYTES`. */
@@ -110,6 +113,8 @@ export interface FetchResult {
   readonly watermarks?: Watermarks
   /** The aborted transactions that overlap the batches. Set only for the isolation `client-filtered`, if there are any. */
   readonly aborted?: BatchesWithAborted['aborted']
+  /** The follower from which the consumer should read. The result then has no batches. */
+  readonly preferredReplica?: number | undefined
 }
 
 export interface Watermarks {
@@ -155,6 +160,8 @@ class FetchOperation implements PendingFetch {
   readonly #deadlineMs: number
   readonly #maxBytes: number
   readonly #minBytes: number
+  /** Undefined unless both the consumer and this node have a rack. */
+  readonly #rack: RackFetch | undefined
   /** The partitions of the current read. */
   #partitions: readonly FetchPartition[]
   #parked: ParkedFetch | undefined
@@ -183,6 +190,7 @@ class FetchOperation implements PendingFetch {
     this.#memory = memory
     this.#request = request
     this.#done = done
+    this.#rack = request.rack && broker.config.rack ? new RackFetch(context, broker, request.rack) : undefined
     this.#partitions = request.session === undefined ? request.partitions : []
     this.#maxBytes = Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, limits.fetchBytesMax)
     this.#minBytes = Math.min(Math.max(1, request.minBytes), this.#maxBytes)
@@ -210,12 +218,21 @@ class FetchOperation implements PendingFetch {
 
   #readWhenMemoryAvailable(): void {
     this.#memory.whenRoom(() => {
-      if (this.#isDone || this.#waitForQuota()) return
+      if (this.#isDone || this.#waitForBarrier() || this.#waitForQuota()) return
       this.#partitions = this.#request.session?.select(this.#context.access) ?? this.#partitions
       this.#downloads = this.#deferred = undefined
       this.#hasArchived = false
       this.#read(0, [], 0)
     })
+  }
+
+  /** Parks the fetch and returns true if it has to wait for a follower's high watermark. */
+  #waitForBarrier(): boolean {
+    if (this.#rack === undefined) return false
+    if (this.#broker.purgatory.isFull) this.#rack.expire()
+    const { awaited } = this.#rack
+    if (awaited !== undefined) this.#park([awaited.partition], 0, awaited.untilMs)
+    return awaited !== undefined
   }
 
   /**
@@ -270,12 +287,14 @@ class FetchOperation implements PendingFetch {
       // Authorize on every read, because the permission may have been revoked while the fetch was parked.
       this.#context.access.check('read', 'topic', entry.topic)
       const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
-      partition.checkLeadership(entry.leaderEpoch)
+      if (this.#rack?.admit(partition, entry) !== true) partition.checkLeadership(entry.leaderEpoch)
       partition.checkWatermarkKnown()
       if (isBeyondEnd(partition, entry)) return undefined
       partition.records.checkOffset(entry.offset)
       checkNotTruncated(partition, entry)
       const endOffset = this.#endOffsetOf(partition)
+      const preferredReplica = this.#rack?.redirect(partition, entry, endOffset)
+      if (preferredReplica !== undefined) return { ...resultOf(partition, endOffset, []), preferredReplica }
       if (entry.offset >= endOffset || (budgetBytes <= 0 && !isFirst)) return resultOf(partition, endOffset, [])
       const read = entry.isSuspect ? undefined : readCachedWithAborted(this.#logOf(partition), entry.offset, budgetBytes, endOffset)
       return read && this.#resultOf(partition, read, budgetBytes, isFirst)
@@ -345,6 +364,7 @@ class FetchOperation implements PendingFetch {
     try {
       const read = await readWithAborted(this.#logOf(partition), entry.offset, budgetBytes, this.#endOffsetOf(partition), entry.isSuspect)
       this.#broker.counters.coldReadCount++
+      this.#rack?.confirm(partition, entry)
       return this.#resultOf(partition, read, budgetBytes, isFirst)
     } catch (caught) {
       const error = TidemarkError.from(caught)
@@ -375,6 +395,10 @@ class FetchOperation implements PendingFetch {
   }
 
   #finish(results: FetchResult[], bytes: number): void {
+    if (this.#rack?.isStale(this.#partitions, (at) => reachesEnd(results[at] as FetchResult, this.#partitions[at] as FetchPartition))) {
+      this.#readWhenMemoryAvailable()
+      return
+    }
     if (this.#deferred !== undefined && this.#downloads === undefined && !this.#hasArchived) {
       this.#required = this.#deferred.partition
       this.#wakeAfter(downloadOf(this.#required, this.#deferred.offset))
@@ -382,7 +406,7 @@ class FetchOperation implements PendingFetch {
     const isDue =
       bytes >= this.#minBytes ||
       results.length === 0 ||
-      results.some(({ error }) => error !== undefined) ||
+      results.some(({ error, preferredReplica }) => error !== undefined || preferredReplica !== undefined) ||
       (bytes > 0 && results.some((result, index) => isCutShort(result, this.#partitions[index] as FetchPartition)))
     const nowMs = this.#broker.runtime.clock.monotonic()
     const untilMs = this.#downloads === undefined ? this.#deadlineMs : nowMs + DOWNLOAD_WAIT_MS
@@ -402,7 +426,8 @@ class FetchOperation implements PendingFetch {
         this.#readWhenMemoryAvailable()
         return
       }
-      this.#park(session === undefined ? partitions : [session], this.#downloads === undefined ? this.#minBytes - bytes : 1, untilMs)
+      const wakeMs = this.#rack === undefined ? untilMs : Math.min(untilMs, nowMs + RACK_REVIEW_MS)
+      this.#park(session === undefined ? partitions : [session], this.#downloads === undefined ? this.#minBytes - bytes : 1, wakeMs)
     } catch (error) {
       this.#respondWithError(TidemarkError.from(error))
     }
@@ -426,7 +451,17 @@ class FetchOperation implements PendingFetch {
     this.#memory.take(bytes)
     this.#broker.counters.fetchedBytes += bytes
     this.#broker.quotas.count('consumer_byte_rate', this.#context, bytes)
+    if (this.#rack !== undefined) this.#settleFollowerReads(this.#rack, results)
     this.#done({ results, bytes })
+  }
+
+  /** Counts the bytes that this node serves as a follower, and replaces a follower's errors. */
+  #settleFollowerReads(rack: RackFetch, results: FetchResult[]): void {
+    for (const [index, { error, batches }] of results.entries()) {
+      const entry = this.#partitions[index] as FetchPartition
+      if (error !== undefined) results[index] = failedResult(entry, rack.errorFor(entry.topic, entry.partition, error))
+      else if (rack.isFollowerRead(entry)) this.#broker.counters.followerFetchedBytes += totalBytes(batches)
+    }
   }
 
   #respondWithError(error: TidemarkError): void {
@@ -476,6 +511,10 @@ function isCutShort({ batches, highWatermark }: FetchResult, { offset }: FetchPa
   let at = 0
   while (at + readBatchSize(last, at) < last.length) at += readBatchSize(last, at)
   return readLastOffset(last, at) + 1 < highWatermark
+}
+
+function reachesEnd(result: FetchResult, entry: FetchPartition): boolean {
+  return result.error === undefined && !isCutShort(result, entry)
 }
 
 function resultOf(partition: Partition, endOffset: number, batches: readonly Buffer[]): FetchResult {

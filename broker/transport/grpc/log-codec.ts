@@ -80,6 +80,7 @@ export function encodeProduceRequest({ timeoutMs, partitions }: ProduceRequest):
 export function decodeFetchRequest(message: FetchRequestMessage): FetchRequest {
   return {
     ...(message.uncommitted === true && { isolation: 'uncommitted' }),
+    rack: message.rack,
     maxWaitMs: message.maxWaitMs,
     minBytes: message.minBytes,
     maxBytes: message.maxBytes,

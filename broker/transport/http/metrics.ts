@@ -137,6 +137,12 @@ const SAMPLES: readonly Sample[] = [
     read: (broker) => broker.counters.fetchedBytes,
   },
   {
+    name: 'tidemark_fetch_follower_bytes_total',
+    help: 'Bytes of record batches that consumers read from follower replicas on this node',
+    type: 'counter',
+    read: (broker) => broker.counters.followerFetchedBytes,
+  },
+  {
     name: 'tidemark_fetch_cold_reads_total',
     help: 'Reads that the tail cache could not serve',
     type: 'counter',

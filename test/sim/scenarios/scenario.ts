@@ -24,6 +24,7 @@ export interface ScenarioOptions {
   readonly config?: Partial<Omit<NodeConfig, 'limits'>>
   /** If true, nodes use the production default settings. */
   readonly isShipped?: boolean
+  readonly hasRacks?: boolean
   readonly tailCacheBytes?: number
   readonly archiveCacheBytes?: number
   /** Replication factor of the topic. Default: 3, with a minimum ISR of 2. */
@@ -69,6 +70,7 @@ export class Scenario {
       isShipped: options.isShipped ?? false,
       // Scenarios inspect and damage segment files right after a write.
       variesJournals: false,
+      hasRacks: options.hasRacks,
       ...(options.controllerCount !== undefined && { controllerCount: options.controllerCount }),
       ...(options.config !== undefined && { config: options.config }),
       archiveCacheBytes: options.archiveCacheBytes,

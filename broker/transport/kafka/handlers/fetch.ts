@@ -29,6 +29,12 @@ export const READ_COMMITTED = 1
 const STORAGE_ERROR_SINCE = 6
 const OFFSET_NOT_AVAILABLE_SINCE = 11
 
+/**
+ * Clients of this version, such as kafkajs and librdkafka 1, can keep fetching from a follower for minutes although it returns errors. They
+ * do follow a redirect to the leader.
+ */
+const REDIRECT_TO_LEADER_VERSION = 11
+
 /** The first version that identifies topics by id. */
 const TOPIC_IDS_SINCE = 13
 
@@ -74,9 +80,17 @@ export function handleFetch(call: KafkaCall, request: Request): PendingResponse<
     })
   }
   const start = (maxWaitMs: number): PendingFetch | undefined => {
-    const { minBytes, maxBytes } = request
+    const { minBytes, maxBytes, rackId: rack } = request
     const isolation = request.isolationLevel === READ_COMMITTED ? 'client-filtered' : 'uncommitted'
-    const operation = { isolation, maxWaitMs, minBytes, maxBytes: Math.max(1, maxBytes), partitions, session: session?.partitions } as const
+    const operation = {
+      isolation,
+      rack,
+      maxWaitMs,
+      minBytes,
+      maxBytes: Math.max(1, maxBytes),
+      partitions,
+      session: session?.partitions,
+    } as const
     try {
       return fetch(call.context, call.broker, call.memory, operation, respond)
     } catch (caught) {
@@ -173,7 +187,12 @@ function abortedIn({ watermarks, batches, aborted = [] }: FetchResult): { produc
   return watermarks === undefined ? [] : abortedForKafka({ batches: [...batches], aborted })
 }
 
-function partitionResponse(call: KafkaCall, { isolationLevel }: Request, entry: FetchPartition, result: FetchResult): PartitionResponse {
+function partitionResponse(
+  call: KafkaCall,
+  { isolationLevel, rackId }: Request,
+  entry: FetchPartition,
+  result: FetchResult,
+): PartitionResponse {
   const { error, highWatermark, watermarks, logStartOffset, batches } = result
   const partitionIndex = entry.partition
   const abortedTransactions = isolationLevel === READ_COMMITTED ? abortedIn(result) : null
@@ -185,10 +204,15 @@ function partitionResponse(call: KafkaCall, { isolationLevel }: Request, entry: 
       lastStableOffset: watermarks?.lastStableOffset ?? highWatermark,
       logStartOffset,
       abortedTransactions,
+      preferredReadReplica: result.preferredReplica ?? -1,
       records: batches,
     }
   const empty = { partitionIndex, highWatermark: -1, lastStableOffset: -1, logStartOffset: -1, abortedTransactions, records: [] }
   if (error.code === 'LOG_TRUNCATED') return { ...empty, errorCode: KAFKA_CODE.none, ...divergenceOf(call, entry) }
+  if (error.code === 'NOT_LEADER' && call.version === REDIRECT_TO_LEADER_VERSION && rackId && call.broker.config.rack) {
+    const leader = call.broker.view.image.topics.get(entry.topic)?.partitions[partitionIndex]?.leader ?? -1
+    if (leader >= 0) return { ...empty, errorCode: KAFKA_CODE.none, preferredReadReplica: leader }
+  }
   return { ...empty, errorCode: codeFor(call.version, error), currentLeader: leaderOf(error) }
 }
 

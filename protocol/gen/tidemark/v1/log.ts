@@ -163,7 +163,11 @@ export interface FetchRequest {
    * By default, a fetch ends at the last stable offset, and transaction markers and aborted batches are returned without their records.
    * If true, the fetch returns the stored batches up to the high watermark. The client must then skip control batches.
    */
-  uncommitted?: boolean | undefined;
+  uncommitted?:
+    | boolean
+    | undefined;
+  /** The client's rack. If set, the leader may respond with a `preferred_replica`, and a follower in this rack may serve the fetch. */
+  rack?: string | undefined;
 }
 
 /** The fetch position in one partition. */
@@ -208,6 +212,11 @@ export interface PartitionFetchResult {
   logStartOffset: number;
   /** Whole record batches back to back; empty when there is nothing new. */
   batches: Buffer;
+  /**
+   * The id of a follower in the request's rack. The result then has no batches. Fetch from that node, and return to the leader after any
+   * error.
+   */
+  preferredReplica?: number | undefined;
 }
 
 /** Offsets to look up, one per entry. */
@@ -1110,7 +1119,15 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
 };
 
 function createBaseFetchRequest(): FetchRequest {
-  return { correlationId: 0, maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [], uncommitted: undefined };
+  return {
+    correlationId: 0,
+    maxWaitMs: 0,
+    minBytes: 0,
+    maxBytes: 0,
+    partitions: [],
+    uncommitted: undefined,
+    rack: undefined,
+  };
 }
 
 export const FetchRequest: MessageFns<FetchRequest> = {
@@ -1132,6 +1149,9 @@ export const FetchRequest: MessageFns<FetchRequest> = {
     }
     if (message.uncommitted !== undefined) {
       writer.uint32(48).bool(message.uncommitted);
+    }
+    if (message.rack !== undefined) {
+      writer.uint32(58).string(message.rack);
     }
     return writer;
   },
@@ -1197,6 +1217,14 @@ export const FetchRequest: MessageFns<FetchRequest> = {
             message.uncommitted = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.rack = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1220,6 +1248,7 @@ export const FetchRequest: MessageFns<FetchRequest> = {
     message.maxBytes = object.maxBytes ?? 0;
     message.partitions = object.partitions?.map((e) => FetchPartition.fromPartial(e)) || [];
     message.uncommitted = object.uncommitted ?? undefined;
+    message.rack = object.rack ?? undefined;
     return message;
   },
 };
@@ -1440,7 +1469,15 @@ export const FetchResponse: MessageFns<FetchResponse> = {
 };
 
 function createBasePartitionFetchResult(): PartitionFetchResult {
-  return { topic: "", partition: 0, error: undefined, highWatermark: 0, logStartOffset: 0, batches: Buffer.alloc(0) };
+  return {
+    topic: "",
+    partition: 0,
+    error: undefined,
+    highWatermark: 0,
+    logStartOffset: 0,
+    batches: Buffer.alloc(0),
+    preferredReplica: undefined,
+  };
 }
 
 export const PartitionFetchResult: MessageFns<PartitionFetchResult> = {
@@ -1462,6 +1499,9 @@ export const PartitionFetchResult: MessageFns<PartitionFetchResult> = {
     }
     if (message.batches.length !== 0) {
       writer.uint32(50).bytes(message.batches);
+    }
+    if (message.preferredReplica !== undefined) {
+      writer.uint32(56).uint32(message.preferredReplica);
     }
     return writer;
   },
@@ -1527,6 +1567,14 @@ export const PartitionFetchResult: MessageFns<PartitionFetchResult> = {
             message.batches = Buffer.from(reader.bytes());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.preferredReplica = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1552,6 +1600,7 @@ export const PartitionFetchResult: MessageFns<PartitionFetchResult> = {
     message.highWatermark = object.highWatermark ?? 0;
     message.logStartOffset = object.logStartOffset ?? 0;
     message.batches = object.batches ?? Buffer.alloc(0);
+    message.preferredReplica = object.preferredReplica ?? undefined;
     return message;
   },
 };

@@ -62,7 +62,11 @@ export interface ReplicaFetchPartition {
    * The byte limit that all throttled partitions of the response share, which may be 0. Set only while the follower throttles this replica.
    * The leader ignores the limit if the high watermark depends on this replica.
    */
-  throttledMaxBytes?: number | undefined;
+  throttledMaxBytes?:
+    | number
+    | undefined;
+  /** True if consumers read from this follower. A new high watermark then ends the long poll, even without records. */
+  hasConsumers?: boolean | undefined;
 }
 
 /** The leader's response to one fetch. */
@@ -377,6 +381,7 @@ function createBaseReplicaFetchPartition(): ReplicaFetchPartition {
     maxBytes: 0,
     suspect: false,
     throttledMaxBytes: undefined,
+    hasConsumers: undefined,
   };
 }
 
@@ -411,6 +416,9 @@ export const ReplicaFetchPartition: MessageFns<ReplicaFetchPartition> = {
     }
     if (message.throttledMaxBytes !== undefined) {
       writer.uint32(80).uint32(message.throttledMaxBytes);
+    }
+    if (message.hasConsumers !== undefined) {
+      writer.uint32(88).bool(message.hasConsumers);
     }
     return writer;
   },
@@ -508,6 +516,14 @@ export const ReplicaFetchPartition: MessageFns<ReplicaFetchPartition> = {
             message.throttledMaxBytes = reader.uint32();
             continue;
           }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.hasConsumers = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -535,6 +551,7 @@ export const ReplicaFetchPartition: MessageFns<ReplicaFetchPartition> = {
     message.maxBytes = object.maxBytes ?? 0;
     message.suspect = object.suspect ?? false;
     message.throttledMaxBytes = object.throttledMaxBytes ?? undefined;
+    message.hasConsumers = object.hasConsumers ?? undefined;
     return message;
   },
 };
