@@ -8,8 +8,10 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Log } from '../runtime/runtime.ts'
+import { machineOf } from './machines.ts'
 import { drainReplicas, fillNodes, preferLeaders } from './metadata/balancing.ts'
 import type { MetadataDelta, MetadataImage } from './metadata/image.ts'
+import { cancelMovesOnFullDisks } from './metadata/local-moves.ts'
 import { endFillThrottle, fenceNodes, hasFillThrottle } from './metadata/node-states.ts'
 import { awaitedByInternalTopics, raiseInternal } from './metadata/raise-internal.ts'
 import { spreadRacks } from './metadata/spread-racks.ts'
@@ -104,7 +106,19 @@ export class Balancer {
     return records
   }
 
+  /** Cancels the local moves on full disks, and stops filling the nodes of those machines, which would only repeat the moves. */
+  #relieveFullDisks(image: MetadataImage): MetadataRecord[] {
+    const { records, machines } = cancelMovesOnFullDisks(image)
+    if (records.length === 0) return []
+    const nodes = [...image.nodes.values()].filter((node) => machines.has(machineOf(node)))
+    for (const { nodeId } of nodes) this.#filling.delete(nodeId)
+    this.#log.warn('reassignments.cancelled', { machines: [...machines], partitionCount: records.length, reason: 'disk full' })
+    return [...records, ...nodes.flatMap(endFillThrottle)]
+  }
+
   #fill(image: MetadataImage): MetadataRecord[] {
+    const cancelled = this.#relieveFullDisks(image)
+    if (cancelled.length > 0) return cancelled
     // Only this method removes the throttle on a node that is being filled. Track every node that has such a throttle, so that the throttle
     // is removed even after a controller failover.
     for (const node of image.nodes.values()) if (hasFillThrottle(node)) this.#filling.add(node.nodeId)

@@ -18,6 +18,7 @@ import { ControllerService } from '../protocol/gen/tidemark/v1/controller.ts'
 import { sleep } from '../protocol/retry.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import type { Controller } from './controller.ts'
+import { machinesIn, onePerMachine } from './machines.ts'
 import type { NodeMetadata } from './metadata/image.ts'
 import type { Unfollow } from './metadata-log.ts'
 import type { PeerChannels } from './peer-channels.ts'
@@ -143,7 +144,11 @@ export class CrashDetector {
     const channels = await this.#parts.channels()
     const request = { clusterId: this.#parts.controller.image.clusterId, nodeId, nodeEpoch }
     const witnesses = [...this.#peers.values()].filter((peer) => peer.node.nodeId !== nodeId && peer.watch !== undefined && !peer.isSuspect)
-    const confirmations = witnesses.slice(0, WITNESSES_MAX).map(async ({ node }) => {
+    // A node on this machine reaches other machines over the same link as this controller.
+    const machineOf = machinesIn(this.#parts.controller.image)
+    const isLocal = (id: number): boolean => machineOf(id) === machineOf(this.#parts.nodeId)
+    const independent = onePerMachine(witnesses.map(({ node }) => node).filter((node) => isLocal(nodeId) || !isLocal(node.nodeId)))
+    const confirmations = independent.slice(0, WITNESSES_MAX).map(async (node) => {
       const { response } = await channels.call(node, ControllerService.probeNode, request, { timeoutMs: WITNESS_TIMEOUT_MS })
       if (!response.refused) throw new TidemarkError('UNAVAILABLE', `node ${node.nodeId} cannot confirm that node ${nodeId} has crashed`)
       return node.nodeId

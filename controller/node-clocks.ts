@@ -4,6 +4,7 @@
  * Each clock is stored as an offset from this node's monotonic clock, so it stays usable after its node stops sending heartbeats.
  */
 import type { Clock } from '../runtime/runtime.ts'
+import { machineCount, onePerMachine } from './machines.ts'
 import type { MetadataImage } from './metadata/image.ts'
 import type { ClusterTime } from './requests.ts'
 
@@ -26,11 +27,15 @@ export class NodeClocks {
   }
 
   /**
-   * Returns the cluster time. Undefined until a majority of nodes have reported their clocks, so that one wrong clock cannot determine it.
+   * Returns the cluster time. Undefined until a majority of machines have reported their clocks, so that one wrong clock cannot determine it.
    */
   time({ nodes }: Pick<MetadataImage, 'nodes'>): ClusterTime | undefined {
-    const known = [...nodes.keys()].flatMap((nodeId) => this.#offsetsMs.get(nodeId) ?? []).sort((a, b) => a - b)
-    if (known.length * 2 <= nodes.size) return undefined
+    // The nodes of a machine share a clock, which counts once.
+    const all = [...nodes.values()]
+    const known = onePerMachine(all.filter(({ nodeId }) => this.#offsetsMs.has(nodeId)))
+      .flatMap(({ nodeId }) => this.#offsetsMs.get(nodeId) ?? [])
+      .sort((a, b) => a - b)
+    if (known.length * 2 <= machineCount(all)) return undefined
     // With an even number of clocks, the two middle values give the lower and upper bound.
     const at = (index: number): number => Math.max(0, Math.round(this.#clock.monotonic() + (known[index] as number)))
     const middle = (known.length - 1) / 2

@@ -1,5 +1,6 @@
 /** Tracks each node's last heartbeat and applied metadata version on the active controller. Kept in memory only. */
 import type { Clock } from '../runtime/runtime.ts'
+import { machinesIn } from './machines.ts'
 import type { MetadataImage } from './metadata/image.ts'
 
 interface Session {
@@ -46,10 +47,14 @@ export class NodeSessions {
     return [...image.nodes.values()].filter(({ nodeId, fenced }) => !fenced && !this.isAlive(nodeId)).map(({ nodeId }) => nodeId)
   }
 
-  /** Whether every other node that is not fenced has applied the metadata up to `version`. */
+  /**
+   * Whether every other node that is not fenced has applied the metadata up to `version`. Nodes of the same machine that are shutting down
+   * are not awaited: they may have exited already, and are fenced only when their sessions expire.
+   */
   othersReached(image: MetadataImage, nodeId: number, version: number): boolean {
-    return [...image.nodes.values()].every(
-      (node) => node.nodeId === nodeId || node.fenced || (this.#sessions.get(node.nodeId)?.metadataVersion ?? 0) >= version,
-    )
+    const machineOf = machinesIn(image)
+    return [...image.nodes.values()]
+      .filter((node) => !node.shuttingDown || machineOf(node.nodeId) !== machineOf(nodeId))
+      .every((node) => node.nodeId === nodeId || node.fenced || (this.#sessions.get(node.nodeId)?.metadataVersion ?? 0) >= version)
   }
 }

@@ -5,21 +5,22 @@
  *
  * - The leader is the node that leads the fewest of the new partitions.
  * - Each follower goes to a rack that has no replica of the partition yet, and within it to the node with the fewest replicas.
+ * - Two replicas of a partition never share a machine.
  * - Ties are broken round-robin, on a ring of nodes that alternates between racks.
  *
  * The nodes' leader counts therefore differ by at most one. Their replica counts differ by at most one without racks, and by at most two
  * with racks of equal size. With racks of unequal size, rack diversity takes priority over even load.
  */
 import { invariant } from '../runtime/invariant.ts'
+import { type MachineNode, machineCount, machineOf } from './machines.ts'
 
-export interface PlacementNode {
-  readonly nodeId: number
+export interface PlacementNode extends MachineNode {
   readonly rack: string
 }
 
-/** A node without a rack counts as its own rack. */
-export function rackOf({ nodeId, rack }: PlacementNode): string {
-  return rack || `node ${nodeId}`
+/** A machine without a rack counts as its own rack. */
+export function rackOf(node: PlacementNode): string {
+  return node.rack || `node ${machineOf(node)}`
 }
 
 /**
@@ -33,16 +34,25 @@ export function placementNodes(
 ): PlacementNode[] {
   const racks = new Set(available.map(rackOf))
   const missing = Math.max(0, replicas - racks.size)
-  const otherRacks = [...Map.groupBy(unavailable, rackOf)].filter(([rack]) => !racks.has(rack)).slice(0, missing)
+  const otherRacks = [...Map.groupBy(onOtherMachines(unavailable, available), rackOf)]
+    .filter(([rack]) => !racks.has(rack))
+    .slice(0, missing)
   // With too few racks, use one node of each unavailable rack, so that the remaining replicas go to available nodes.
   const chosen = [...available, ...otherRacks.flatMap(([, nodes]) => (otherRacks.length === missing ? nodes : nodes.slice(0, 1)))]
-  return [...chosen, ...unavailable.filter((node) => !chosen.includes(node)).slice(0, Math.max(0, replicas - chosen.length))]
+  const otherMachines = [...Map.groupBy(onOtherMachines(unavailable, chosen), machineOf).values()]
+  return [...chosen, ...otherMachines.slice(0, Math.max(0, replicas - machineCount(chosen))).flat()]
+}
+
+function onOtherMachines(nodes: readonly PlacementNode[], used: readonly PlacementNode[]): PlacementNode[] {
+  const machines = new Set(used.map(machineOf))
+  return nodes.filter((node) => !machines.has(machineOf(node)))
 }
 
 /** A node's load during placement. */
 interface Load {
   readonly nodeId: number
   readonly rack: string
+  readonly machine: number
   readonly ringIndex: number
   leaderCount: number
   replicaCount: number
@@ -53,9 +63,16 @@ interface Load {
  * topics start with different leaders.
  */
 export function placeReplicas(nodes: readonly PlacementNode[], partitionCount: number, replicas: number, start: number): number[][] {
-  invariant(replicas >= 1 && replicas <= nodes.length, 'there are at least as many nodes as replicas')
+  invariant(replicas >= 1 && replicas <= machineCount(nodes), 'there are at least as many machines as replicas')
   const ring = alternateRacks(nodes).map(
-    (node, ringIndex): Load => ({ nodeId: node.nodeId, rack: rackOf(node), ringIndex, leaderCount: 0, replicaCount: 0 }),
+    (node, ringIndex): Load => ({
+      nodeId: node.nodeId,
+      rack: rackOf(node),
+      machine: machineOf(node),
+      ringIndex,
+      leaderCount: 0,
+      replicaCount: 0,
+    }),
   )
   return Array.from({ length: partitionCount }, (_, partition) => placePartition(ring, replicas, start + partition))
 }
@@ -65,7 +82,7 @@ function placePartition(ring: readonly Load[], replicas: number, start: number):
   const leader = leastOf(ring, (node) => [node.leaderCount, node.replicaCount, distance(node)])
   const holders = [leader]
   while (holders.length < replicas) {
-    const others = ring.filter((node) => !holders.includes(node))
+    const others = ring.filter((node) => holders.every(({ machine }) => machine !== node.machine))
     // Among nodes with equal replica counts, prefer the one that leads more partitions. The others will gain a replica anyway when they are
     // chosen as leaders.
     holders.push(

@@ -7,6 +7,7 @@
  */
 import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
 import type { MetadataRecord, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
+import { nodesOfMachine } from './machines.ts'
 import { applyBatch } from './metadata/apply.ts'
 import { levelOf } from './metadata/feature-levels.ts'
 import { type MetadataImage, type PartitionMetadata, partitionRecord } from './metadata/image.ts'
@@ -38,7 +39,8 @@ export async function recoverQuorum(
   const committed = readQuorum({ ...state, entries: entries.filter((entry) => entry.index <= hardState.commit) })?.image
   const index = lastIndex + AHEAD
   const term = hardState.term + AHEAD
-  const metadata = skipAhead(fenceOthers(restoreEligibility(image, committed, self.nodeId), self.nodeId))
+  const eligible = nodesOfMachine(image, self.nodeId).reduce((draft, { nodeId }) => restoreEligibility(draft, committed, nodeId), image)
+  const metadata = skipAhead(fenceOthers(eligible, self.nodeId))
   const snapshot = snapshotFromBytes(QuorumSnapshot.encode({ index, term, voters: [self], learners: [], metadata }).finish())
   // Persist the new generation first, so that this controller rejects the lost ones from here on.
   await store.save({ hardState, entries: [], generation: generation + 1 })
@@ -59,7 +61,7 @@ function fenceOthers(image: MetadataImage, nodeId: number): MetadataImage {
 }
 
 /**
- * Makes the surviving node an eligible leader replica (ELR) of each partition whose ISR or ELR it left only in uncommitted entries. Such
+ * Makes a surviving node an eligible leader replica (ELR) of each partition whose ISR or ELR it left only in uncommitted entries. Such
  * entries arise when it attempts a controlled shutdown after the other controllers are lost. Its replicas are still complete.
  */
 function restoreEligibility(image: MetadataImage, committed: MetadataImage | undefined, nodeId: number): MetadataImage {

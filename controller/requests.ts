@@ -105,6 +105,10 @@ export interface RegisterNodeRequest {
   /** Additional advertised addresses, as `host:port`. */
   readonly alternatives: readonly string[]
   readonly rack: string
+  /** For an additional node of `serve --cores`, the first node of its machine. */
+  readonly firstNodeId?: number | undefined
+  /** Set by the first node of a machine: the number of nodes that the machine runs. Defaults to 1. */
+  readonly machineNodeCount?: number | undefined
   readonly version: string
   readonly roles: readonly string[]
   /** The node epoch at the last clean shutdown, or 0 after an unclean shutdown. */

@@ -8,7 +8,7 @@
 
 import { type ArchiveState, isTiered } from '../../controller/metadata/archives.ts'
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
-import { minInsyncOf } from '../../controller/metadata/lookup.ts'
+import { minInsyncOf, requiredIsrSize } from '../../controller/metadata/lookup.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
 import { isTransactionalBatch } from '../../protocol/batch-header.ts'
 import type { StoredMarker } from '../../protocol/control-batch.ts'
@@ -33,6 +33,7 @@ export interface PartitionHost {
   isEligible(nodeId: number, nodeEpoch: number): boolean
   /** False if the node's disk is full. */
   hasRoom(nodeId: number): boolean
+  machineOf(nodeId: number): number
   /** The address at which clients reach a node. */
   addressOf(nodeId: number): { readonly host: string; readonly port: number } | undefined
   /** Called when the partition gets its first pending acknowledgement. The node must then call `expireWaiters` periodically. */
@@ -493,7 +494,11 @@ export class Partition implements LogListener, ParkingPlace {
 
   /** The ISR, and the minimum size that it needs to commit records. */
   #insync(): { readonly isr: readonly number[]; readonly minIsr: number } {
-    return { isr: this.#leader?.isr ?? this.#metadata.isr, minIsr: minInsyncOf(this.#config, this.#metadata.replicas.length) }
+    const { replicas, addingReplicas } = this.#metadata
+    const isr = this.#leader?.isr ?? this.#metadata.isr
+    // This runs for every append, and only a reassignment can put two replicas on one machine.
+    if (addingReplicas.length === 0) return { isr, minIsr: minInsyncOf(this.#config, replicas.length) }
+    return { isr, minIsr: requiredIsrSize(this.#config, replicas, isr, (nodeId) => this.#host.machineOf(nodeId)) }
   }
 
   #failPending(reason: TidemarkError): void {

@@ -1,6 +1,7 @@
 /** Draining, undraining and removing nodes. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { machineCount } from '../machines.ts'
 import type { AlterNode, AlterNodeResult, AlterNodesRequest, AlterNodesResponse } from '../requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage } from './image.ts'
@@ -58,11 +59,13 @@ function alterNode(
   }
 }
 
-/** Rejects a drain that could not finish because too few brokers would remain. */
+/** Rejects a drain that could not finish because too few machines would remain. */
 function checkEnoughBrokers(image: MetadataImage, nodeId: number, drained: readonly number[]): void {
-  const brokerCount = [...image.nodes.values()].filter(
+  const brokers = [...image.nodes.values()].filter(
     (node) => node.roles.includes('broker') && !node.draining && node.nodeId !== nodeId && !drained.includes(node.nodeId),
-  ).length
+  )
+  const machines = machineCount(brokers)
+  const left = `${machines} ${machines < brokers.length ? 'machines' : 'nodes'}`
   for (const { name, partitions } of image.topics.values()) {
     const replicas = Math.max(
       0,
@@ -71,10 +74,10 @@ function checkEnoughBrokers(image: MetadataImage, nodeId: number, drained: reado
         .filter((ids) => ids.includes(nodeId))
         .map((ids) => ids.length),
     )
-    if (replicas > brokerCount)
+    if (replicas > machines)
       throw new TidemarkError(
         'NODE_IN_USE',
-        `topic ${name} has ${replicas} replicas, and only ${brokerCount} nodes would be left to hold them; add a node or reduce the replication factor first`,
+        `topic ${name} has ${replicas} replicas, and only ${left} would be left to hold them; add a node or reduce the replication factor first`,
       )
   }
 }

@@ -12,6 +12,7 @@
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { wantsPreferred } from './elections.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
+import { LocalMoveSlots } from './local-moves.ts'
 import { brokersOf, isReassigning, targetReplicas, undrainedBrokers } from './lookup.ts'
 import { changePartition, type NodeStates, nodeStates } from './partition-change.ts'
 import { reassignmentTo } from './reassign.ts'
@@ -50,6 +51,7 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
   const members = undrainedBrokers(image)
   const loads = new ReplicaLoads(image)
   const records: MetadataRecord[] = []
+  const localMoves = new LocalMoveSlots(image, nodes)
   let free = freeReassignmentSlots(image, nodes)
   for (const { topic, partition, state } of partitionsOf(image)) {
     if (free <= 0) break
@@ -67,7 +69,7 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
       target = loads.relieveLeader(target.with(target.indexOf(leaving), next), leaving === target[0])
     }
     const record = target.some(isDraining) ? undefined : startReassignment({ topic, partition, state }, target, nodes)
-    if (record === undefined) continue
+    if (record === undefined || !localMoves.take(state, target)) continue
     loads.moved(targetReplicas(state), target)
     records.push(record)
     free--
@@ -90,13 +92,20 @@ export function fillNodes(image: MetadataImage, filling: Iterable<number>): { re
   // Nodes that are down or have a full disk are retried later.
   const available = candidates.filter((nodeId) => mayHold(nodeId) && nodes.mayLead(nodeId) && nodes.hasRoom(nodeId))
   if (available.length === 0) return { records: [], filled }
-  const plan: Plan = { nodes, brokers: brokersOf(image), loads: new ReplicaLoads(image), free: freeReassignmentSlots(image, nodes) }
+  const plan: Plan = {
+    nodes,
+    brokers: brokersOf(image),
+    loads: new ReplicaLoads(image),
+    free: freeReassignmentSlots(image, nodes),
+    localMoves: new LocalMoveSlots(image, nodes),
+  }
   for (const nodeId of available) {
+    if (plan.localMoves.busy.has(nodes.machineOf(nodeId))) continue
     const records = fillNode(image, nodeId, plan)
     // Fill one node per step, because a step must not reassign the same partition twice.
     if (records.length > 0) return { records, filled }
     const isReceiving = partitionsOf(image).some(({ state }) => state.addingReplicas.includes(nodeId))
-    if (plan.free > 0 && !isReceiving) filled.push(nodeId)
+    if (plan.free > 0 && !isReceiving && !plan.localMoves.busy.has(nodes.machineOf(nodeId))) filled.push(nodeId)
   }
   return { records: [], filled }
 }
@@ -106,9 +115,10 @@ interface Plan {
   readonly brokers: readonly NodeMetadata[]
   readonly loads: ReplicaLoads
   readonly free: number
+  readonly localMoves: LocalMoveSlots
 }
 
-function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads, free }: Plan): MetadataRecord[] {
+function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads, free, localMoves }: Plan): MetadataRecord[] {
   const share = loads.shareOf(brokers, nodeId)
   const records: MetadataRecord[] = []
   for (const { topic, partition, state } of partitionsOf(image)) {
@@ -118,7 +128,7 @@ function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads,
     const next = withNode(target, nodeId, loads, share)
     if (next === undefined) continue
     const record = startReassignment({ topic, partition, state }, next, nodes)
-    if (record === undefined) continue
+    if (record === undefined || !localMoves.take(state, next)) continue
     loads.moved(target, next)
     records.push(record)
   }
@@ -127,8 +137,8 @@ function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads,
 
 /**
  * Returns the replica list `target` with `nodeId` in place of the most loaded node that it can replace without reducing the number of
- * racks. `nodeId` becomes the preferred leader if it leads fewer partitions than its share and the current one leads more. Returns
- * undefined if no change would improve the balance.
+ * racks or machines. `nodeId` becomes the preferred leader if it leads fewer partitions than its share and the current one leads more.
+ * Returns undefined if no change would improve the balance.
  */
 function withNode(target: readonly number[], nodeId: number, loads: ReplicaLoads, share: Share): number[] | undefined {
   const [first] = target
@@ -137,8 +147,11 @@ function withNode(target: readonly number[], nodeId: number, loads: ReplicaLoads
   const wantsLead = first !== nodeId && loads.leaderCount(nodeId) < share.leaderCount && loads.leaderCount(first) > share.leaderCount
   // The node already has a replica, so it swaps positions with the leader and no data is copied.
   if (position >= 0) return wantsLead ? target.with(position, first).with(0, nodeId) : undefined
-  const keepsRacks = (id: number): boolean => loads.racks(target.with(target.indexOf(id), nodeId)) >= loads.racks(target)
-  const fullest = loads.fullest((wantsLead ? target : target.slice(1)).filter(keepsRacks))
+  const isReplaceable = (id: number): boolean => {
+    const next = target.with(target.indexOf(id), nodeId)
+    return loads.areOnSeparateMachines(next) && loads.racks(next) >= loads.racks(target)
+  }
+  const fullest = loads.fullest((wantsLead ? target : target.slice(1)).filter(isReplaceable))
   if (fullest === undefined) return undefined
   if (wantsLead) return [nodeId, ...target.filter((id) => id !== fullest)]
   // The nodes of a large rack may all hold less than the cluster-wide share, so they also share their rack's replicas evenly.

@@ -52,6 +52,7 @@ const FEATURES = {
   'worker-limits': { level: 7, title: 'limits.concurrency and RateLimited in queues' },
   'job-options': { level: 7, title: 'the ids, deduplication, expiry and dependencies of jobs' },
   'follower-reads': { level: 7, title: 'reading from followers' },
+  machines: { level: 7, title: 'the additional nodes of --cores' },
   sqs: { level: 7, title: 'the SQS API and its queue settings' },
   schemas: { level: 7, title: 'the schema registry' },
 } as const satisfies Record<string, FeatureRow>

@@ -27,6 +27,8 @@ export interface NodeMetadata {
   /** Additional advertised addresses for other networks, as `host:port`. */
   readonly alternatives: readonly string[]
   readonly rack: string
+  /** For an additional node of `serve --cores`, the first node of its machine. */
+  readonly firstNodeId?: number | undefined
   /** The release, followed by the node's feature level if it declares one. See `feature-levels.ts`. */
   readonly version: string
   readonly roles: readonly string[]

@@ -47,7 +47,8 @@ export function electByComparison(image: MetadataImage, partitions: readonly Log
     const logs = logsOf(topicId, partition, state)
     const candidates = candidatesOf(state, logs, nodes)
     const intact = candidates.filter(({ nodeId, isDamaged }) => state.elr.includes(nodeId) && !isDamaged)
-    const isVerified = candidates.length === state.replicas.length || intact.length >= 2 || intact.some(({ wasInSync }) => wasInSync)
+    const isVerified =
+      candidates.length === state.replicas.length || diskCount(intact, nodes) >= 2 || intact.some(({ wasInSync }) => wasInSync)
     if (!isVerified && !(intact.length > 0 && logs.isWaitOver)) return []
     const isUnverified = !isVerified || intact.length === 0
     return changePartition(topic, partition, { chosen: chooseLeader(state, logs, nodes), isUnverified }, nodes) ?? []
@@ -64,9 +65,14 @@ export function chooseLeader(state: PartitionMetadata, logs: ReportedLogs, nodes
   // A live replica that has not reported may be better than those that have.
   if (best === undefined) return candidates.length < state.replicas.filter(nodes.mayLead).length ? undefined : candidates[0]?.nodeId
   // A log that cannot be opened is left for an operator to repair. Under another leader it would be discarded.
-  if (eligible.length >= 2 || best.wasInSync || best.log === undefined) return best.nodeId
+  if (diskCount(eligible, nodes) >= 2 || best.wasInSync || best.log === undefined) return best.nodeId
   // No second eligible log confirms this one, but a replica outside the ELR may have the records that it has lost.
   return (candidates.find((other) => continues(other, best)) ?? best).nodeId
+}
+
+/** The nodes of a machine share a disk, so their logs do not confirm each other. */
+function diskCount(candidates: readonly Candidate[], { machineOf }: NodeStates): number {
+  return new Set(candidates.map(({ nodeId }) => machineOf(nodeId))).size
 }
 
 /** The replicas that have reported and may lead, in replica order. */

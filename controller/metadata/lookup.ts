@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
+import { type MachineOf, machinesAmong } from '../machines.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 
 /** Returns the named topic, which may be an internal one. Throws `UNKNOWN_TOPIC` if it does not exist. */
@@ -96,6 +97,14 @@ export function hasRoom({ diskMissingBytes }: Pick<NodeMetadata, 'diskMissingByt
 /** The effective `min.insync.replicas` of a partition. As in Kafka 4, it is at most the number of replicas. */
 export function minInsyncOf({ minInsyncReplicas }: TopicConfig, replicas: number): number {
   return Math.min(minInsyncReplicas, replicas)
+}
+
+/**
+ * The size that the ISR needs for records to be committed. During a move within a machine, that machine has two replicas. They fail
+ * together, so they count as one towards `min.insync.replicas`.
+ */
+export function requiredIsrSize(config: TopicConfig, replicas: readonly number[], isr: readonly number[], machineOf: MachineOf): number {
+  return minInsyncOf(config, machinesAmong(replicas, machineOf)) + isr.length - machinesAmong(isr, machineOf)
 }
 
 /** Whether only nodes may write to the topic. An application's topic stays its own if a later version reserves its name. */

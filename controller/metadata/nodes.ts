@@ -1,10 +1,12 @@
 /** Cluster id assignment, node registration, heartbeats and producer id allocation. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isUuid } from '../../protocol/ids.ts'
+import { CORES_MAX, nodeCountFor } from '../machines.ts'
 import type { HeartbeatRequest, NodeIncarnation, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests.ts'
 import type { Decision } from './decision.ts'
 import { BASE_FEATURE_LEVEL, checkNodeLevel } from './feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
+import { checkMachineIds, removeSurplusNodes } from './machine-registration.ts'
 import { heartbeatRecords, endPreviousIncarnation } from './node-states.ts'
 
 /** The longest host name that DNS allows. */
@@ -41,10 +43,11 @@ export function registerNode(
   request: RegisterNodeRequest,
   isAlive: (nodeId: number) => boolean,
 ): Decision<RegisterNodeResponse> {
-  const { clusterId, cleanShutdownEpoch: _epoch, imageOf: _image, ...registration } = request
+  const { clusterId, cleanShutdownEpoch: _epoch, imageOf: _image, machineNodeCount: _count, ...registration } = request
   checkRegistration(request)
   checkCluster(image, clusterId)
   checkNodeLevel(image, registration)
+  checkMachineIds(image, request)
   const before = image.nodes.get(registration.nodeId)
   // The same process has already registered, so this is a retry or a delayed duplicate. A new node epoch would fence that process.
   if (before?.incarnationId === registration.incarnationId)
@@ -65,6 +68,7 @@ export function registerNode(
   return {
     records: [
       ...(before === undefined ? [] : endPreviousIncarnation(image, before, request)),
+      ...removeSurplusNodes(image, request),
       { record: { $case: 'registerNode', value: node } },
     ],
     response: { clusterId: image.clusterId, nodeEpoch: node.nodeEpoch },
@@ -136,8 +140,9 @@ export function checkCluster(image: MetadataImage, clusterId: string): void {
 }
 
 function checkRegistration(request: RegisterNodeRequest): void {
-  const { nodeId, incarnationId, directoryId, host, port, alternatives, rack, version, roles } = request
+  const { nodeId, incarnationId, directoryId, host, port, alternatives, rack, version, roles, machineNodeCount = 1 } = request
   check(Number.isInteger(nodeId) && nodeId >= 0 && nodeId < 2 ** 31, `node id ${nodeId} must be an integer from 0 to 2147483647`)
+  check(machineNodeCount >= 1 && machineNodeCount <= nodeCountFor(CORES_MAX), `a machine cannot run ${machineNodeCount} nodes`)
   check(isUuid(incarnationId), `incarnation id ${quote(incarnationId)} is not a valid id`)
   check(isUuid(directoryId), `directory id ${quote(directoryId)} is not a valid id`)
   check(host.length > 0 && host.length <= HOST_MAX_LENGTH, `host ${quote(host)} must have 1 to ${HOST_MAX_LENGTH} characters`)

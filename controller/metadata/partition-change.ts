@@ -19,6 +19,7 @@
  * ```
  */
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { type MachineOf, machinesIn } from '../machines.ts'
 import { featureLevelOf, levelOf } from './feature-levels.ts'
 import {
   type MetadataImage,
@@ -28,7 +29,7 @@ import {
   partitionRecord,
   type TopicMetadata,
 } from './image.ts'
-import { minInsyncOf } from './lookup.ts'
+import { minInsyncOf, requiredIsrSize } from './lookup.ts'
 
 export type Election =
   /** Keeps the current leader if it is still eligible. */
@@ -75,6 +76,7 @@ export interface NodeStates {
   readonly hasRoom: (nodeId: number) => boolean
   /** Whether the node's version reports its logs for a comparison. */
   readonly reportsLogs: (nodeId: number) => boolean
+  readonly machineOf: MachineOf
 }
 
 /** The part of a node's state that decides whether it may lead. */
@@ -91,6 +93,7 @@ export function nodeStates(image: MetadataImage, changes: ReadonlyMap<number, Le
     },
     hasRoom: (nodeId) => stateOf(nodeId)?.diskMissingBytes === undefined,
     reportsLogs: (nodeId) => featureLevelOf(image.nodes.get(nodeId) ?? { version: '' }) >= levelOf('log-reports'),
+    machineOf: machinesIn(image),
   }
 }
 
@@ -102,7 +105,7 @@ export function changePartition(
   nodes: NodeStates,
 ): MetadataRecord | undefined {
   const before = topic.partitions[partition] as PartitionMetadata
-  const draft = new PartitionDraft(topic, before, update)
+  const draft = new PartitionDraft(topic, before, update, nodes.machineOf)
   draft.removeShuttingDown(nodes)
   draft.finishReassignment(nodes)
   draft.updateElr()
@@ -114,6 +117,7 @@ export function changePartition(
 class PartitionDraft {
   readonly #before: PartitionMetadata
   readonly #topic: TopicMetadata
+  readonly #machineOf: MachineOf
   readonly #distrusted: readonly number[]
   readonly #startsEpoch: boolean
   readonly #moveThrottle: number | undefined
@@ -124,7 +128,8 @@ class PartitionDraft {
   #removing: readonly number[]
   #leader: number
 
-  constructor(topic: TopicMetadata, before: PartitionMetadata, update: PartitionUpdate) {
+  constructor(topic: TopicMetadata, before: PartitionMetadata, update: PartitionUpdate, machineOf: MachineOf) {
+    this.#machineOf = machineOf
     this.#topic = topic
     this.#before = before
     this.#distrusted = update.distrusted ?? []
@@ -163,7 +168,7 @@ class PartitionDraft {
    */
   updateElr(): void {
     const { isr, elr } = this.#before
-    if (this.#isr.length >= minInsyncOf(this.#topic.config, this.#replicas.length)) return
+    if (this.#canCommit()) return
     const complete = new Set([...elr, ...isr])
     this.#elr = this.#replicas.filter((id) => complete.has(id) && !this.#isr.includes(id) && !this.#distrusted.includes(id))
   }
@@ -231,7 +236,11 @@ class PartitionDraft {
   #leadAlone(nodeId: number): void {
     this.#leader = nodeId
     this.#isr = [nodeId]
-    this.#elr = minInsyncOf(this.#topic.config, this.#replicas.length) > 1 ? this.#elr.filter((id) => id !== nodeId) : []
+    this.#elr = this.#canCommit() ? [] : this.#elr.filter((id) => id !== nodeId)
+  }
+
+  #canCommit(): boolean {
+    return this.#isr.length >= requiredIsrSize(this.#topic.config, this.#replicas, this.#isr, this.#machineOf)
   }
 }
 

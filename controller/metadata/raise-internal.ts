@@ -1,11 +1,12 @@
 /**
- * Raises internal topics to the standard replication factor once there are enough brokers. Pure.
+ * Raises internal topics to the standard replication factor once there are enough machines. Pure.
  *
  * A topic such as `__consumer_offsets` is created on first use with the brokers available at the time, so a single replica is not a
  * deliberate choice.
  */
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'
+import { machineCount } from '../machines.ts'
 import { setMinIsr } from './configs.ts'
 import { startReassignment, freeReassignmentSlots } from './balancing.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
@@ -22,7 +23,7 @@ const PLACEHOLDER = -1
  */
 export function raiseInternal(image: MetadataImage): MetadataRecord[] {
   const brokers = brokersOf(image)
-  if (brokers.length < REPLICAS_USUAL) return []
+  if (machineCount(brokers) < REPLICAS_USUAL) return []
   const members = undrainedBrokers(image)
   const nodes = nodeStates(image)
   const loads = new ReplicaLoads(image)

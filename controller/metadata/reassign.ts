@@ -11,6 +11,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { machinesIn } from '../machines.ts'
 import type { ListReassignmentsResponse, ReassignPartition, ReassignRequest, ReassignResponse, ReassignResult } from '../requests.ts'
 import { applyBatch } from './apply.ts'
 import { setMinIsr } from './configs.ts'
@@ -91,7 +92,7 @@ export function reassignmentTo(before: PartitionMetadata, target: readonly numbe
  * Returns the replicas that the partition had before the current reassignment. Their original order, and so the preferred leader, cannot be
  * recovered, because a reassignment lists the replicas being removed last.
  */
-function originalReplicas({ replicas, addingReplicas }: PartitionMetadata): number[] {
+export function originalReplicas({ replicas, addingReplicas }: PartitionMetadata): number[] {
   return replicas.filter((id) => !addingReplicas.includes(id))
 }
 
@@ -111,7 +112,7 @@ function lowerMinIsr(image: MetadataImage, topic: TopicMetadata, partition: numb
   )
 }
 
-/** Throws `INVALID_REPLICA_ASSIGNMENT` if one of the nodes cannot host a replica. */
+/** Throws `INVALID_REPLICA_ASSIGNMENT` if one of the nodes cannot host a replica, or two share a machine. */
 export function checkTarget(image: MetadataImage, { topic, partition, replicas }: ReassignPartition): void {
   const reject = (problem: string): never => {
     throw new TidemarkError(
@@ -126,4 +127,6 @@ export function checkTarget(image: MetadataImage, { topic, partition, replicas }
     else if (!node.roles.includes('broker')) reject(`node ${nodeId} is not a broker`)
     else if (node.draining) reject(`node ${nodeId} is being drained`)
   }
+  for (const same of Map.groupBy(replicas, machinesIn(image)).values())
+    if (same.length > 1) reject(`nodes ${same.join(' and ')} run on the same machine`)
 }

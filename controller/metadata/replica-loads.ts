@@ -1,4 +1,5 @@
 /** Counts each node's replicas and preferred leaderships, assuming that all reassignments complete. */
+import { machinesAmong, machinesIn } from '../machines.ts'
 import { rackOf } from '../placement.ts'
 import type { MetadataImage } from './image.ts'
 import { targetReplicas } from './lookup.ts'
@@ -53,9 +54,13 @@ export class ReplicaLoads {
     return new Set(nodeIds.map((id) => this.#rackOf(id))).size
   }
 
+  areOnSeparateMachines(nodeIds: readonly number[]): boolean {
+    return machinesAmong(nodeIds, machinesIn(this.#image)) === nodeIds.length
+  }
+
   /**
    * Picks a node to replace `leaving` in the replica list `target`. Prefers rack diversity, then the fewest preferred leaderships (if
-   * `leaving` is the preferred leader), then the fewest replicas. `staying` lists the replicas whose racks count as used.
+   * `leaving` is the preferred leader), then the fewest replicas. `staying` lists the replicas whose racks and machines count as used.
    */
   bestFor(
     nodes: readonly { readonly nodeId: number }[],
@@ -70,7 +75,7 @@ export class ReplicaLoads {
       this.replicaCount(id),
     ]
     const ranked = nodes
-      .filter(({ nodeId }) => !target.includes(nodeId))
+      .filter(({ nodeId }) => !target.includes(nodeId) && this.areOnSeparateMachines([...staying, nodeId]))
       .map(({ nodeId }) => ({ nodeId, rank: rank(nodeId) }))
       .sort((a, b) => a.rank[0] - b.rank[0] || a.rank[1] - b.rank[1] || a.rank[2] - b.rank[2] || a.nodeId - b.nodeId)
     return ranked[0]?.nodeId

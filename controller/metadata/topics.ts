@@ -5,6 +5,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'
 import { topicCollisionKey, validateTopicName } from '../../protocol/names.ts'
+import { machineCount } from '../machines.ts'
 import { placementNodes, placeReplicas } from '../placement.ts'
 import type {
   CreateTopic,
@@ -114,22 +115,23 @@ class Plan {
     this.#clusterPartitions = image.partitionCount
   }
 
-  /** The default replication factor: enough to survive the loss of a node, if the cluster is large enough. */
+  /** The default replication factor: enough to survive the loss of a machine, if the cluster is large enough. */
   get usualReplicas(): number {
     return this.#assignableCount >= REPLICAS_USUAL ? REPLICAS_USUAL : 1
   }
 
-  /** The number of nodes that can be assigned a replica, or 0 while no node could lead the partition. */
+  /** The number of machines that can be assigned a replica, or 0 while no node could lead the partition. */
   get #assignableCount(): number {
-    return this.#available.length === 0 ? 0 : this.#available.length + this.#unavailable.length
+    return this.#available.length === 0 ? 0 : machineCount([...this.#available, ...this.#unavailable])
   }
 
-  /** Throws `INVALID_REPLICATION_FACTOR` without replicas, or when there are fewer nodes than replicas. */
+  /** Throws `INVALID_REPLICATION_FACTOR` without replicas, or when there are fewer machines than replicas. */
   checkReplicas(replicas: number, isDefault = false): void {
     if (replicas < 1) throw new TidemarkError('INVALID_REPLICATION_FACTOR', 'a topic needs at least one replica')
     if (replicas > this.#assignableCount) {
       const source = isDefault ? ' (the default: default.replication.factor or default_replicas)' : ''
-      const message = `${replicas} replicas${source} need as many nodes, but only ${this.#assignableCount} can host replicas`
+      const unit = this.#image.nodes.values().some(({ firstNodeId }) => firstNodeId !== undefined) ? 'machines' : 'nodes'
+      const message = `${replicas} replicas${source} need as many ${unit}, but only ${this.#assignableCount} can host replicas`
       throw new TidemarkError('INVALID_REPLICATION_FACTOR', message)
     }
   }

@@ -50,6 +50,7 @@ function change(
     mayLead: (id) => !fenced.includes(id) && !retiring.includes(id),
     hasRoom: (id) => !full.includes(id),
     reportsLogs: () => false,
+    machineOf: (id: number) => id,
   })
   return record?.record?.$case === 'partition' ? record.record.value : { ...state, topicId: topic.topicId, partition: 0 }
 }

@@ -89,7 +89,7 @@ describe('placeReplicas', () => {
   })
 
   it('treats more replicas than nodes as a caller bug', () => {
-    expect(() => placeReplicas(nodesOf(['']), 1, 2, 0)).toThrow('there are at least as many nodes as replicas')
-    expect(() => placeReplicas([], 1, 1, 0)).toThrow('there are at least as many nodes as replicas')
+    expect(() => placeReplicas(nodesOf(['']), 1, 2, 0)).toThrow('there are at least as many machines as replicas')
+    expect(() => placeReplicas([], 1, 1, 0)).toThrow('there are at least as many machines as replicas')
   })
 })

@@ -1,5 +1,6 @@
 /** Wires up replication on one node: the replica fetchers, ISR changes, throttles and the recovery of corrupt replicas. */
 import type { ActiveController } from '../../../controller/active-controller.ts'
+import { machinesIn } from '../../../controller/machines.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -83,6 +84,10 @@ export class NodeReplication implements RegistryHost {
   isEligible(nodeId: number, nodeEpoch: number): boolean {
     const node = this.#parts.view.image.nodes.get(nodeId)
     return node !== undefined && node.nodeEpoch === nodeEpoch && !node.fenced && !node.shuttingDown
+  }
+
+  machineOf(nodeId: number): number {
+    return machinesIn(this.#parts.view.image)(nodeId)
   }
 
   hasRoom(nodeId: number): boolean {

@@ -62,6 +62,7 @@ function encodeNode(node: NodeMetadata): NodeDescription {
     host: node.host,
     port: node.port,
     rack: node.rack,
+    firstNodeId: node.firstNodeId,
     alive: !node.fenced,
     version: releaseOf(node),
     featureLevel: featureLevelOf(node),

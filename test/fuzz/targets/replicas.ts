@@ -105,6 +105,7 @@ class Follower {
         clock: runtime.clock,
         replicaLagMaxMs: 1000,
         throttles,
+        machineOf: (nodeId) => nodeId,
         isEligible: () => true,
         hasRoom: () => true,
         addressOf: () => undefined,

@@ -91,6 +91,10 @@ class Host {
     this.image = image
   }
 
+  machineOf(nodeId: number): number {
+    return nodeId
+  }
+
   isEligible(nodeId: number, nodeEpoch: number): boolean {
     const node = this.images.node(this.image, nodeId)
     return node.nodeEpoch === nodeEpoch && !node.fenced && !node.shuttingDown

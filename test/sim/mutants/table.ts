@@ -103,7 +103,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: 'M11',
     what: 'the ELR is not cleared when the ISR reaches min.insync.replicas again',
     file: 'controller/metadata/partition-change.ts',
-    find: '    if (this.#isr.length >= minInsyncOf(this.#topic.config, this.#replicas.length)) return\n',
+    find: '    if (this.#canCommit()) return\n',
     replace: '',
   },
   {

@@ -134,7 +134,11 @@ export interface NodeDescription {
     | number
     | undefined;
   /** The highest feature level that the node supports. Unset in responses of older nodes. */
-  featureLevel?: number | undefined;
+  featureLevel?:
+    | number
+    | undefined;
+  /** For an additional node of `serve --cores`, the first node of its machine. Unset for other nodes. */
+  firstNodeId?: number | undefined;
 }
 
 /** Selects topics and optionally waits for a metadata change. */
@@ -785,6 +789,7 @@ function createBaseNodeDescription(): NodeDescription {
     nodeEpoch: 0,
     diskMissingBytes: undefined,
     featureLevel: undefined,
+    firstNodeId: undefined,
   };
 }
 
@@ -828,6 +833,9 @@ export const NodeDescription: MessageFns<NodeDescription> = {
     }
     if (message.featureLevel !== undefined) {
       writer.uint32(104).uint32(message.featureLevel);
+    }
+    if (message.firstNodeId !== undefined) {
+      writer.uint32(112).int32(message.firstNodeId);
     }
     return writer;
   },
@@ -949,6 +957,14 @@ export const NodeDescription: MessageFns<NodeDescription> = {
             message.featureLevel = reader.uint32();
             continue;
           }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.firstNodeId = reader.int32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -979,6 +995,7 @@ export const NodeDescription: MessageFns<NodeDescription> = {
     message.nodeEpoch = object.nodeEpoch ?? 0;
     message.diskMissingBytes = object.diskMissingBytes ?? undefined;
     message.featureLevel = object.featureLevel ?? undefined;
+    message.firstNodeId = object.firstNodeId ?? undefined;
     return message;
   },
 };

@@ -101,6 +101,15 @@ export interface RegisterNodeRequest {
   starts: number;
   /** The previous directory id, if this directory was found to be an outdated copy and got a new id. Otherwise empty. */
   imageOf: string;
+  /** For an additional node of `serve --cores`, the first node of its machine. Unset for other nodes. */
+  firstNodeId?:
+    | number
+    | undefined;
+  /**
+   * Set by the first node of a machine: the number of nodes that the machine runs. Unset means 1. Registration fails with NODE_IN_USE if
+   * one of their ids is taken, or if a node that is no longer run has not been drained.
+   */
+  machineNodeCount?: number | undefined;
 }
 
 /** The result of a registration. `node_epoch` identifies this run of the node's process in later calls. */
@@ -916,6 +925,8 @@ function createBaseRegisterNodeRequest(): RegisterNodeRequest {
     alternatives: [],
     starts: 0,
     imageOf: "",
+    firstNodeId: undefined,
+    machineNodeCount: undefined,
   };
 }
 
@@ -959,6 +970,12 @@ export const RegisterNodeRequest: MessageFns<RegisterNodeRequest> = {
     }
     if (message.imageOf !== "") {
       writer.uint32(106).string(message.imageOf);
+    }
+    if (message.firstNodeId !== undefined) {
+      writer.uint32(112).int32(message.firstNodeId);
+    }
+    if (message.machineNodeCount !== undefined) {
+      writer.uint32(120).uint32(message.machineNodeCount);
     }
     return writer;
   },
@@ -1080,6 +1097,22 @@ export const RegisterNodeRequest: MessageFns<RegisterNodeRequest> = {
             message.imageOf = reader.string();
             continue;
           }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.firstNodeId = reader.int32();
+            continue;
+          }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.machineNodeCount = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1110,6 +1143,8 @@ export const RegisterNodeRequest: MessageFns<RegisterNodeRequest> = {
     message.alternatives = object.alternatives?.map((e) => e) || [];
     message.starts = object.starts ?? 0;
     message.imageOf = object.imageOf ?? "";
+    message.firstNodeId = object.firstNodeId ?? undefined;
+    message.machineNodeCount = object.machineNodeCount ?? undefined;
     return message;
   },
 };

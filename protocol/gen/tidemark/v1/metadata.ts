@@ -110,6 +110,8 @@ export interface RegisterNodeRecord {
    * directory.
    */
   starts: number;
+  /** For an additional node of `serve --cores`, the first node of its machine. Unset for other nodes. */
+  firstNodeId?: number | undefined;
 }
 
 /** The state of a registered node. A node starts fenced and not shutting down after each registration. */
@@ -1280,6 +1282,7 @@ function createBaseRegisterNodeRecord(): RegisterNodeRecord {
     nodeEpoch: 0,
     alternatives: [],
     starts: 0,
+    firstNodeId: undefined,
   };
 }
 
@@ -1317,6 +1320,9 @@ export const RegisterNodeRecord: MessageFns<RegisterNodeRecord> = {
     }
     if (message.starts !== 0) {
       writer.uint32(88).uint64(message.starts);
+    }
+    if (message.firstNodeId !== undefined) {
+      writer.uint32(96).int32(message.firstNodeId);
     }
     return writer;
   },
@@ -1422,6 +1428,14 @@ export const RegisterNodeRecord: MessageFns<RegisterNodeRecord> = {
             message.starts = longToNumber(reader.uint64());
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.firstNodeId = reader.int32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1450,6 +1464,7 @@ export const RegisterNodeRecord: MessageFns<RegisterNodeRecord> = {
     message.nodeEpoch = object.nodeEpoch ?? 0;
     message.alternatives = object.alternatives?.map((e) => e) || [];
     message.starts = object.starts ?? 0;
+    message.firstNodeId = object.firstNodeId ?? undefined;
     return message;
   },
 };
