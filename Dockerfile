@@ -5,6 +5,8 @@
 #
 # The node listens on all container interfaces, so it refuses to start without either TIDEMARK_INSECURE or TLS with authentication. Publish
 # the port only on a trusted network, or see docs/security.md.
+#
+# To use more than two cores, set TIDEMARK_CORES=all and TIDEMARK_ADVERTISE, and publish one port per node: see docs/cores.md.
 
 # The package is platform-independent, so it is built on the native platform even when the image targets another.
 FROM --platform=$BUILDPLATFORM node:24-bookworm-slim AS pack
@@ -25,6 +27,6 @@ ENV TIDEMARK_DATA_DIR=/data TIDEMARK_LISTEN=0.0.0.0:9092
 EXPOSE 9092
 HEALTHCHECK --interval=5s --timeout=3s --start-period=10s --retries=5 \
   CMD ["node", "-e", "fetch('http://127.0.0.1:9092/readyz').then((r) => process.exit(r.ok ? 0 : 1), () => process.exit(1))"]
-# The node handles SIGTERM itself and shuts down gracefully.
+# The node, or the supervisor of several, handles SIGTERM itself and shuts down gracefully.
 ENTRYPOINT ["tidemark"]
 CMD ["serve"]

@@ -244,12 +244,12 @@ export class Broker implements PartitionServices {
       runtime.clock,
       runtime.log,
     )
-    this.quotas = new Quotas(runtime.clock, parts.view.image.access)
+    this.quotas = new Quotas(runtime.clock, parts.view.image.access, config.machine.nodeCount)
     parts.view.subscribe((_, { changedAccess }) => {
       this.quotas.apply(changedAccess)
       if (changedAccess.some(affectsParked)) this.purgatory.wakeAll()
     })
-    this.responseMemory = new ResponseMemory(RESPONSE_MEMORY_FACTOR * config.limits.fetchBytesMax)
+    this.responseMemory = new ResponseMemory(Math.ceil(RESPONSE_MEMORY_FACTOR / config.machine.nodeCount) * config.limits.fetchBytesMax)
     this.readMemory = new ReadMemory(config.limits.readMemoryBytes, runtime)
     this.disconnects = config.disconnectTimeoutMs > 0 ? new Disconnects(runtime.timers, config.disconnectTimeoutMs) : undefined
     this.offsetLookups = new OffsetLookups(this.readMemory)

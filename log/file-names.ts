@@ -77,3 +77,6 @@ export function alternateDirectoryName(topic: string, partition: number): string
   const digest = createHash('sha256').update(topic).digest('hex').slice(0, 16)
   return `${topic.slice(0, ASIDE_NAME_MAX_LENGTH).toLowerCase()}${ALTERNATE_MARK}${digest}-${partition}`
 }
+
+/** The folder of a data directory that holds the data directories of the machine's additional nodes, named by node id. */
+export const ADDITIONAL_NODES_DIRECTORY = 'nodes'

@@ -11,6 +11,7 @@ import { type Checkpoint, parseCheckpoint } from './checkpoint.ts'
 import { readLogFile } from './data-dir-files.ts'
 import { dumpSegment } from './dump.ts'
 import {
+  ADDITIONAL_NODES_DIRECTORY,
   CHECKPOINT_FILE,
   DELETED_SUFFIX,
   LEADER_EPOCHS_FILE,
@@ -46,6 +47,16 @@ export interface VerifiedPartition {
   readonly recordCount: number
   readonly sizeBytes: number
   readonly findings: readonly Finding[]
+}
+
+/** Returns the data directory, followed by those of the additional nodes inside it. */
+export async function machineDataDirs(files: Files, path: string): Promise<string[]> {
+  const parent = `${path}/${ADDITIONAL_NODES_DIRECTORY}`
+  const names = (await files.stat(parent)) === undefined ? [] : await files.list(parent)
+  const paths = [path]
+  for (const name of names.filter((one) => /^\d+$/.test(one)).sort())
+    if ((await files.stat(`${parent}/${name}/topics`)) !== undefined) paths.push(`${parent}/${name}`)
+  return paths
 }
 
 /** Verifies the partitions of a data directory sequentially. */

@@ -66,9 +66,12 @@ export class Quotas {
   readonly #buckets = new Map<string, Bucket>()
   /** Caches the bucket of each caller. An undefined value means that the caller has no quota. */
   readonly #bucketByCaller = new Map<string, Bucket | undefined>()
+  readonly #machineNodeCount: number
   #throttledCount = 0
 
-  constructor(clock: Clock, existing: ReadonlyMap<string, AccessEntry> = new Map()) {
+  /** Each quota is divided evenly between the `machineNodeCount` nodes of this machine. */
+  constructor(clock: Clock, existing: ReadonlyMap<string, AccessEntry> = new Map(), machineNodeCount = 1) {
+    this.#machineNodeCount = machineNodeCount
     this.#clock = clock
     this.apply([...existing].map(([key, after]) => ({ key, before: undefined, after })))
   }
@@ -134,7 +137,8 @@ export class Quotas {
     return bucket
   }
 
-  #sharedBucket(key: QuotaKey, { bytesPerSecond, user, clientId }: QuotaMatch): Bucket {
+  #sharedBucket(key: QuotaKey, { bytesPerSecond: machineRate, user, clientId }: QuotaMatch): Bucket {
+    const bytesPerSecond = Math.min(machineRate, Math.ceil(machineRate / this.#machineNodeCount))
     const name = JSON.stringify([key, user ?? null, clientId ?? null])
     const existing = this.#buckets.get(name)
     if (existing?.bytesPerSecond === bytesPerSecond) return existing

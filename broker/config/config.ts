@@ -36,6 +36,7 @@ export interface ConfigSources {
   readonly filePath?: string
   /** Command-specific defaults that override those in `NODE_SETTINGS`. */
   readonly defaults?: Readonly<Record<string, string>>
+  readonly machine?: NodeConfig['machine']
 }
 
 export interface LoadedConfig {
@@ -75,7 +76,7 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
   })
   checkTls(values, entries)
   const ambiguousDurations = entries.flatMap(({ key, value, type }) => (type === 'duration' ? (durationAmbiguity(value, key) ?? []) : []))
-  const config = configOf(values, ambiguousDurations)
+  const config = configOf(values, { ambiguousDurations, machine: Object.freeze(sources.machine ?? { nodeCount: 1 }) })
   const open = config.listen.find(({ host }) => !isLoopback(host))
   const isSecured = config.tls?.isRequired === true && (config.tls.clientAuth === 'need' || config.auth.mode === 'required')
   if (open !== undefined && !config.insecure && !isSecured)
@@ -196,9 +197,9 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
 }
 
 /** Builds the frozen `NodeConfig` from parsed values. `NODE_SETTINGS` names the target field of each setting. */
-function configOf(values: Record<string, unknown>, ambiguousDurations: readonly string[]): NodeConfig {
+function configOf(values: Record<string, unknown>, derived: Pick<NodeConfig, 'ambiguousDurations' | 'machine'>): NodeConfig {
   const get = <T>(key: string): T => values[key] as T
-  const config: Record<string, unknown> = { tls: tlsOf(get), ambiguousDurations }
+  const config: Record<string, unknown> = { tls: tlsOf(get), ...derived }
   const sections: Record<Section, Record<string, unknown>> = {
     auth: { oidc: oidcOf(get) },
     groups: {},

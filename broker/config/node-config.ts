@@ -139,6 +139,13 @@ export interface AuthSettings {
   readonly oidc: OidcSettings | undefined
 }
 
+/** The node's place on its machine, which `serve --cores` assigns. */
+export interface MachineSettings {
+  readonly nodeCount: number
+  /** The first node of the machine. Set only for additional nodes. */
+  readonly firstNodeId?: number | undefined
+}
+
 export interface NodeConfig {
   /** Describes each setting whose duration has the unit `M`. The node reads it as minutes and warns, so that an upgraded node still starts. */
   readonly ambiguousDurations: readonly string[]
@@ -149,6 +156,9 @@ export interface NodeConfig {
   readonly dataDir: string
   readonly nodeId: number
   readonly rack: string
+  /** The CPU cores that `serve` uses. Undefined runs a single node. */
+  readonly cores: number | 'all' | undefined
+  readonly machine: MachineSettings
   readonly roles: readonly Role[]
   readonly insecure: boolean
   /** Undefined if TLS is off. */

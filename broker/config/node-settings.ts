@@ -12,7 +12,7 @@ export type Section = 'auth' | 'groups' | 'queues' | 'transactions' | 'archive' 
 /** The path of a field in `NodeConfig`. The fields that `config.ts` builds from several settings are excluded. */
 type Field = Exclude<
   keyof NodeConfig | { [S in Section]: `${S}.${keyof NodeConfig[S] & string}` }[Section],
-  Section | 'tls' | 'auth.oidc' | 'ambiguousDurations'
+  Section | 'tls' | 'auth.oidc' | 'ambiguousDurations' | 'machine'
 >
 
 export interface NodeSetting {
@@ -53,6 +53,12 @@ const ROWS = {
     type: { kind: 'string' },
     defaultText: '',
     text: 'Machine, rack or availability zone of the node. Replicas are spread across racks. Set it on all nodes or on none.',
+  },
+  cores: {
+    field: 'cores',
+    type: { kind: 'cores' },
+    defaultText: '',
+    text: 'Number of CPU cores that `tidemark serve` uses, or `all`. It runs three nodes per five cores, on consecutive ports. If empty, it runs one node.',
   },
   roles: {
     field: 'roles',
@@ -188,7 +194,7 @@ const ROWS = {
     field: 'defaultReplicas',
     type: integer(0, 100),
     defaultText: '0',
-    text: 'Default replication factor for new topics. With 0, topics get three replicas if the cluster has at least three nodes, and otherwise one.',
+    text: 'Default replication factor for new topics. With 0, topics get three replicas if the cluster has at least three nodes, and otherwise one. The nodes that one machine runs with `cores` count as one.',
   },
   schema_registry_url: {
     field: 'schemaRegistryUrl',

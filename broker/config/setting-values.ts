@@ -1,5 +1,6 @@
 /** The types of node settings and their parsers. Sizes are parsed to bytes, durations to milliseconds. */
 import { isIP } from 'node:net'
+import { CORES_MAX } from '../../controller/machines.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { parseSetting, type SettingType } from '../../protocol/setting-types.ts'
 
@@ -22,7 +23,7 @@ const PORTS_MAX = 9
 export type NodeSettingType =
   | { readonly kind: 'string' }
   | SettingType
-  | { readonly kind: 'roles' | 'voters' | 'addresses' | 'ports' | 'names' | 'origins' | 'destinations' | 'networks' }
+  | { readonly kind: 'cores' | 'roles' | 'voters' | 'addresses' | 'ports' | 'names' | 'origins' | 'destinations' | 'networks' }
 
 export const duration = (min: number, max: number): NodeSettingType => ({ kind: 'duration', min, max })
 export const size = (min: number, max: number): NodeSettingType => ({ kind: 'size', min, max })
@@ -36,6 +37,8 @@ export function parseValue(key: string, type: NodeSettingType, text: string): un
   switch (type.kind) {
     case 'string':
       return text
+    case 'cores':
+      return parseCores(key, text)
     case 'roles':
       return parseRoles(key, text)
     case 'voters':
@@ -113,8 +116,15 @@ function parsePorts(key: string, text: string): readonly ListenAddress[] {
 }
 
 /** Whether two listen addresses conflict. A wildcard address occupies its port on all interfaces. */
-function isSamePort(one: ListenAddress, other: ListenAddress): boolean {
+export function isSamePort(one: ListenAddress, other: ListenAddress): boolean {
   return one.port !== 0 && one.port === other.port && (one.host === other.host || isWildcard(one.host) || isWildcard(other.host))
+}
+
+function parseCores(key: string, text: string): number | 'all' | undefined {
+  if (text === '') return undefined
+  if (text === 'all') return text
+  if (!/^[1-9]\d*$/.test(text) || Number(text) > CORES_MAX) throw invalidValue(key, text, `all, or a number from 1 to ${CORES_MAX}`)
+  return Number(text)
 }
 
 function parseRoles(key: string, text: string): readonly Role[] {

@@ -1,5 +1,6 @@
 /** An internal topic that stores a coordinator's state. It is created on first use. Each key hashes to one of its partitions. */
 import type { ActiveController } from '../../controller/active-controller.ts'
+import { machineCount } from '../../controller/machines.ts'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import { undrainedBrokers } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
@@ -31,8 +32,10 @@ export function replicationSettings({
   defaultReplicas: replicas,
   roles,
   voters,
-}: Pick<NodeConfig, 'defaultReplicas' | 'roles' | 'voters'>): Pick<InternalTopicParts, 'replicas' | 'votersCount'> {
-  return { replicas, votersCount: roles.includes('broker') && roles.includes('controller') ? voters.length : 0 }
+  machine,
+}: Pick<NodeConfig, 'defaultReplicas' | 'roles' | 'voters' | 'machine'>): Pick<InternalTopicParts, 'replicas' | 'votersCount'> {
+  const hasController = roles.includes('controller') || voters.some(({ nodeId }) => nodeId === machine.firstNodeId)
+  return { replicas, votersCount: roles.includes('broker') && hasController ? voters.length : 0 }
 }
 
 /** The partition to which a key belongs. */
@@ -94,10 +97,8 @@ export class InternalTopic {
   async #replicas(): Promise<number> {
     const { view, replicas } = this.#parts
     if (replicas > 0) return replicas
-    const brokerCount = undrainedBrokers(view.image).length
-    return brokerCount >= DEFAULT_REPLICAS || brokerCount + (await this.#unregisteredVoterCount()) >= DEFAULT_REPLICAS
-      ? DEFAULT_REPLICAS
-      : 1
+    const machines = machineCount(undrainedBrokers(view.image))
+    return machines >= DEFAULT_REPLICAS || machines + (await this.#unregisteredVoterCount()) >= DEFAULT_REPLICAS ? DEFAULT_REPLICAS : 1
   }
 
   /**

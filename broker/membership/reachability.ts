@@ -2,9 +2,10 @@
  * Keeps a starting node fenced until the other brokers can connect to its advertised host name.
  *
  * A node that restarts with a new IP address can register and replicate at once, because it opens those connections itself. DNS caches
- * still return its old address, so writes would stall on every partition that it leads. Each broker may have its own cache, so all of them
- * are asked.
+ * still return its old address, so writes would stall on every partition that it leads. Each machine may have its own cache, so one
+ * broker of each is asked.
  */
+import { onePerMachine } from '../../controller/machines.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { PeerChannels } from '../../controller/peer-channels.ts'
@@ -66,7 +67,7 @@ async function failingBrokers({ view, channels, signal }: ReachabilityParts, sel
   const brokers = [...view.image.nodes.values()].filter(
     ({ nodeId, roles, fenced, shuttingDown }) => nodeId !== self.nodeId && roles.includes('broker') && !fenced && !shuttingDown,
   )
-  const results = brokers.map(async (broker) =>
+  const results = onePerMachine(brokers).map(async (broker) =>
     (await channels()).call(broker, ControllerService.probeNode, self, { timeoutMs: CALL_TIMEOUT_MS, signal }).then(
       // Version 0.2.0 sets only `refused`.
       ({ response }) => (response.unreachable || response.refused ? [broker.nodeId] : []),

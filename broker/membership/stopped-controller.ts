@@ -3,6 +3,7 @@
  * only voter after a majority of the controllers is permanently lost. The data directory is locked while in use.
  */
 import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
+import { machinesIn } from '../../controller/machines.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import type { RaftState, RaftStore } from '../../controller/raft-store.ts'
@@ -68,18 +69,18 @@ export class StoppedController {
   }
 
   /**
-   * Summarizes this node's data. `held` is the number of partitions with a replica on this node. `behind` names every partition of the
-   * cluster for which this node is neither in the ISR nor an eligible leader replica.
+   * Summarizes the data of this node and its additional nodes. `held` is the number of partitions with a replica on them. `behind` names
+   * every partition of the cluster for which none of them is in the ISR or an eligible leader replica.
    */
   get partitions(): { readonly held: number; readonly behind: readonly string[] } {
-    const { nodeId } = this.identity
+    const isLocal = (nodeId: number): boolean => machinesIn(this.quorum.image)(nodeId) === this.identity.nodeId
     const all = [...this.quorum.image.topics.values()].flatMap(({ name, partitions }) =>
       partitions.map((partition, number) => ({ name: `${name}-${number}`, ...partition })),
     )
-    const held = all.filter(({ replicas }) => replicas.includes(nodeId))
+    const held = all.filter(({ replicas }) => replicas.some(isLocal))
     return {
       held: held.length,
-      behind: all.filter(({ isr, elr }) => !isr.includes(nodeId) && !elr.includes(nodeId)).map(({ name }) => name),
+      behind: all.filter(({ isr, elr }) => !isr.some(isLocal) && !elr.some(isLocal)).map(({ name }) => name),
     }
   }
 

@@ -8,8 +8,8 @@ import type { LogLevel, NodeConfig } from '../config/node-config.ts'
 
 const LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn', 'error', 'silent']
 
-/** Logs to standard error, leaving standard output to the command. */
-export function createLog(config: Pick<NodeConfig, 'logLevel' | 'logFormat'>, isTerminal: boolean): Log {
+/** Logs to standard error, leaving standard output to the command. `base` has fields for every line. */
+export function createLog(config: Pick<NodeConfig, 'logLevel' | 'logFormat'>, isTerminal: boolean, base: object = {}): Log {
   // Created lazily on the first log line, because loading pino would slow down startup.
   let logger: Logger | undefined
   const minLevel = LEVELS.indexOf(config.logLevel)
@@ -18,7 +18,7 @@ export function createLog(config: Pick<NodeConfig, 'logLevel' | 'logFormat'>, is
     (event, fields) => {
       if (LEVELS.indexOf(level) < minLevel) return
       logger ??= createLogger(config, isTerminal)
-      logger[level](plain(fields), event)
+      logger[level]({ ...base, ...plain(fields) }, event)
     }
   return { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }
 }

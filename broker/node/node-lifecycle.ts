@@ -12,6 +12,7 @@
  */
 import { ActiveController } from '../../controller/active-controller.ts'
 import { CrashDetector } from '../../controller/crash-detector.ts'
+import { enableFeature } from '../../controller/enable-feature.ts'
 import { LazyChannels } from '../../controller/lazy-channels.ts'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { MetadataObserver } from '../../controller/metadata-observer.ts'
@@ -233,7 +234,7 @@ export class NodeLifecycle {
     readonly diskMissingBytes: () => number | undefined
     readonly logReports: () => readonly LogReport[]
   }): Promise<void> {
-    const { nodeId, rack, roles, join, heartbeatIntervalMs, sessionTimeoutMs } = this.#config
+    const { nodeId, rack, machine, roles, join, heartbeatIntervalMs, sessionTimeoutMs } = this.#config
     const address = this.#ownAddress(node.listening)
     this.#address = address
     const registration = new Registration({
@@ -255,6 +256,7 @@ export class NodeLifecycle {
         ...address,
         alternatives: this.#alternativeAddresses(node.listening),
         rack,
+        ...(machine.firstNodeId === undefined ? { machineNodeCount: machine.nodeCount } : { firstNodeId: machine.firstNodeId }),
         version: versionWithLevel(VERSION),
         roles: [...roles],
         cleanShutdownEpoch: node.cleanShutdownEpoch,
@@ -273,7 +275,8 @@ export class NodeLifecycle {
         void this.#joinQuorum({ nodeId, directoryId: this.#identity.directoryId, ...address })
       }
       await this.#orFailure(this.#whenClusterIdKnown())
-      assertReachable([...this.view.image.nodes.values()].filter((other) => other.nodeId !== nodeId))
+      if (machine.firstNodeId !== undefined) await this.#orFailure(this.#enableMachines())
+      else assertReachable([...this.view.image.nodes.values()].filter((other) => other.nodeId !== nodeId))
       await this.#orFailure(this.#whenControllerKnown())
       await this.#orFailure(registration.register({ isFollowing: true }))
     } finally {
@@ -383,6 +386,18 @@ export class NodeLifecycle {
           this.#logJoinDelay(known)
         }
         await sleep(known.retryAfterMs ?? JOIN_RETRY_MS, timers)
+      }
+    }
+  }
+
+  /** Waits until every node is upgraded, and raises the feature level. Older nodes would count this additional node as a machine. */
+  async #enableMachines(): Promise<void> {
+    for (let attempt = 1; !this.#stopSignal.aborted; attempt++) {
+      try {
+        return await enableFeature(this, 'machines', this.#stopSignal)
+      } catch (error) {
+        if (attempt % CONTACTS_PER_REPORT === 0) this.#logJoinDelay(TidemarkError.from(error))
+        await sleep(CONTACT_RETRY_MS, this.#runtime.timers)
       }
     }
   }

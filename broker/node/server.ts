@@ -111,6 +111,8 @@ export interface StartOptions {
     readonly offsetMs: number
     attach(broker: Broker): void
   }
+  /** Called when the controller has accepted the node, before its partitions are opened. */
+  readonly onRegistered?: () => void
   /** Aborts a startup in progress. `startNode` then closes everything and rejects with `SHUTTING_DOWN`. */
   readonly signal?: AbortSignal
 }
@@ -226,6 +228,7 @@ class Node implements RunningNode {
     await this.#join(cluster, dataDir)
     await dataDir.owner.joinCluster(cluster.view.image.clusterId)
     dataDir.owner.nodeEpoch = cluster.nodeEpoch
+    this.#options.onRegistered?.()
     const broker = this.#createBroker(dataDir, cluster)
     this.#unsubscribe = cluster.view.subscribe((_image, delta) => broker.partitions.apply(delta))
     await broker.partitions.openAll(cluster.view.image)

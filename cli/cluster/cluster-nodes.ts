@@ -17,12 +17,16 @@ export function addNodeCommands(cluster: Command): void {
     .description('list the nodes with their leader and replica counts')
     .action((_flags: object, command: Command) => nodes(command.optsWithGlobals()))
   cluster
-    .command('drain <node>')
-    .description('reassign all replicas of a node to other nodes')
-    .option('--wait <duration>', 'wait up to this long for the node to be empty')
+    .command('drain <node...>')
+    .description('reassign all replicas of one or more nodes to other nodes')
+    .option('--wait <duration>', 'wait up to this long for the nodes to be empty')
     .option(...THROTTLE_OPTION)
-    .action((node: string, flags: { wait?: string }, command: Command) =>
-      drain(wholeNumber(node, 'the node id'), flags.wait, command.optsWithGlobals()),
+    .action((ids: string[], flags: { wait?: string }, command: Command) =>
+      drain(
+        ids.map((id) => wholeNumber(id, 'the node id')),
+        flags.wait,
+        command.optsWithGlobals(),
+      ),
     )
   cluster
     .command('undrain <node>')
@@ -49,6 +53,7 @@ function nodes(options: GlobalOptions): Promise<void> {
     const [cluster, topics] = await Promise.all([admin.describeCluster(), admin.listTopics()])
     warnIfNoController(cluster)
     const partitions = topics.flatMap((topic) => topic.partitions)
+    const hasMachines = cluster.nodes.some(({ firstNodeId }) => firstNodeId !== undefined)
     await printRows(
       cluster.nodes.map(({ nodeId, host, port, rack, version, ...node }) => {
         const replicas = partitions.filter((partition) => partition.replicas.includes(nodeId)).length
@@ -62,6 +67,7 @@ function nodes(options: GlobalOptions): Promise<void> {
           [options.output === 'table' ? 'leaders' : 'leads']: partitions.filter(({ leader }) => leader === nodeId).length,
           replicas,
           inSync: partitions.filter(({ isr }) => isr.includes(nodeId)).length,
+          ...(hasMachines && { machine: node.firstNodeId ?? nodeId }),
           rack,
           version,
         }
@@ -89,23 +95,24 @@ export function downLabel(output: OutputFormat): string {
   return output === 'table' ? 'down' : 'silent'
 }
 
-async function drain(nodeId: number, wait: string | undefined, options: GlobalOptions & ThrottleFlags): Promise<void> {
+async function drain(nodeIds: readonly number[], wait: string | undefined, options: GlobalOptions & ThrottleFlags): Promise<void> {
   const throttle = throttleOf(options)
-  await confirm(`Reassign all replicas of node ${nodeId} to other nodes`, options)
+  const subject = `${nodeIds.length === 1 ? 'node' : 'nodes'} ${nodeIds.join(', ')}`
+  await confirm(`Reassign all replicas of ${subject} to other nodes`, options)
   await withClient(options, async (tm) => {
-    await tm.admin.cluster.drainNode(nodeId, { throttle })
+    for (const nodeId of nodeIds) await tm.admin.cluster.drainNode(nodeId, { throttle })
     if (wait === undefined) {
-      note(`draining node ${nodeId}${throttleNote(throttle)}; \`tidemark cluster reassign list\` shows the progress`)
+      note(`draining ${subject}${throttleNote(throttle)}; \`tidemark cluster reassign list\` shows the progress`)
       return
     }
     const deadlineMs = performance.now() + durationOf(wait, '--wait')
     for (;;) {
-      const left = await replicasOn(tm, nodeId)
+      const left = await replicasOn(tm, nodeIds)
       if (left === 0) {
-        note(`node ${nodeId} is empty`)
+        note(`${subject} ${nodeIds.length === 1 ? 'is' : 'are'} empty`)
         return
       }
-      note(`${left} replicas are left on node ${nodeId}`)
+      note(`${left} replicas are left on ${subject}`)
       if (performance.now() > deadlineMs) {
         process.exitCode = 1
         return
@@ -137,7 +144,7 @@ async function remove(nodeId: number, options: GlobalOptions): Promise<void> {
   })
 }
 
-async function replicasOn({ admin }: Tidemark, nodeId: number): Promise<number> {
+async function replicasOn({ admin }: Tidemark, nodeIds: readonly number[]): Promise<number> {
   const topics = await admin.listTopics()
-  return topics.flatMap(({ partitions }) => partitions).filter(({ replicas }) => replicas.includes(nodeId)).length
+  return topics.flatMap(({ partitions }) => partitions).flatMap(({ replicas }) => replicas.filter((id) => nodeIds.includes(id))).length
 }

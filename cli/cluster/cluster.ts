@@ -140,7 +140,7 @@ function replicaReasons({ name, partitions }: TopicDescription): string[] {
 /** Collects the problems that each node reports on `/healthz`. */
 async function nodeReasons(cluster: ClusterDescription, options: GlobalOptions, warnings: string[]): Promise<string[]> {
   const results = await Promise.all(
-    cluster.nodes.map(async ({ nodeId, host, port }) => {
+    cluster.nodes.map(async ({ nodeId, host, port, alive, firstNodeId }) => {
       const address = formatAddress(host, port)
       try {
         const { status, reasons, warnings: own = [] } = await fetchHealth(address, options, CHECK_TIMEOUT_MS)
@@ -153,7 +153,8 @@ async function nodeReasons(cluster: ClusterDescription, options: GlobalOptions, 
         const otherReasons = reasons.filter(({ code }) => code !== 'UNDER_REPLICATED')
         return otherReasons.map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`)
       } catch (error) {
-        return [`node ${nodeId} (${address}) does not respond${failureSuffix(error)}`]
+        const advice = alive && firstNodeId !== undefined ? `; --cores needs port ${port} in firewall rules and port mappings too` : ''
+        return [`node ${nodeId} (${address}) does not respond${failureSuffix(error)}${advice}`]
       }
     }),
   )

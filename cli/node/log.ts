@@ -101,7 +101,7 @@ async function exportRecords(path: string, includesUncommitted: boolean): Promis
 }
 
 async function verify(directory: string, options: GlobalOptions): Promise<void> {
-  const [{ verifyDataDir, verifyPartition }, { nodeFiles }] = await Promise.all([
+  const [{ machineDataDirs, verifyDataDir, verifyPartition }, { nodeFiles }] = await Promise.all([
     import('../../log/verify.ts'),
     import('../../runtime/node-files.ts'),
   ])
@@ -109,9 +109,10 @@ async function verify(directory: string, options: GlobalOptions): Promise<void> 
   const isPartition = (await nodeFiles.stat(`${directory}/partition.json`)) !== undefined
   if (!isPartition && (await nodeFiles.stat(`${directory}/topics`)) === undefined)
     throw new TidemarkError('USAGE', `${directory} is neither a data directory nor a partition directory`)
+  const dataDirs = isPartition ? [resolve(directory, '../..')] : await machineDataDirs(nodeFiles, directory)
   const partitions = isPartition
     ? [await verifyPartition(nodeFiles, directory)]
-    : await Array.fromAsync(verifyDataDir(nodeFiles, directory))
+    : (await Array.fromAsync(dataDirs, (path) => Array.fromAsync(verifyDataDir(nodeFiles, path)))).flat()
   const findings = partitions.flatMap((partition) => partition.findings)
   await printRows(
     findings.map(({ severity, file, position, problem }) => ({ severity, file, position, problem })),
@@ -122,17 +123,17 @@ async function verify(directory: string, options: GlobalOptions): Promise<void> 
   note(
     `${plural(partitions.length, 'partition')}, ${plural(batchCount, 'batch', 'batches')}: ${plural(damageCount, 'corruption')}, ${plural(findings.length - damageCount, 'problem')} that the next start repairs`,
   )
-  await noteJournal(isPartition ? resolve(directory, '../..') : directory)
+  await noteJournal(...dataDirs)
   if (damageCount > 0) process.exitCode = EXIT.failed
 }
 
 /** Warns if the segments of a data directory may lack their newest records, as after a crash. */
-async function noteJournal(dataDir: string): Promise<void> {
+async function noteJournal(...dataDirs: string[]): Promise<void> {
   const [{ journalFiles }, { nodeFiles }] = await Promise.all([
     import('../../log/journal-replay.ts'),
     import('../../runtime/node-files.ts'),
   ])
-  if ((await journalFiles(nodeFiles, dataDir)).length > 0)
+  if ((await Promise.all(dataDirs.map((path) => journalFiles(nodeFiles, path)))).flat().length > 0)
     note('The newest records may be only in the journal, which this command does not read. The next start copies them to the segments.')
 }
 

@@ -15,6 +15,7 @@ export interface NodeFlags extends Omit<TlsFlags, 'tls'> {
   readonly advertise?: string
   readonly dataDir?: string
   readonly nodeId?: string
+  readonly cores?: string
   readonly insecure?: boolean
   readonly logLevel?: string
   readonly logFormat?: string
@@ -64,6 +65,7 @@ function settingsOf(flags: NodeFlags): Record<string, string> {
     advertise: flags.advertise,
     data_dir: flags.dataDir,
     node_id: flags.nodeId,
+    cores: flags.cores,
     insecure: flags.insecure === undefined ? undefined : String(flags.insecure),
     'tls.cert': flags.tlsCert,
     'tls.key': flags.tlsKey,

@@ -7,7 +7,7 @@ import type { Log } from '../../runtime/runtime.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { tuneBufferAccounting } from './external-memory.ts'
 import { limitGarbage } from './garbage-limit.ts'
-import { onInterrupt } from '../terminal/interrupts.ts'
+import { onInterrupt, reportStage } from '../terminal/interrupts.ts'
 import { useNativeChecksumOnceNeeded } from './native-checksum.ts'
 import { retainTickObject } from './next-tick.ts'
 import { releaseMemoryWhenIdle } from './release-memory.ts'
@@ -24,7 +24,7 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
     import('../../broker/node/logging.ts'),
     import('../../runtime/node.ts'),
   ])
-  const log = createLog(config, process.stderr.isTTY ?? false)
+  const log = createLog(config, process.stderr.isTTY ?? false, config.machine.nodeCount > 1 ? { node: config.nodeId } : {})
   for (const problem of config.ambiguousDurations) log.warn('config.ambiguous-duration', { problem })
   const stop = new AbortController()
   const stopping = Promise.withResolvers<'signal'>()
@@ -36,11 +36,18 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   onInterrupt(shutDown, { orHangup: true })
   const runtime = nodeRuntime(log)
   const node = await startUnlessStopped(
-    () => startNode(config, runtime, { configEntries: entries, signal: stop.signal, openConsole }),
+    () =>
+      startNode(config, runtime, {
+        configEntries: entries,
+        signal: stop.signal,
+        openConsole,
+        onRegistered: () => reportStage('registered'),
+      }),
     stop.signal,
   )
   if (node === undefined) return
   retainTickObject()
+  reportStage('ready')
   await started(node)
   useNativeChecksumOnceNeeded()
   // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.

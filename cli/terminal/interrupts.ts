@@ -7,8 +7,15 @@ import { EXIT } from './exit-codes.ts'
  */
 const DUPLICATE_SIGNAL_WINDOW_MS = 200
 
-/** The environment variable that marks a node of `dev --nodes`, which stops when the IPC channel to its parent closes. */
+/** The environment variable that marks a supervised node, which stops when the IPC channel to its parent closes. */
 export const STOP_WITH_PARENT = '_TIDEMARK_STOP_WITH_PARENT'
+
+export type NodeStage = 'registered' | 'ready'
+
+/** Reports the progress of startup to the supervisor, if there is one. A closed channel is ignored here, because it stops the node. */
+export function reportStage(stage: NodeStage): void {
+  if (process.env[STOP_WITH_PARENT] !== undefined) process.send?.(stage, () => {})
+}
 
 /**
  * Calls `stop` on the first SIGINT or SIGTERM. A later signal exits immediately. With `orHangup`, the closing of the terminal (SIGHUP) also

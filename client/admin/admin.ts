@@ -139,6 +139,8 @@ export interface NodeInfo {
   readonly host: string
   readonly port: number
   readonly rack: string
+  /** For an additional node of `serve --cores`, the first node of its machine. */
+  readonly firstNodeId?: number | undefined
   /** False if the node's session has expired. */
   readonly alive: boolean
   /** The node is in controlled shutdown and is transferring its leaderships. */

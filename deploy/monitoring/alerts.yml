@@ -114,6 +114,15 @@ groups:
           summary: "The clock of node {{ $labels.instance }} differs from those of the other nodes."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#clock-skew"
 
+      - alert: TidemarkMachineAwaitsUpgrade
+        expr: max by (cluster) (tidemark_node_warning{code="MACHINE_AWAITS_UPGRADE"}) == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The additional nodes of --cores cannot join until every node is upgraded."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#machine-that-awaits-an-upgrade"
+
       - alert: TidemarkAmbiguousDuration
         expr: max by (cluster) (tidemark_node_warning{code="AMBIGUOUS_DURATION"}) == 1
         for: 5m

@@ -1,10 +1,12 @@
-# The settings of one node (docs/configuration.md). Install this file as /etc/tidemark/<node id>.yaml.
+# The settings of one machine (docs/configuration.md). Install this file as /etc/tidemark/<node id>.yaml.
 
-# The address of this node. Each node on a machine needs its own port.
+# The address of the first node. Additional nodes use the following ports.
 listen: db1:9092
-# The name of this machine. Replicas of a partition are placed in different racks.
+# Runs three nodes per five CPU cores (docs/cores.md).
+cores: all
+# The name of this machine, or of its rack or zone. Replicas of a partition are placed in different racks.
 rack: db1
-# Run one controller per machine. Further nodes on the same machine have only the broker role.
+# The roles of the first node. Additional nodes have only the broker role.
 roles: broker,controller
 
 # The remaining settings are the same on all nodes.

@@ -1,11 +1,14 @@
-/** Runs the command line of the systemd unit with the example configuration: three machines with two nodes each, as local processes. */
+/** Runs the command line of the systemd unit with the example configuration: three machines with `cores: 4`, as local processes. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { connect } from '../../client/index.ts'
-import { freePort } from '../support/node-process.ts'
+import { childrenOf } from '../support/machine-process.ts'
+import { reservePorts } from '../support/ports.ts'
 import { documented, readShipped, Service, statusOf, UNIT, Workspace } from './deploy-files.ts'
 
-const NODE_IDS = [1, 2, 3, 4, 5, 6]
+const NODE_IDS = [1, 2, 3]
+/** A further node on the first machine with its own unit. Only its rack ties it to that machine. */
+const MANUAL_ID = 4
 
 const workspace = new Workspace()
 const services = new Map<number, Service>()
@@ -20,7 +23,7 @@ function addressOf(nodeId: number): string {
 }
 
 function machineOf(nodeId: number): string {
-  return `db${((nodeId - 1) % 3) + 1}`
+  return `db${nodeId === MANUAL_ID ? 1 : nodeId % 1000}`
 }
 
 function localPaths(text: string): string {
@@ -49,13 +52,14 @@ async function health(): Promise<unknown> {
 }
 
 beforeAll(async () => {
-  ports = await Promise.all(NODE_IDS.map(() => freePort()))
+  ports = await Promise.all([...NODE_IDS, MANUAL_ID].map(() => reservePorts(2)))
   await workspace.shell(`${documented('Install with systemd').trim()} 127.0.0.1`)
-  for (const nodeId of NODE_IDS) {
+  for (const nodeId of [...NODE_IDS, MANUAL_ID]) {
     const config = localPaths(readShipped('deploy/systemd/node.yaml'))
       .replace(/^listen: .*/m, `listen: ${addressOf(nodeId)}`)
       .replace(/^rack: .*/m, `rack: ${machineOf(nodeId)}`)
-      .replace(/^roles: .*/m, (line) => (nodeId > 3 ? 'roles: broker' : line))
+      .replace(/^cores: all/m, nodeId === MANUAL_ID ? '' : 'cores: 4')
+      .replace(/^roles: .*/m, (line) => (nodeId === MANUAL_ID ? 'roles: broker' : line))
       .replaceAll(/db(\d):9092/g, (_address, voter) => addressOf(Number(voter)))
     writeFileSync(workspace.path(`${nodeId}.yaml`), config)
     mkdirSync(workspace.path('data', String(nodeId)), { recursive: true })
@@ -72,8 +76,9 @@ it('does not restart a node that refuses an insecure configuration', async () =>
   expect(await workspace.run(commandOf(7))).toMatchObject({ code: Number(setting('RestartPreventExitStatus')) })
 })
 
-it('loses no record and keeps accepting writes when a machine with two nodes fails', async () => {
-  await start(...NODE_IDS)
+it('loses no record and keeps accepting writes when a machine with three nodes fails', async () => {
+  await start(...NODE_IDS, MANUAL_ID)
+  expect(await health()).toMatchObject({ status: 'healthy' })
   const addresses = NODE_IDS.map(addressOf)
   await expect(connect(addresses, { tls: { ca: pem('ca.pem') } })).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
   await using tm = await connect(addresses, { tls: { ca: pem('ca.pem'), cert: pem('admin.pem'), key: pem('admin.key') } })
@@ -82,7 +87,11 @@ it('loses no record and keeps accepting writes when a machine with two nodes fai
   const send = (from: number) =>
     Promise.all(Array.from({ length: 60 }, (_, index) => producer.send('orders', { partition: index % 6, value: `${from + index}` })))
   await send(0)
-  await Promise.all([send(60), services.get(1)?.stop('SIGKILL'), services.get(4)?.stop('SIGKILL')])
+  const sending = send(60)
+  const failing = services.get(1) as Service
+  failing.signal('SIGSTOP')
+  for (const pid of childrenOf(failing.pid)) process.kill(pid, 'SIGKILL')
+  await Promise.all([sending, failing.stop('SIGKILL'), services.get(MANUAL_ID)?.stop('SIGKILL')])
   await send(120)
   const values = await Array.fromAsync(tm.consumer('orders', { start: 'earliest', end: 'now' }), ({ value }) => Number(String(value)))
   expect(values.sort((a, b) => a - b)).toEqual(Array.from({ length: 180 }, (_, index) => index))
@@ -91,15 +100,16 @@ it('loses no record and keeps accepting writes when a machine with two nodes fai
   await producer.send('created-during-outage', { value: 'accepted' })
   for (const { name, partitions } of await tm.admin.listTopics())
     for (const { replicas } of partitions) expect(new Set(replicas.map(machineOf)).size, name).toBe(3)
-  await start(1, 4)
+  await start(1, MANUAL_ID)
   expect(await health()).toEqual({ status: 'healthy', reasons: [] })
 
-  await tm.admin.cluster.reassign('__audit', 0, [1, 2, 4])
+  await expect(tm.admin.cluster.reassign('__audit', 0, [1, 2, 1001])).rejects.toThrow('run on the same machine')
+  await tm.admin.cluster.reassign('__audit', 0, [1, 2, MANUAL_ID])
   expect(await health()).toEqual({
     status: 'healthy',
     reasons: [],
     warnings: [expect.stringMatching(/\(__audit-0\).*REPLICAS_SHARE_RACK/)],
   })
-  await services.get(6)?.stop('SIGTERM')
-  expect(await services.get(6)?.ended()).toBe(0)
+  await services.get(3)?.stop('SIGTERM')
+  expect(await services.get(3)?.ended()).toBe(0)
 })

@@ -6,9 +6,11 @@ import { expect, it } from 'vitest'
 import type { Tidemark } from '../../client/index.ts'
 import { FEATURE_LEVEL } from '../../controller/metadata/feature-levels.ts'
 import { VERSION } from '../../protocol/version.ts'
+import { MachineProcess } from '../support/machine-process.ts'
 import type { NodeProcess } from '../support/node-process.ts'
 import { makeNextVersion, NEXT_LEVEL, raiseLevel } from '../faults/next-version.ts'
 import { refusal, ROOT, usePlace, valuesIn } from '../faults/support.ts'
+import { reservePorts } from '../support/ports.ts'
 import { extractVersion } from './history.ts'
 
 const place = usePlace()
@@ -105,4 +107,19 @@ it('refuses features that would stop a node of version-1, and allows them once i
   await upgrade(broker, ROOT)
   for (const change of changes) await change()
   expect(await valuesIn(tm, 'orders')).toEqual(['kept'])
+})
+
+it('admits the additional nodes of --cores only after a controller of version 0.2.0 is upgraded', async (context) => {
+  const directory = await place.directory()
+  const controller = await startNode(directory, 1, extractVersion(context, 'version-0.2.0'))
+  const flags = ['--node-id', '2', '--cores', '4', '--set', `join=${controller.address}`, '--set', 'roles=broker']
+  const machine = new MachineProcess(await reservePorts(2), join(directory, 'node-2'), flags)
+  context.onTestFinished(() => machine.stop('SIGKILL'))
+  await machine.start()
+  await expect.poll(() => machine.stderr).toContain('UPGRADE_REQUIRED')
+  const health = await (await fetch(`http://${machine.address}/healthz`)).json()
+  expect(health).toMatchObject({ status: 'healthy', warnings: [{ code: 'MACHINE_AWAITS_UPGRADE' }] })
+  await upgrade(controller, ROOT)
+  const tm = await place.connect(controller.address)
+  await expect.poll(() => levelsOf(tm)).toEqual({ cluster: 7, nodes: [FEATURE_LEVEL, FEATURE_LEVEL, FEATURE_LEVEL] })
 })

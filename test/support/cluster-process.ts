@@ -1,6 +1,9 @@
 /** A cluster of node processes, three by default, for scripts and tests that stop, pause and kill them. */
 import { join } from 'node:path'
-import { freePort, NodeProcess } from './node-process.ts'
+import { nodeCountFor } from '../../controller/machines.ts'
+import { MachineProcess } from './machine-process.ts'
+import { NodeProcess } from './node-process.ts'
+import { reservePorts } from './ports.ts'
 
 export class ClusterProcess {
   /** The node with id n is at index n - 1. */
@@ -35,17 +38,19 @@ export class ClusterProcess {
     }
   }
 
-  /** Creates one node per host, without starting them. */
+  /** Creates one node per host, or with `TIDEMARK_CORES` one machine, without starting them. */
   static async prepare(
     directory: string,
     hosts: readonly string[],
     environment: Readonly<Record<string, string>>,
   ): Promise<ClusterProcess> {
-    const ports = await Promise.all(hosts.map(() => freePort()))
+    const nodesPerMachine = nodeCountFor(Number(environment.TIDEMARK_CORES ?? 1))
+    const Process = nodesPerMachine > 1 ? MachineProcess : NodeProcess
+    const ports = await Promise.all(hosts.map(() => reservePorts(nodesPerMachine)))
     const voters = ports.map((port, at) => `${at + 1}@${hosts[at]}:${port}`).join(',')
     const nodes = ports.map(
       (port, at) =>
-        new NodeProcess(
+        new Process(
           port,
           join(directory, `node-${at + 1}`),
           [],

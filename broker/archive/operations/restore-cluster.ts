@@ -8,6 +8,7 @@
  * 4. users, ACLs, group settings, webhooks and routes.
  */
 import { enableFeature } from '../../../controller/enable-feature.ts'
+import { machineCount } from '../../../controller/machines.ts'
 import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
@@ -192,9 +193,10 @@ function checkTarget({ catalog, context, replicasMax }: Restore, image: Metadata
     replicasMax,
     topics.reduce((max, { replicas }) => Math.max(max, replicas), 0),
   )
-  const available = undrainedBrokers(image).length
+  const brokers = undrainedBrokers(image)
+  const available = machineCount(brokers)
   if (needed <= available) return
-  const message = `the archived topics have up to ${needed} replicas, but this cluster has ${available} brokers; start more, or set a lower number of replicas`
+  const message = `the archived topics have up to ${needed} replicas, but this cluster has ${available} ${available < brokers.length ? 'machines' : 'brokers'}; start more, or set a lower number of replicas`
   throw new TidemarkError('INVALID_REPLICATION_FACTOR', message, { outcome: 'failed' })
 }
 

@@ -230,7 +230,11 @@ function participantsOf(image: MetadataImage): number[] {
   const offlineCount = archivedPartitions(image).filter(({ leader }) => leader < 0).length
   if (offlineCount > 0)
     throw new TidemarkError('UNAVAILABLE', `${offlineCount} of the archived partitions have no leader; see \`tidemark cluster health\``)
-  return allBrokers(image).flatMap(({ nodeId, fenced }) => (fenced ? [] : [nodeId]))
+  // When the first node of a machine stops, its additional nodes have exited but are not fenced yet.
+  const leaders = new Set(archivedPartitions(image).map(({ leader }) => leader))
+  return allBrokers(image)
+    .filter(({ nodeId, firstNodeId, shuttingDown }) => firstNodeId === undefined || !shuttingDown || leaders.has(nodeId))
+    .flatMap(({ nodeId, fenced }) => (fenced ? [] : [nodeId]))
 }
 
 /** `image` is from after the cut. If it has the same leader epochs, no other leader can have committed records during the cut. */

@@ -1,5 +1,6 @@
 /** Computes the node's readiness, health problems and warnings. */
-import { minInsyncOf } from '../../../controller/metadata/lookup.ts'
+import { machinesIn } from '../../../controller/machines.ts'
+import { requiredIsrSize } from '../../../controller/metadata/lookup.ts'
 import { formatTimeSpan, isoOf } from '../../../protocol/times.ts'
 import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -9,6 +10,7 @@ import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { Queues } from '../../queues/queues.ts'
 import type { NodeStatus, ServingState } from '../node-status.ts'
+import { machineHealth } from './machine-health.ts'
 import { recoveryReasons, salvageWarnings } from './recovery-health.ts'
 
 export type HealthDeps = Pick<PartitionServices, 'config' | 'damage' | 'partitions' | 'time' | 'view'> & {
@@ -49,6 +51,7 @@ export function isNodeReady(broker: HealthDeps): boolean {
 
 export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHealth {
   const isReady = isNodeReady(broker)
+  const machine = machineHealth(broker)
   const reasons = [
     ...stateReasons(broker),
     ...controllerReasons(broker),
@@ -58,6 +61,7 @@ export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHe
     ...partitionReasons(broker),
     ...replicaReasons(broker),
     ...recoveryReasons(broker),
+    ...machine.reasons,
   ]
   return {
     isReady,
@@ -68,7 +72,7 @@ export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHe
     version: broker.status.version,
     partitionCount: broker.partitions.count,
     reasons,
-    warnings: [...clockWarnings(broker), ...certificateWarnings(broker), ...salvageWarnings(broker)],
+    warnings: [...clockWarnings(broker), ...certificateWarnings(broker), ...salvageWarnings(broker), ...machine.warnings],
   }
 }
 
@@ -193,7 +197,10 @@ export function underReplicated(broker: HealthDeps): Partition[] {
 
 /** Partitions that this node leads and that reject writes with `NOT_ENOUGH_REPLICAS`. */
 export function underMinIsr(broker: HealthDeps): Partition[] {
-  return underReplicated(broker).filter(({ config, metadata }) => metadata.isr.length < minInsyncOf(config, metadata.replicas.length))
+  const machineOf = machinesIn(broker.view.image)
+  return underReplicated(broker).filter(
+    ({ config, metadata: { replicas, isr } }) => isr.length < requiredIsrSize(config, replicas, isr, machineOf),
+  )
 }
 
 /** The number of partitions in the cluster that have no leader. */

@@ -1,4 +1,5 @@
 /** Topic and cluster metadata operations. Changes go through the active controller; reads use the local metadata image. */
+import { machineCount } from '../../../controller/machines.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
@@ -224,7 +225,7 @@ function creationRefusal(access: Access, name: string): TidemarkError | undefine
 /** The replication factor of a new topic if neither the request nor `default.replication.factor` sets one. */
 export function defaultReplicas({ config, view }: Pick<NodeServices, 'config' | 'view'>): number {
   if (config.defaultReplicas > 0) return config.defaultReplicas
-  return undrainedBrokers(view.image).length >= REPLICAS_USUAL ? REPLICAS_USUAL : 1
+  return machineCount(undrainedBrokers(view.image)) >= REPLICAS_USUAL ? REPLICAS_USUAL : 1
 }
 
 async function createMissing(

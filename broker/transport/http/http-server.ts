@@ -1,5 +1,5 @@
 /**
- * The node's HTTP server. It handles `/livez`, `/readyz`, `/healthz` and `/metrics` itself; any other path loads `api.ts`.
+ * The node's HTTP server. It handles `/livez`, `/readyz`, `/healthz`, `/metrics` and `/metrics/targets`; any other path loads `api.ts`.
  *
  * When ACLs are enforced, the status in `/healthz` is public. Its details, and `/metrics`, require `describe` on the cluster.
  */
@@ -9,12 +9,14 @@ import type net from 'node:net'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
 import { type Access, ANONYMOUS, CLUSTER_NAME, FULL_ACCESS } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { featureWarnings } from '../../monitoring/feature-warnings.ts'
 import { isNodeReady, type NodeHealth, nodeHealth } from '../../monitoring/operations/health.ts'
 import { peerOf } from '../port.ts'
 import { accessOf, challengeOf, clientAddressOf, contextOf, type Exchange, pathOf, reply, setErrorHeaders } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
+import { renderMetricTargets } from './metric-targets.ts'
 import { METRICS_CONTENT_TYPE, renderMetrics } from './metrics.ts'
 import { httpStatusOf } from './status.ts'
 
@@ -30,7 +32,7 @@ const KEEP_ALIVE_MS = 5000
 /** How often connections are checked for a header timeout. */
 const CHECK_EVERY_MS = 1000
 
-const HEALTH_PAGES: ReadonlySet<string> = new Set(['/livez', '/readyz', '/healthz', '/metrics'])
+const HEALTH_PAGES: ReadonlySet<string> = new Set(['/livez', '/readyz', '/healthz', '/metrics', '/metrics/targets'])
 
 export interface HttpServer {
   /** Takes over a connection. `listenerIndex` is the index in `listen` of the listener that accepted it. */
@@ -108,13 +110,24 @@ async function serveHealthPage(broker: Broker | undefined, exchange: Exchange): 
     }
     case '/metrics': {
       if (broker === undefined) reply(exchange, 200, METRICS_CONTENT_TYPE, '')
-      else await serveMetrics(broker, exchange)
+      else await serveMonitoring(broker, exchange, METRICS_CONTENT_TYPE, renderMetrics)
+      return
+    }
+    case '/metrics/targets': {
+      // After an error, Prometheus keeps its previous targets. An empty list would remove them.
+      if (broker === undefined) reply(exchange, 503, 'text/plain', 'starting\n')
+      else await serveMonitoring(broker, exchange, 'application/json', renderMetricTargets)
       return
     }
   }
 }
 
-async function serveMetrics(broker: Broker, exchange: Exchange): Promise<void> {
+async function serveMonitoring(
+  broker: Broker,
+  exchange: Exchange,
+  contentType: string,
+  render: (context: RequestContext, broker: Broker) => string | Promise<string>,
+): Promise<void> {
   let access: Access
   try {
     access = await accessOf(broker, exchange)
@@ -124,7 +137,7 @@ async function serveMetrics(broker: Broker, exchange: Exchange): Promise<void> {
     replyTextError(exchange, TidemarkError.from(caught))
     return
   }
-  reply(exchange, 200, METRICS_CONTENT_TYPE, await renderMetrics(contextOf(exchange, broker, access), broker))
+  reply(exchange, 200, contentType, await render(contextOf(exchange, broker, access), broker))
 }
 
 /**

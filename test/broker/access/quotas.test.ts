@@ -117,3 +117,9 @@ describe('the throttle time', () => {
     expect(quotas.readableBytes(app)).toBe(Number.POSITIVE_INFINITY)
   })
 })
+
+it('divides a quota between the nodes of a machine', () => {
+  const quotas = new Quotas({ now: () => 0, monotonic: () => 0 }, entriesOf([['ann', undefined, 4000]]), 4)
+  quotas.count('producer_byte_rate', caller('ann'), 11_000)
+  expect(quotas.waitMs('producer_byte_rate', caller('ann'))).toBe(1000)
+})
