@@ -89,6 +89,8 @@ export const EXTENDED = [
   'test/integration/{forwarding/crashes,offset-stores/failures}.test.ts',
   // Membership changes under faults: the seeded simulation.
   'test/sim/scenarios/{joining,storms}.test.ts',
+  // 57 nodes on three machines: `sim/scenarios/machines` and `controller/machines`.
+  'test/sim/scenarios/large-machines.test.ts',
   // Large inputs and memory limits: `broker/limits/` and `log/read-memory`.
   'test/integration/{read-memory,request-memory,table-memory,declarative/large}.test.ts',
   // Accessibility, lag history and the overview: the other console tests.

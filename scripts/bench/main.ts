@@ -12,6 +12,7 @@
 import { flagsOf, refuse } from '../flags.ts'
 import { archiveProduce, archiveReads } from './archive.ts'
 import { consumeCold, consumeTail } from './consume.ts'
+import { cores } from './cores.ts'
 import { deadLetters } from './dead-letters.ts'
 import { delays } from './delays.ts'
 import { failover } from './failover.ts'
@@ -38,6 +39,7 @@ const CASES: readonly Case[] = [
   startUp,
   idleMemory,
   idleCpu,
+  cores,
   unpipelined,
   endToEnd,
   produceFsync,

@@ -8,6 +8,7 @@ import type { ChaosClient } from './chaos-client.ts'
 import type { Begun, Fault, Scene } from './fault.ts'
 import { STORE_FAULTS } from './features/store.ts'
 import { FEATURE_TOPICS } from './features/topics.ts'
+import { MACHINE_FAULTS } from './machine-faults.ts'
 import { NETWORK_FAULTS } from './network-faults.ts'
 import { HTTP_TOPIC, TOPIC, TRANSACTION_TOPICS } from './topics.ts'
 import { nameOfNode, until, type World } from './world.ts'
@@ -43,6 +44,7 @@ export const FAULTS: readonly Fault[] = [
   { kind: 'client-kill', weight: 2, begin: killClients },
   { kind: 'client-pause', weight: 1, begin: pauseClients },
   ...STORE_FAULTS,
+  ...MACHINE_FAULTS,
 ]
 
 /** Heals the network, and resumes or restarts all processes. */

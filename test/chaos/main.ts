@@ -3,10 +3,11 @@
  *
  *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
  *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
- *     [--transactions 0] [--all-features] [--racks]
+ *     [--transactions 0] [--all-features] [--racks] [--cores 4]
  *
  * `--network proxy`, the default, needs no privileges; `namespaces` injects packet-level faults and needs root.
  * `--roles split`: three dedicated controllers and three dedicated brokers.
+ * `--cores 4`: three machines that each run `serve --cores 4`. Faults then hit whole machines.
  * `--auth`: the nodes enforce ACLs, and the HTTP clients authenticate with a token.
  * `--racks`: consumers read from the replica in their rack.
  * `--transactions 1`: adds the transaction workload.
@@ -18,6 +19,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { connect, type Tidemark } from '../../client/index.ts'
+import { nodeCountFor } from '../../controller/machines.ts'
 import { type Authentication, prepareAuthentication } from './authentication.ts'
 import { sleep } from './client-process.ts'
 import { clockFile, mountSmallDisk, movableClock, unmountSmallDisk } from './disk-faults.ts'
@@ -31,6 +33,7 @@ import { S3_SERVER_MISSING, type S3Server, startS3Server } from '../support/s3-s
 import { countOf, flagsOf, knownOf, refuse } from '../../scripts/flags.ts'
 import { HistoryFile, KAFKA_LIBRARIES, type Latest, type Seen } from './history.ts'
 import { drainHttpTopic, growHttpTopic } from './http-topic.ts'
+import { MACHINE_FAULTS, SINGLE_NODE_KINDS } from './machine-faults.ts'
 import { NamespaceNetwork } from './namespaces.ts'
 import { Nemesis } from './nemesis.ts'
 import { ProxyNetwork } from './proxy-network.ts'
@@ -48,6 +51,7 @@ const { values: flags } = flagsOf({
     out: { type: 'string' },
     network: { type: 'string', default: 'proxy' },
     roles: { type: 'string', default: 'combined' },
+    cores: { type: 'string', default: '1' },
     auth: { type: 'boolean', default: false },
     'all-features': { type: 'boolean', default: false },
     racks: { type: 'boolean', default: false },
@@ -80,6 +84,9 @@ const counts = { ...(hasAllFeatures ? ALL_FEATURES_COUNTS : DEFAULT_COUNTS) }
 for (const flag of Object.keys(counts) as (keyof typeof counts)[]) counts[flag] = countOf(flag, flags[flag] ?? String(counts[flag]))
 if (hasAllFeatures && flags.network !== 'proxy')
   refuse('--all-features needs --network proxy, because the object store listens on loopback')
+const cores = countOf('cores', flags.cores)
+const hasMachines = nodeCountFor(cores) > 1
+if (hasMachines && (flags.roles !== 'combined' || flags.network !== 'proxy')) refuse('--cores needs --roles combined and --network proxy')
 const seed = countOf('seed', flags.seed)
 const faultCount = countOf('faults', flags.faults)
 const { http: httpClients, transactions: transactionClients } = counts
@@ -89,6 +96,7 @@ knownOf('roles', [flags.roles], ['combined', 'split'])
 const libraries = knownOf('library', flags.libraries.split(','), KAFKA_LIBRARIES)
 /** The suite name for the recorded results: `chaos`, or a variant such as `chaos-namespaces` or `chaos-split`. */
 const suite = ['chaos', flags.network, flags.roles, ...(hasAllFeatures ? ['all-features'] : []), ...(flags.racks ? ['racks'] : [])]
+  .concat(hasMachines ? ['machines'] : [])
   .filter((word) => word !== 'proxy' && word !== 'combined')
   .join('-')
 const directory = resolve(flags.out ?? mkdtempSync(join(tmpdir(), `tidemark-chaos-${seed}-`)))
@@ -103,6 +111,9 @@ function skip(kind: string, why: string): void {
   skipped.set(kind, why)
   kinds = kinds.filter((one) => one !== kind)
 }
+
+if (!hasMachines) kinds = kinds.filter((kind) => MACHINE_FAULTS.every((fault) => fault.kind !== kind))
+else for (const kind of SINGLE_NODE_KINDS) if (kinds.includes(kind)) skip(kind, 'not with --cores')
 
 async function run(): Promise<void> {
   const network = flags.network === 'namespaces' ? NamespaceNetwork.open() : new ProxyNetwork()
@@ -130,6 +141,7 @@ async function run(): Promise<void> {
     libraries: KAFKA_LIBRARIES.filter((library) => libraries.includes(library)),
     recordsPerSecond: counts.rate,
     controllers: flags.roles === 'split' ? CONTROLLERS : 0,
+    cores,
     store,
     hasRacks: flags.racks,
   }

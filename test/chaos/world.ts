@@ -2,10 +2,11 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type PartitionDescription, type Tidemark } from '../../client/index.ts'
+import { nodeCountFor } from '../../controller/machines.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
 import { freePort, type NodeProcess } from '../support/node-process.ts'
 import type { S3Server } from '../support/s3-server.ts'
-import type { StartedProcess } from '../support/started-process.ts'
+import type { Ended, StartedProcess } from '../support/started-process.ts'
 import { type Authentication, grantAccess } from './authentication.ts'
 import { ChaosClient } from './chaos-client.ts'
 import { type ClientSettings, sleep } from './client-process.ts'
@@ -81,6 +82,8 @@ export interface Crowd {
   readonly controllers: number
   /** Whether each node has its own rack. The clients are then spread over the brokers' racks. */
   readonly hasRacks: boolean
+  /** The `cores` setting. If it gives several nodes, each "node" of the run is a whole machine. */
+  readonly cores: number
   /** The object store. With it, the run also has the archive, routes, a schedule and the feature clients. */
   readonly store: S3Server | undefined
 }
@@ -125,7 +128,7 @@ export class World {
     nemesis.write({ op: 'start', role: 'nemesis' })
     const watch = (name: string, process: StartedProcess): void => {
       process.logPath = join(directory, 'logs', `${name}.log`)
-      process.onEnd = ({ stderr, ...how }) => nemesis.write({ op: 'end', name, ...how, said: stderr.slice(-SAID_MAX) })
+      process.onEnd = (ended) => recordEnd(nemesis, name, ended)
     }
     mkdirSync(join(directory, 'logs'), { recursive: true })
     const places = await Promise.all(Array.from({ length: REPLICAS + crowd.controllers }, (_, at) => network.place(nameOfNode(at + 1))))
@@ -135,6 +138,7 @@ export class World {
     if (store !== undefined) network.listens(STORE, Number(new URL(store.endpoint).port))
     const settings = {
       ...NODE_SETTINGS,
+      TIDEMARK_CORES: String(crowd.cores),
       ...auth?.settings,
       ...(store && { ...RELAXED_TIMEOUTS, ...archiveSettings(store) }),
       ...(receiver && { TIDEMARK_PUSH_ALLOW: receiver.address }),
@@ -142,7 +146,7 @@ export class World {
     const cluster = await ClusterProcess.prepare(join(directory, 'nodes'), hosts, settings)
     if (crowd.controllers > 0) splitRoles(cluster)
     for (const [at, node] of cluster.nodes.entries()) {
-      network.listens(nameOfNode(at + 1), node.port)
+      for (let index = 0; index < nodeCountFor(crowd.cores); index++) network.listens(nameOfNode(at + 1), node.port + index)
       node.environment = {
         ...node.environment,
         ...(crowd.hasRacks && { TIDEMARK_RACK: `rack-${at}` }),
@@ -229,6 +233,8 @@ export class World {
     const { members } = await this.admin.admin.cluster.describeQuorum()
     const voters = members.filter(({ voter }) => voter)
     if (voters.length < REPLICAS) return `there are ${voters.length} controllers`
+    const fenced = (await this.admin.admin.describeCluster()).nodes.find(({ alive, firstNodeId }) => !alive && firstNodeId !== undefined)
+    if (fenced !== undefined) return `node ${fenced.nodeId} is down`
     const partitions = await this.partitions()
     const bad = partitions.find(({ leader, isr, replicas }) => leader < 0 || isr.length < REPLICAS || replicas.length < REPLICAS)
     return bad === undefined
@@ -266,6 +272,13 @@ export class World {
 
 export function nameOfNode(nodeId: number): string {
   return `node-${nodeId}`
+}
+
+/** Records the exit of a process, and those of its nodes that it has restarted although the run did not kill them. */
+function recordEnd(nemesis: HistoryFile, name: string, { stderr, ...how }: Ended): void {
+  for (const { index } of stderr.matchAll(/"reason":"(?!SIGKILL).*"machine\.node-exited"/g))
+    nemesis.write({ op: 'end', name, exitCode: 1, signal: null, told: undefined, said: stderr.slice(0, index).slice(-SAID_MAX) })
+  nemesis.write({ op: 'end', name, ...how, said: stderr.slice(-SAID_MAX) })
 }
 
 async function createTopics(tm: Tidemark, crowd: Crowd): Promise<void> {

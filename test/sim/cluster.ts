@@ -5,6 +5,7 @@ import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { defaultNodeConfig } from '../../broker/config/config.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
+import { machineNodeIds } from '../../controller/machines.ts'
 import { EMPTY_IMAGE, type MetadataImage, type PartitionMetadata } from '../../controller/metadata/image.ts'
 import { simDial } from './grpc-client.ts'
 import { SimNetwork } from './network.ts'
@@ -21,6 +22,8 @@ export interface ClusterOptions {
   readonly nodeCount?: number
   /** Number of nodes that are also controllers, starting with node 1. Default: all. */
   readonly controllerCount?: number
+  /** Makes each of the `nodeCount` nodes the first of a machine with this many nodes. Default: 1. */
+  readonly nodesPerMachine?: number | undefined
   readonly config?: Partial<Omit<NodeConfig, 'limits'>>
   /** If true, nodes use the production default settings instead of the short timeouts of `SIM_CONFIG`. */
   readonly isShipped?: boolean
@@ -103,6 +106,7 @@ export class SimCluster {
     seed,
     nodeCount = 3,
     controllerCount = nodeCount,
+    nodesPerMachine = 1,
     config,
     isShipped = false,
     tailCacheBytes = 64 * 1024,
@@ -126,7 +130,11 @@ export class SimCluster {
     const ids = Array.from({ length: nodeCount }, (_, at) => at + 1)
     const voters = ids.slice(0, controllerCount).map((nodeId) => ({ nodeId, host: `n${nodeId}`, port: 9092 }))
     this.#config = { ...(isShipped ? {} : SIM_CONFIG), voters, ...config }
-    this.nodes = ids.map((nodeId) => this.makeNode(nodeId))
+    this.nodes = ids.flatMap((first) =>
+      machineNodeIds(first, nodesPerMachine).map((nodeId) =>
+        this.makeNode(nodeId, hostOf(nodeId), { nodeCount: nodesPerMachine, firstNodeId: nodeId === first ? undefined : first }),
+      ),
+    )
     this.oracles = new Oracles(this)
   }
 
@@ -134,7 +142,7 @@ export class SimCluster {
    * Creates a node with id `nodeId` on `host`. A test can call this to get a second node with an existing id; that node is not added to
    * `nodes`.
    */
-  makeNode(nodeId: number, host = hostOf(nodeId)): SimNode {
+  makeNode(nodeId: number, host = hostOf(nodeId), machine: NodeConfig['machine'] = { nodeCount: 1 }): SimNode {
     const node = new SimNode({
       nodeId,
       host,
@@ -148,6 +156,7 @@ export class SimCluster {
       config: {
         ...this.#config,
         ...(this.#hasRacks && { rack: `rack-${nodeId}` }),
+        machine,
         roles: nodeId > this.#controllerCount ? ['broker'] : ['broker', 'controller'],
       },
       ended: (ended, failure) => this.#supervise(ended, failure),
@@ -241,11 +250,11 @@ export class SimCluster {
   }
 
   node(nodeId: number): SimNode {
-    return this.nodes[nodeId - 1] as SimNode
+    return this.nodes.find((node) => node.nodeId === nodeId) as SimNode
   }
 
   leaderOf(topic: string, partition = 0): SimNode | undefined {
-    return this.nodes[(this.stateOf(topic, partition)?.leader ?? 0) - 1]
+    return this.node(this.stateOf(topic, partition)?.leader ?? -1)
   }
 
   followersOf(topic: string, partition = 0): SimNode[] {

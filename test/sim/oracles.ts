@@ -10,8 +10,9 @@
  */
 import { hash } from 'node:crypto'
 import type { Partition } from '../../broker/partitions/partition.ts'
+import { machinesAmong, machinesIn } from '../../controller/machines.ts'
 import type { MetadataImage, PartitionMetadata } from '../../controller/metadata/image.ts'
-import { minInsyncOf } from '../../controller/metadata/lookup.ts'
+import { minInsyncOf, targetReplicas } from '../../controller/metadata/lookup.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import type { Life, SimNode } from './node.ts'
@@ -239,6 +240,7 @@ function only<Key>(holders: Map<Key, number>, key: Key, nodeId: number, what: ()
 }
 
 function checkImage(image: MetadataImage, acceptsLoss: boolean): void {
+  const machines = (nodeIds: readonly number[]): number => machinesAmong(nodeIds, machinesIn(image))
   for (const topic of image.topics.values()) {
     for (const [number, state] of topic.partitions.entries()) {
       const name = `${topic.name}-${number} in version ${image.version}`
@@ -250,8 +252,10 @@ function checkImage(image: MetadataImage, acceptsLoss: boolean): void {
       }
       must(leader < 0 || image.nodes.get(leader)?.fenced !== true, () => `${name}: its leader ${leader} is fenced`)
       must(!elr.some((id) => isr.includes(id)), () => `${name}: ISR ${isr.join()} and ELR ${elr.join()} overlap`)
+      const target = targetReplicas(state)
+      must(machines(target) === target.length, () => `${name}: replicas ${target.join()} share a machine`)
       must(
-        isr.length < minInsyncOf(topic.config, replicas.length) || elr.length === 0,
+        machines(isr) < minInsyncOf(topic.config, machines(replicas)) || elr.length === 0,
         () => `${name}: enough in sync (${isr.join()}), and ELR ${elr.join()}`,
       )
       must(acceptsLoss || isr.length > 0 || elr.length > 0, () => `${name}: nobody is left who has everything`)

@@ -21,6 +21,7 @@ export interface ScenarioOptions {
   readonly seed?: number
   readonly nodeCount?: number
   readonly controllerCount?: number
+  readonly nodesPerMachine?: number
   readonly config?: Partial<Omit<NodeConfig, 'limits'>>
   /** If true, nodes use the production default settings. */
   readonly isShipped?: boolean
@@ -67,6 +68,7 @@ export class Scenario {
     this.cluster = new SimCluster({
       seed: options.seed ?? 1,
       nodeCount: options.nodeCount ?? 3,
+      nodesPerMachine: options.nodesPerMachine,
       isShipped: options.isShipped ?? false,
       // Scenarios inspect and damage segment files right after a write.
       variesJournals: false,
