@@ -39,8 +39,10 @@ export function planMachine(loaded: LoadedConfig, availableCores: number): Machi
   const needsSecret = auth.mode !== 'off' && auth.clusterSecretFile === '' && voters.length + join.length === 0
   const secretFile = needsSecret ? `${dataDir}/cluster.secret` : undefined
   const shared = { ...limitsOf(loaded, nodeCount), ...(secretFile !== undefined && { 'auth.cluster_secret_file': secretFile }) }
+  // The entries omit credentials.
+  const textOf = (key: string, value: string): string => (key === 'schema_registry_url' ? loaded.config.schemaRegistryUrl : value)
   const given = (from: ConfigSource, nameOf = (key: string) => key): Record<string, string> =>
-    Object.fromEntries(loaded.entries.filter(({ source }) => source === from).map(({ key, value }) => [nameOf(key), value]))
+    Object.fromEntries(loaded.entries.filter(({ source }) => source === from).map(({ key, value }) => [nameOf(key), textOf(key, value)]))
   const nodes = nodeIds.map((nodeId, index) => {
     const sources = {
       flags: { ...given('flag'), ...shared, ...(index > 0 && additionalSettings(loaded.config, nodeId, index)) },

@@ -28,6 +28,11 @@ it('derives ids, addresses and directories, and divides the limits', () => {
   })
 })
 
+it('passes the credentials of an external schema registry to every node', () => {
+  const url = 'https://app:secret@registry.example.com'
+  expect(nodesOf({ schema_registry_url: url }, 4)?.map(({ schemaRegistryUrl }) => schemaRegistryUrl)).toEqual([url, url])
+})
+
 it.each([
   [{ cores: '0' }, 'expected all, or a number from 1 to 1024'],
   [{ cores: '1025' }, 'expected all, or a number'],
