@@ -267,6 +267,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await admin.schedules.create('setup', { cron: '@yearly', to: 'orders', value: 'x' })
     await Promise.all([admin.schedules.list(), admin.queues.describe()])
     await cluster.createTopic('pending', { partitions: 1 })
+    if (cluster.isSecured) await admin.rules.add([{ user: 'app', operation: 'alter-configs', subject: 'a-value' }])
     await allowTransactions(cluster)
     const [first, second] = await Promise.all([RawProducer.start(cluster, 'first'), RawProducer.start(cluster, 'second')])
     await Promise.all([first.write('pending', SECRET), second.write('pending', SECRET)])

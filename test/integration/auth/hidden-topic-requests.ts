@@ -13,6 +13,7 @@ import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import * as routes from '../../../protocol/gen/tidemark/v1/routes.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import * as schemas from '../../../protocol/gen/tidemark/v1/schemas.ts'
 import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import type { Method } from './auth-support.ts'
@@ -42,6 +43,7 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...quotas,
   ...routes,
   ...schedules,
+  ...schemas,
   ...transactionAdmin,
   ...transactions,
 }

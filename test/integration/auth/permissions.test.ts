@@ -347,6 +347,7 @@ function completed(call: string, partial: object): object {
     quotas,
     routes,
     schedules,
+    schemas,
     transactionAdmin,
     transactions,
   ]
