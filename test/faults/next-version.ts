@@ -8,7 +8,7 @@ import { PlainClient } from '../integration/auth/auth-support.ts'
 import { ROOT } from './support.ts'
 
 /** The modules and files that a node needs. */
-const MODULES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'package.json']
+const MODULES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'schemas', 'package.json']
 
 export const NEXT_LEVEL: number = FEATURE_LEVEL + 1
 
