@@ -78,6 +78,8 @@ export class LogRetention {
     const limits = { ...config, retentionMs: config.retentionMs * share, retentionBytes: config.retentionBytes * share }
     let offset = logStartOffset
     await this.#writer.inspect(async () => {
+      // Records that an earlier job has just removed may be unexpired, and still in the archive.
+      if (this.#log.logStartOffset !== logStartOffset) return
       offset = Math.max(offset, (await this.#findExpired(highWatermark, limits)) ?? 0)
     })
     return offset

@@ -400,6 +400,14 @@ describe('deleting records', () => {
 })
 
 describe('retention', () => {
+  // A new leader can still be freeing its disk of archived records.
+  it.each([0, 1001])('does not report records as expired because a concurrent call deletes them, after %i ms', async (elapsedMs) => {
+    const { log, time } = await openFresh(configOf({ retentionMs: 1000 }))
+    for (let i = 0; i < 7; i++) await put(log, BIG, { timestampMs: i === 0 ? NOW + 500 : NOW })
+    time.nowMs = NOW + elapsedMs
+    expect(await Promise.all([log.deleteRecordsBefore(5), log.retentionOffset(7, 1)])).toEqual([5, 0])
+  })
+
   it('removes segments whose newest record has expired, including the active one, but nothing above the high watermark', async () => {
     const { log, time } = await openFresh(configOf({ retentionMs: 1000 }))
     for (let i = 0; i < 12; i++) await put(log, BIG, { timestampMs: NOW + i * 100 })

@@ -1,5 +1,5 @@
 /** Rolling upgrades that turn on the archive (feature level 6), and that add restore points to it. The nodes are real processes. */
-import { cp } from 'node:fs/promises'
+import { cp, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, it } from 'vitest'
@@ -98,6 +98,9 @@ it('an archive of 0.2.0 restores, and gets restore points when the last node is 
   // The later point can have these records only by continuing the old archive.
   await expect.poll(async () => (await tm.admin.offsets('debits'))[0]).toMatchObject({ earliest: 0n, sizeBytes: 0 })
   await expect.poll(isArchived).toBe(true)
+  // Version 0.2.0 can expire archived records if a replica is elected while it first frees its disk. See the upgrade steps.
+  for (const nodeId of [1, 2, 3])
+    await expect.poll(() => readdir(join(directory, `node-${nodeId}/topics/debits-0`))).not.toContain(`${'0'.repeat(20)}.log`)
   await cp(store, oldStore, { recursive: true })
 
   for (const node of cluster.nodes) {
