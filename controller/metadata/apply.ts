@@ -124,7 +124,7 @@ class ImageDraft {
       case 'removeTopic':
         return this.#removeTopic(record.value, version)
       case 'schemaId':
-        this.#highestSchemaId = record.value.highest
+        this.#highestSchemaId = Math.max(this.#highestSchemaId, record.value.highest)
         return
       case 'producerIdBlock':
         return this.#takeProducerIds(record.value)

@@ -18,6 +18,7 @@ import { PushService } from '../../protocol/gen/tidemark/v1/push.ts'
 import { RouteCoordinatorService } from '../../protocol/gen/tidemark/v1/route_coordinator.ts'
 import { RoutesService } from '../../protocol/gen/tidemark/v1/routes.ts'
 import { SchedulesService } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { SchemasService } from '../../protocol/gen/tidemark/v1/schemas.ts'
 import { TransactionAdminService } from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import { TransactionCoordinatorService } from '../../protocol/gen/tidemark/v1/transaction_coordinator.ts'
 import { TransactionsService } from '../../protocol/gen/tidemark/v1/transactions.ts'
@@ -64,6 +65,7 @@ const CODECS = new Map(
     BacklogsService,
     RouteCoordinatorService,
     SchedulesService,
+    SchemasService,
     ArchiveService,
     ArchiveReportsService,
     QuotasService,
