@@ -64,6 +64,8 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await page.getByText('Everything is fine').waitFor()
     await keyboard.press('g')
     await keyboard.press('g')
+    // The overview also links to the group, but has no search box.
+    await page.getByRole('searchbox').waitFor()
     await page.getByRole('link', { name: 'billing' }).waitFor()
     await keyboard.press('/')
     await keyboard.type('bil')
