@@ -35,17 +35,21 @@ export async function recoverQuorum(
   { lastIndex, image }: Pick<StoredQuorum, 'lastIndex' | 'image'>,
   self: QuorumVoter,
 ): Promise<void> {
-  const { hardState, generation, entries } = state
-  const committed = readQuorum({ ...state, entries: entries.filter((entry) => entry.index <= hardState.commit) })?.image
+  const { hardState, generation } = state
   const index = lastIndex + AHEAD
   const term = hardState.term + AHEAD
-  const eligible = nodesOfMachine(image, self.nodeId).reduce((draft, { nodeId }) => restoreEligibility(draft, committed, nodeId), image)
-  const metadata = skipAhead(fenceOthers(eligible, self.nodeId))
+  const metadata = skipAhead(fenceOthers(survivingImage(state, image, self.nodeId), self.nodeId))
   const snapshot = snapshotFromBytes(QuorumSnapshot.encode({ index, term, voters: [self], learners: [], metadata }).finish())
   // Persist the new generation first, so that this controller rejects the lost ones from here on.
   await store.save({ hardState, entries: [], generation: generation + 1 })
   await store.saveSnapshot(snapshot, { compactTo: index, isForeign: true })
   await store.save({ hardState: { term, vote: 0, commit: index }, entries: [] })
+}
+
+/** The metadata from which a recovery on `machine` starts. */
+export function survivingImage(state: RaftState, image: MetadataImage, machine: number): MetadataImage {
+  const committed = readQuorum({ ...state, entries: state.entries.filter((entry) => entry.index <= state.hardState.commit) })?.image
+  return nodesOfMachine(image, machine).reduce((draft, { nodeId }) => restoreEligibility(draft, committed, nodeId), image)
 }
 
 /**

@@ -7,7 +7,7 @@ import { machinesIn } from '../../controller/machines.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import type { RaftState, RaftStore } from '../../controller/raft-store.ts'
-import { recoverQuorum } from '../../controller/recover-quorum.ts'
+import { recoverQuorum, survivingImage } from '../../controller/recover-quorum.ts'
 import { readQuorum, type StoredQuorum } from '../../controller/stored-quorum.ts'
 import { lockDataDir } from '../../log/data-dir.ts'
 import { withStorageErrors } from '../../log/data-dir-files.ts'
@@ -74,7 +74,8 @@ export class StoppedController {
    */
   get partitions(): { readonly held: number; readonly behind: readonly string[] } {
     const isLocal = (nodeId: number): boolean => machinesIn(this.quorum.image)(nodeId) === this.identity.nodeId
-    const all = [...this.quorum.image.topics.values()].flatMap(({ name, partitions }) =>
+    const { topics } = survivingImage(this.state, this.quorum.image, this.identity.nodeId)
+    const all = [...topics.values()].flatMap(({ name, partitions }) =>
       partitions.map((partition, number) => ({ name: `${name}-${number}`, ...partition })),
     )
     const held = all.filter(({ replicas }) => replicas.some(isLocal))
