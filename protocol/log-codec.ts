@@ -147,7 +147,7 @@ export function encodeFetchRequest(message: FetchRequest): Buffer {
     writer.endMessage(start)
   }
   if (message.uncommitted !== undefined) writer.optionalUint(6, Number(message.uncommitted))
-  writer.string(7, message.rack ?? '')
+  if (message.rack !== undefined) writer.bytes(7, Buffer.from(message.rack))
   return writer.slice()
 }
 

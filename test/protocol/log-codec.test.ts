@@ -32,7 +32,7 @@ const fetchRequest = fc.record({
   maxWaitMs: fc.nat(),
   minBytes: fc.nat(),
   maxBytes: fc.nat(),
-  rack: fc.option(fc.string({ minLength: 1 }), { nil: undefined }),
+  rack: fc.option(fc.string(), { nil: undefined }),
   uncommitted: fc.option(fc.boolean(), { nil: undefined }),
   partitions: fc.array(
     fc.record({
