@@ -142,6 +142,24 @@ describe('a consumer with a rack', () => {
       await untilParkedOn(s, near)
     }))
 
+  it('takes the end offset from the leader while a removed follower still reports a stale one', () =>
+    withRacks({}, async (s, { leader, near, other }) => {
+      const { tm } = s.cluster.openClient('consumer', near)
+      await s.cluster.run(tm.admin.describeCluster())
+      const tail = tm.consumer(TOPIC, { start: 'earliest' })
+      void tail.run(() => {})
+      await untilParkedOn(s, near)
+      await s.advance(100)
+      s.holdMetadata(near)
+      s.holdCalls(near, 'Replica/Fetch', 'answered to')
+      await s.place(leader, other)
+      await s.send(1)
+      const countToEnd = async (): Promise<number> => (await Array.fromAsync(tm.consumer(TOPIC, { start: 'earliest', end: 'now' }))).length
+      expect(await s.cluster.run(fetchFrom(s, near, 3))).toMatchObject({ error: undefined, highWatermark: 3 })
+      expect(await s.cluster.run(Promise.all([countToEnd(), tail.lag()]))).toMatchObject([4, [{ highWatermark: 4n, lag: 1n }]])
+      await s.cluster.run(tail.close())
+    }))
+
   it('gets a batch that is corrupt on its follower from the leader', () =>
     withRacks({ tailCacheBytes: 0, config: { scrubPeriodMs: 0 } }, async (s, { near }) => {
       s.cluster.oracles.expectsError = (nodeId) => nodeId === near
