@@ -1,15 +1,18 @@
 /** Reading from the nearest replica on three secured nodes. The entry node is the follower in the consumers' rack. */
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
+import kafkajs from 'kafkajs'
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type Draft, NO_ID } from '../../broker/transport/kafka/schema.ts'
 import { FETCH } from '../../broker/transport/kafka/schemas/data.ts'
+import { API_VERSIONS } from '../../broker/transport/kafka/schemas/metadata.ts'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { ERRORS } from '../../protocol/errors.ts'
 import type { RawClient } from '../support/raw-kafka-client.ts'
 import { NEVER_MS } from '../support/timeouts.ts'
 import { kafkaClient } from './auth/raw-clients.ts'
 import { numbers, send, valuesIn } from './cluster-support.ts'
+import { authority } from './tls-support.ts'
 import { type Deployment, eventually, OPEN_NODE, SECURED_CLUSTER, type User } from './topologies.ts'
 
 const rack = 'rack-1'
@@ -80,6 +83,9 @@ describe('three secured nodes in three racks', () => {
     for (const offset of [0, 4]) expect(await kafkaFetch(follower, 'range', offset)).toMatchObject(refused)
     for (const rackId of ['', 'rack-2']) expect(await kafkaFetch(follower, 'range', 2, { rackId })).toMatchObject(refused)
     const { nodeId } = await cluster.leaderOf('range')
+    expect(await kafkaFetch(follower, 'range', 2, {}, 11)).toMatchObject({ ...refused, preferredReadReplica: -1 })
+    await follower.ask(API_VERSIONS, 3, { clientSoftwareName: 'librdkafka', clientSoftwareVersion: '1.9.2' })
+    expect(await kafkaFetch(follower, 'range', 2, {}, 11)).toMatchObject({ hasRecords: true })
     expect(await kafkaFetch(follower, 'range', 0, {}, 11)).toMatchObject({ errorCode: 0, preferredReadReplica: nodeId, highWatermark: -1 })
   })
 
@@ -150,6 +156,31 @@ describe('three secured nodes in three racks', () => {
     await cluster.admin.admin.quotas.set({ user: 'limited' }, { consume: 1024 })
     const follower = await kafkaClient(cluster.entry, await cluster.createUser('limited', [{ operation: 'read', topic: 'quota' }]))
     expect((await kafkaFetch(follower, 'quota', 3)).throttleTimeMs).toBeGreaterThan(0)
+  })
+
+  it('keeps kafkajs reading when the follower in its rack is missing from its cached metadata', async () => {
+    await prepare('kafkajs')
+    const leader = await cluster.leaderOf('kafkajs')
+    await cluster.entry.stop()
+    await expect.poll(async () => (await cluster.admin.admin.describeCluster()).nodes[0]).toMatchObject({ nodeId: 1, alive: false })
+    await cluster.untilInSync()
+    const kafka = new kafkajs.Kafka({
+      brokers: [leader.address],
+      ssl: { ca: [authority.cert] },
+      sasl: { mechanism: 'plain', username: 'token', password: (cluster.user as User).token },
+      logLevel: kafkajs.logLevel.NOTHING,
+    })
+    const consumer = kafka.consumer({ groupId: 'kafkajs', rackId: rack, maxWaitTimeInMs: 100 })
+    onTestFinished(() => consumer.disconnect())
+    const values: string[] = []
+    await consumer.subscribe({ topic: 'kafkajs', fromBeginning: true })
+    await consumer.run({ autoCommit: false, eachMessage: async ({ message }) => void values.push(String(message.value)) })
+    await expect.poll(() => values).toEqual(numbers(3))
+    await cluster.start(cluster.entry)
+    const other = await kafkaClient(leader, cluster.user as User)
+    await eventually(async () => expect(await kafkaFetch(other, 'kafkajs', 0)).toMatchObject({ preferredReadReplica: 1 }))
+    await send(cluster.tm, 'kafkajs', 3, 6)
+    await expect.poll(() => values).toEqual(numbers(6))
   })
 
   it('keeps a group member reading across a failover', async () => {

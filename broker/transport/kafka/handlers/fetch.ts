@@ -30,10 +30,10 @@ const STORAGE_ERROR_SINCE = 6
 const OFFSET_NOT_AVAILABLE_SINCE = 11
 
 /**
- * Clients of this version, such as kafkajs and librdkafka 1, can keep fetching from a follower for minutes although it returns errors. They
- * do follow a redirect to the leader.
+ * The first version with a rack. Its clients, such as librdkafka 1, can keep fetching from a follower for minutes although it returns
+ * errors. They do follow a redirect to the leader.
  */
-const REDIRECT_TO_LEADER_VERSION = 11
+const RACK_SINCE = 11
 
 /** The first version that identifies topics by id. */
 const TOPIC_IDS_SINCE = 13
@@ -80,11 +80,11 @@ export function handleFetch(call: KafkaCall, request: Request): PendingResponse<
     })
   }
   const start = (maxWaitMs: number): PendingFetch | undefined => {
-    const { minBytes, maxBytes, rackId: rack } = request
+    const { minBytes, maxBytes } = request
     const isolation = request.isolationLevel === READ_COMMITTED ? 'client-filtered' : 'uncommitted'
     const operation = {
       isolation,
-      rack,
+      rack: rackOf(call, request),
       maxWaitMs,
       minBytes,
       maxBytes: Math.max(1, maxBytes),
@@ -114,6 +114,15 @@ export function handleFetch(call: KafkaCall, request: Request): PendingResponse<
       if (wasWritten) for (const { batches } of sent.results) for (const batch of batches) freeRead(batch)
     },
   }
+}
+
+/**
+ * Ignores the rack of kafkajs, which is recognized by what it lacks: a newer Fetch version, and a software name in ApiVersions. While its
+ * preferred replica is missing from its cached metadata, kafkajs fetches the partition from no node, for up to five minutes. No response
+ * can then correct it, and any replica can fail, so no redirect is safe.
+ */
+function rackOf({ version, client }: KafkaCall, { rackId }: Request): string {
+  return version > RACK_SINCE || client.hasSoftwareName ? rackId : ''
 }
 
 function partitionsOf(call: KafkaCall, { topics }: Request): FetchPartition[] {
@@ -187,15 +196,10 @@ function abortedIn({ watermarks, batches, aborted = [] }: FetchResult): { produc
   return watermarks === undefined ? [] : abortedForKafka({ batches: [...batches], aborted })
 }
 
-function partitionResponse(
-  call: KafkaCall,
-  { isolationLevel, rackId }: Request,
-  entry: FetchPartition,
-  result: FetchResult,
-): PartitionResponse {
+function partitionResponse(call: KafkaCall, request: Request, entry: FetchPartition, result: FetchResult): PartitionResponse {
   const { error, highWatermark, watermarks, logStartOffset, batches } = result
   const partitionIndex = entry.partition
-  const abortedTransactions = isolationLevel === READ_COMMITTED ? abortedIn(result) : null
+  const abortedTransactions = request.isolationLevel === READ_COMMITTED ? abortedIn(result) : null
   if (error === undefined)
     return {
       partitionIndex,
@@ -209,7 +213,7 @@ function partitionResponse(
     }
   const empty = { partitionIndex, highWatermark: -1, lastStableOffset: -1, logStartOffset: -1, abortedTransactions, records: [] }
   if (error.code === 'LOG_TRUNCATED') return { ...empty, errorCode: KAFKA_CODE.none, ...divergenceOf(call, entry) }
-  if (error.code === 'NOT_LEADER' && call.version === REDIRECT_TO_LEADER_VERSION && rackId && call.broker.config.rack) {
+  if (error.code === 'NOT_LEADER' && call.version === RACK_SINCE && rackOf(call, request) && call.broker.config.rack) {
     const leader = call.broker.view.image.topics.get(entry.topic)?.partitions[partitionIndex]?.leader ?? -1
     if (leader >= 0) return { ...empty, errorCode: KAFKA_CODE.none, preferredReadReplica: leader }
   }
