@@ -23,9 +23,7 @@ export class Input extends Tap {
   countValues(count: number): void {
     this.values += count
     this.checkBounds()
-    const limit = VALUES_BASE + VALUES_PER_BYTE * this.buf.length
-    if (!(this.values <= limit))
-      throw new TidemarkError('LIMIT_EXCEEDED', `the Avro payload declares more than ${limit} values in ${this.buf.length} bytes`)
+    checkValueCount(this.values, this.buf.length)
   }
 
   checkBounds(): void {
@@ -102,6 +100,11 @@ export class Input extends Tap {
     if (count < 0) this.readLong()
     return Math.abs(count)
   }
+}
+
+export function checkValueCount(count: number, bytes: number): void {
+  const limit = VALUES_BASE + VALUES_PER_BYTE * bytes
+  if (!(count <= limit)) throw new TidemarkError('LIMIT_EXCEEDED', `the Avro payload declares more than ${limit} values in ${bytes} bytes`)
 }
 
 function asciiText(bytes: Buffer, start: number, end: number): string | undefined {

@@ -1,7 +1,7 @@
 /** Encodes and decodes the bytes after a record's schema id. If the schema is `bytes`, Confluent's serializers omit the length. */
 import { inspect } from 'node:util'
-import { Tap, type Type } from './avsc.ts'
-import { Input } from './input.ts'
+import type { Type } from './avsc.ts'
+import { checkValueCount, Input } from './input.ts'
 import { resolve, rootPath } from './resolution.ts'
 import {
   ArrayType,
@@ -12,6 +12,7 @@ import {
   isUnion,
   LongType,
   MapType,
+  Output,
   RecordType,
   unwrap,
   WrappedUnion,
@@ -43,11 +44,12 @@ export function encodePayload(type: Type, value: unknown, prefix: Uint8Array): B
 }
 
 function write(type: Type, value: unknown, prefix: Uint8Array): Buffer {
-  const tap = new Tap(scratch, prefix.length)
+  const tap = new Output(scratch, prefix.length)
   type._write(tap, value)
+  checkValueCount(tap.values, tap.pos - prefix.length)
   const bytes = Buffer.allocUnsafe(tap.pos)
   if (tap.pos <= scratch.length) scratch.copy(bytes, 0, 0, tap.pos)
-  else type._write(new Tap(bytes, prefix.length), value)
+  else type._write(new Output(bytes, prefix.length), value)
   bytes.set(prefix)
   return bytes
 }

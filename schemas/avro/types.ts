@@ -1,6 +1,6 @@
 /** avsc's types, extended so that they lose no data: longs have 64 bits, and a value that would be altered or dropped is refused. */
 import { isJsonObject, type JsonObject, numberText } from '../exact-json.ts'
-import { avsc, type Field, type Tap, type Type, type UnionType } from './avsc.ts'
+import { avsc, type Field, Tap, type Type, type UnionType } from './avsc.ts'
 import { type Input, narrowLong, ZIGZAG_EXACT } from './input.ts'
 
 const { builtins } = avsc
@@ -8,6 +8,11 @@ export const { FixedType } = builtins
 
 /** The JSON that defines each type and field, for the attributes that avsc does not keep. Its objects are frozen. */
 export const definitions = new WeakMap<Type | Field, JsonObject>()
+
+/** Counts array items and record fields as `Input` does, so that the encoder can refuse a payload that would be unreadable. */
+export class Output extends Tap {
+  values = 0
+}
 
 /** The encoder catches this error and then locates the value. */
 function refuse(): never {
@@ -94,6 +99,11 @@ export class ArrayType extends builtins.ArrayType {
   override _read(input: Input): unknown {
     return input.readArray(this.itemsType)
   }
+
+  override _write(output: Output, value: readonly unknown[]): void {
+    super._write(output, value)
+    output.values += value.length
+  }
 }
 
 export class MapType extends builtins.MapType {
@@ -122,8 +132,9 @@ export class RecordType extends builtins.RecordType {
     const write = super._createWriter()
     const names = this.fields.map(({ name }) => name)
     const declared = new Set(names)
-    return (tap, value) => {
+    return (tap: Output, value) => {
       if (!hasProperties(value)) refuse()
+      tap.values += names.length
       let present = 0
       for (const name in value) {
         if (value[name] === undefined) continue

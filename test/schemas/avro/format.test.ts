@@ -173,3 +173,12 @@ describe('Avro payloads', () => {
     expect(() => encode(record('R', field('x', schema)), { x })).toThrow(`R.x${problem}`)
   })
 })
+
+it.each<[unknown, unknown, number]>([
+  ['null', null, 100_064],
+  [record('R', field('a', 'null')), { a: null }, 50_032],
+])('writes no more items of %j than it can read', (items, item, most) => {
+  expect(read(array(items), array(items), Array(most).fill(item))).toHaveLength(most)
+  const write = () => encodePayload(parseAvro(source(array(items))), Array(most + 1).fill(item), hex('0000000001'))
+  expect(write).toThrow('more than 100064 values in 4 bytes')
+})
