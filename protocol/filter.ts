@@ -100,6 +100,11 @@ export class Filter {
     return this.#jsonTests.length > 0
   }
 
+  /** The conditions on the key, the headers and the whole value. A record that they exclude needs no schema, and may have any format. */
+  withoutFields(): Filter {
+    return new Filter(this.conditions.filter((condition) => !condition.startsWith('value.')))
+  }
+
   /** `json` is the value as decoded with its schema. Only the conditions on fields use it. */
   matches(record: Content, json?: string): boolean {
     for (const test of this.#textTests) if (!test(record)) return false

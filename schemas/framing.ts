@@ -3,7 +3,9 @@
  * A header can instead hold the byte 1 and a 16-byte GUID.
  */
 import { isUtf8 } from 'node:buffer'
+import type { TidemarkError } from '../protocol/errors.ts'
 import { isArrayAt, isJson, isObjectAt } from '../protocol/json-check.ts'
+import type { SchemaType } from './format.ts'
 
 export const SCHEMA_ID_HEADERS = { key: '__key_schema_id', value: '__value_schema_id' } as const
 
@@ -13,6 +15,14 @@ export type SchemaId = number | string
 export interface Frame {
   readonly id: SchemaId
   readonly payload: Buffer
+}
+
+/** Names the schema of a framed key or value in JSON output. With `type`, the key or value has been decoded. */
+export interface SchemaNote {
+  readonly id?: number
+  readonly guid?: string
+  readonly type?: SchemaType
+  readonly error?: Pick<TidemarkError, 'code' | 'message' | 'retriable'>
 }
 
 export const FRAME_PREFIX_BYTES = 5
@@ -35,6 +45,13 @@ export function frameOf(bytes: Buffer, headerValue?: Buffer | null): Frame | und
 /** Leading white space is not accepted, because it can be the length of an Avro string that contains JSON. */
 export function isJsonContainer(payload: Buffer): boolean {
   return (isObjectAt(payload, 0) || isArrayAt(payload, 0)) && isUtf8(payload) && isJson(payload)
+}
+
+export function schemaNote(id: SchemaId, result: { readonly type: SchemaType } | { readonly error: TidemarkError }): SchemaNote {
+  const name = typeof id === 'number' ? { id } : { guid: id }
+  if ('type' in result) return { ...name, type: result.type }
+  const { code, message, retriable } = result.error
+  return { ...name, error: { code, message, retriable } }
 }
 
 function idFrame(bytes: Buffer): Frame | undefined {

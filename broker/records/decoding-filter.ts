@@ -47,13 +47,14 @@ export class DecodingFilter {
   /** The verdicts on records that were decoded ahead. A queue takes only a few records of a batch in each round. */
   readonly #verdicts = new WeakMap<Content, Verdict>()
   #undecodableCount = 0
+  #support: { readonly nodes: object; readonly isComplete: boolean } | undefined
 
   constructor(node: DecodingFilterDeps, conditions: readonly string[], options: DecodingFilterOptions) {
     this.conditions = conditions
     this.#node = node
     this.#options = options
     this.#filter = new Filter(conditions, () => this.#undecodableCount++)
-    this.#withoutFields = new Filter(conditions.filter((condition) => !condition.startsWith('value.')))
+    this.#withoutFields = this.#filter.withoutFields()
   }
 
   get isEmpty(): boolean {
@@ -105,10 +106,14 @@ export class DecodingFilter {
   #frameOf(record: Content): Frame | undefined {
     if (!this.#filter.needsFields || (record.value?.[0] !== 0 && !record.headers.some(namesSchema))) return undefined
     const frame = frameIn(record, 'value')
-    // During a rolling upgrade, the result must not depend on the node.
-    return frame !== undefined && allNodesSupport(this.#node.view.image, 'schemas') && this.#withoutFields.matches(record)
-      ? frame
-      : undefined
+    return frame !== undefined && this.#allNodesDecode() && this.#withoutFields.matches(record) ? frame : undefined
+  }
+
+  /** During a rolling upgrade, the result must not depend on the node. */
+  #allNodesDecode(): boolean {
+    const { nodes } = this.#node.view.image
+    if (this.#support?.nodes !== nodes) this.#support = { nodes, isComplete: allNodesSupport({ nodes }, 'schemas') }
+    return this.#support.isComplete
   }
 }
 

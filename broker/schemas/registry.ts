@@ -8,7 +8,6 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEMAS_TOPIC } from '../../protocol/internal-topics.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { invariant } from '../../runtime/invariant.ts'
-import { Semaphore } from '../../runtime/semaphore.ts'
 import type { RegistryResponse } from '../../schemas/registry-api.ts'
 import { authorize } from '../access/access.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
@@ -22,6 +21,7 @@ import type { RegistryCall, SchemaParser } from './registry-call.ts'
 import { RegistryError, responseTo } from './registry-errors.ts'
 import { decodeRecord, encodeRecord, type RegistryRecord } from './registry-records.ts'
 import { RegistryState } from './registry-state.ts'
+import { SerialTasks } from './serial-tasks.ts'
 
 /** After this time, a request starts no further step. */
 export const REQUEST_TIMEOUT_MS = 30_000
@@ -53,8 +53,7 @@ export interface RegistryServices extends PartitionServices {
 export class Registry {
   readonly #node: RegistryServices
   readonly #shards: Shards<RegistryState, RegistryRecord>
-  readonly #writer = new Semaphore(1)
-  #waitingCount = 0
+  readonly #changes = new SerialTasks(WAITING_CHANGES_MAX, 'changes of the schema registry')
 
   constructor(node: RegistryServices, isUpToDate: () => boolean) {
     const { config, runtime, time, view, controller, partitions, failingTasks } = node
@@ -134,7 +133,7 @@ export class Registry {
       },
       reserveId: (importedId) => this.#reserveId(state, importedId),
       change: (decide) =>
-        this.#exclusively(async () => {
+        this.#changes.run(async () => {
           checkCurrent()
           const { records, description, result } = await decide()
           if (records.length === 0) return result
@@ -151,22 +150,6 @@ export class Registry {
       return { status: 200, body: typeof result === 'string' ? result : JSON.stringify(result), change }
     } catch (error) {
       return { ...responseTo(error), change }
-    }
-  }
-
-  async #exclusively<Result>(work: () => Promise<Result>): Promise<Result> {
-    if (this.#waitingCount >= WAITING_CHANGES_MAX)
-      throw new TidemarkError('BUSY', `${this.#waitingCount} changes of the schema registry are waiting`, {
-        retryAfterMs: 200,
-        outcome: 'failed',
-      })
-    this.#waitingCount++
-    await this.#writer.acquire()
-    try {
-      return await work()
-    } finally {
-      this.#waitingCount--
-      this.#writer.release()
     }
   }
 

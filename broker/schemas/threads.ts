@@ -3,9 +3,9 @@ import { fileURLToPath } from 'node:url'
 import workerpool from 'workerpool'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
-import { Semaphore } from '../../runtime/semaphore.ts'
 import type { PreparedSchema, SchemaSource } from '../../schemas/format.ts'
 import type { SchemaParser } from './registry-call.ts'
+import { SerialTasks } from './serial-tasks.ts'
 import type { PayloadBatch, PayloadResult, ThreadTasks } from './thread-main.ts'
 
 export interface ThreadLimits {
@@ -62,11 +62,10 @@ type ResultOf<Name extends keyof ThreadTasks> = Awaited<ReturnType<ThreadTasks[N
 class SchemaThread {
   readonly #timers: Timers
   readonly #limits: ThreadLimits
-  readonly #turn = new Semaphore(1)
+  readonly #tasks = new SerialTasks(WAITING_TASKS_MAX, 'tasks of the schema thread')
   #pool: workerpool.Pool | undefined
   /** Ends the thread, at the time limit of a task or when it is idle. */
   #timer: Timer | undefined
-  #waitingCount = 0
   #closed: TidemarkError | undefined
 
   constructor(timers: Timers, limits: ThreadLimits) {
@@ -74,26 +73,19 @@ class SchemaThread {
     this.#limits = limits
   }
 
-  async run<Name extends keyof ThreadTasks>(name: Name, ...args: Parameters<ThreadTasks[Name]>): Promise<ResultOf<Name>> {
-    if (this.#waitingCount >= WAITING_TASKS_MAX)
-      throw new TidemarkError('BUSY', `${this.#waitingCount} tasks are waiting for the schema thread`, {
-        retryAfterMs: 200,
-        outcome: 'failed',
-      })
-    this.#waitingCount++
-    await this.#turn.acquire()
-    try {
-      if (this.#closed !== undefined) throw this.#closed
-      this.#timer?.cancel()
-      this.#pool ??= createPool(this.#limits)
-      return (await this.#pool.exec(name, args, { on: () => this.#endAfter(this.#limits.taskMs) })) as ResultOf<Name>
-    } catch (error) {
-      throw this.#closed ?? this.#errorOf(error)
-    } finally {
-      if (this.#pool !== undefined) this.#endAfter(this.#limits.idleMs)
-      this.#waitingCount--
-      this.#turn.release()
-    }
+  run<Name extends keyof ThreadTasks>(name: Name, ...args: Parameters<ThreadTasks[Name]>): Promise<ResultOf<Name>> {
+    return this.#tasks.run(async (): Promise<ResultOf<Name>> => {
+      try {
+        if (this.#closed !== undefined) throw this.#closed
+        this.#timer?.cancel()
+        this.#pool ??= createPool(this.#limits)
+        return (await this.#pool.exec(name, args, { on: () => this.#endAfter(this.#limits.taskMs) })) as ResultOf<Name>
+      } catch (error) {
+        throw this.#closed ?? this.#errorOf(error)
+      } finally {
+        if (this.#pool !== undefined) this.#endAfter(this.#limits.idleMs)
+      }
+    })
   }
 
   close(reason: TidemarkError): void {

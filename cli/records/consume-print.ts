@@ -23,7 +23,8 @@ export interface Printer {
 const BUFFERED_BYTES_MAX = 1024 * 1024
 
 export async function printerOf(tm: Tidemark, { filter = [], decode = false, registry }: PrintFlags, render: Render): Promise<Printer> {
-  const conditions = filter.filter((condition) => new Filter([condition]).needsFields)
+  const others = new Filter(filter).withoutFields().conditions
+  const conditions = filter.filter((condition) => !others.includes(condition))
   if (!decode && conditions.length === 0) return { filter, print: (messages, most) => printAll(messages.slice(0, most), render) }
   const { RecordDecoder } = await import('./consume-decode.ts')
   const decoder = new RecordDecoder(tm, { registry, conditions, printsDecoded: decode })
@@ -48,7 +49,7 @@ export async function printerOf(tm: Tidemark, { filter = [], decode = false, reg
     }
     return printed
   }
-  return { filter: filter.filter((condition) => !conditions.includes(condition)), print }
+  return { filter: others, print }
 }
 
 async function printAll(messages: readonly Bytes[], render: Render): Promise<readonly Bytes[]> {

@@ -1,6 +1,6 @@
 /** The operations that list, create, delete and evaluate ACLs. */
+import { enableFeature } from '../../../controller/enable-feature.ts'
 import { type Acl, accessKey } from '../../../controller/metadata/access.ts'
-import { checkAllNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
@@ -67,10 +67,7 @@ export async function createAcls(context: RequestContext, broker: AclsDeps, acls
   const records = results.flatMap(({ acl, error }) =>
     error === undefined ? [{ entry: { $case: 'acl' as const, value: acl }, removed: false }] : [],
   )
-  if (records.some(({ entry }) => entry.value.resourceType === 'subject')) {
-    checkAllNodesSupport(broker.view.image, 'schemas')
-    await broker.controller.send('raiseFeatureLevel', { level: levelOf('schemas') }, context)
-  }
+  if (records.some(({ entry }) => entry.value.resourceType === 'subject')) await enableFeature(broker, 'schemas', context.signal)
   if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
   return results.map(({ error }) => ({ error }))
 }

@@ -1,5 +1,5 @@
 /** `POST /console/decode`: decodes keys and values that the console has from the gRPC API, such as those of jobs and delayed records. */
-import { type Frame, frameOf } from '../../../schemas/framing.ts'
+import { type Frame, frameOf, schemaNote } from '../../../schemas/framing.ts'
 import type { Broker } from '../../broker.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { Decoded } from '../../records/framed-records.ts'
@@ -40,9 +40,9 @@ function frameOfField(field: unknown): Frame | undefined {
 }
 
 function previewOf({ id }: Frame, decoded: Decoded, bytesMax: number): object {
-  const name = typeof id === 'number' ? { id } : { guid: id }
-  if ('error' in decoded) return { schema: { ...name, error: { code: decoded.error.code, message: decoded.error.message } } }
+  const schema = schemaNote(id, decoded)
+  if ('error' in decoded) return { schema }
   // Copy the text, because a substring would keep all of it in memory.
   const start = Buffer.from(decoded.json.slice(0, bytesMax + 1))
-  return { schema: { ...name, type: decoded.type }, text: start.toString('utf8', 0, characterStart(start, bytesMax)) }
+  return { schema, text: start.toString('utf8', 0, characterStart(start, bytesMax)) }
 }

@@ -1,9 +1,9 @@
 /** `decode=true`: replaces framed keys and values with JSON while a response is written, so that little of that JSON is in memory. */
-import type { Frame } from '../../../schemas/framing.ts'
+import { schemaNote } from '../../../schemas/framing.ts'
 import type { Broker } from '../../broker.ts'
 import type { ReadLease } from '../../limits/read-memory.ts'
 import { type Decoded, type DecodeOptions, frameIn } from '../../records/framed-records.ts'
-import type { Content, SchemaNote, Text } from './record-text.ts'
+import type { Content, Text } from './record-text.ts'
 
 /** Longer JSON is charged to the read memory while it is written. */
 const UNCHARGED_LENGTH_MAX = 256 * 1024
@@ -21,7 +21,7 @@ export function decodeInOrder(broker: Broker, records: readonly Content[], lease
       else {
         results ??= (await broker.lazyDecoder.load()).decode(framed, options)
         const decoded = admit(lease, (await results.next()).value as Decoded)
-        yield { [`${part}Schema`]: noteOf(frame, decoded), ...('json' in decoded && { [part]: Buffer.from(decoded.json) }) }
+        yield { [`${part}Schema`]: schemaNote(frame.id, decoded), ...('json' in decoded && { [part]: Buffer.from(decoded.json) }) }
       }
     }
   }
@@ -47,11 +47,4 @@ function* charged(lease: ReadLease, bytes: number, pieces: Iterable<string>): Ge
   } finally {
     lease.resize(Math.max(0, lease.bytes - bytes))
   }
-}
-
-function noteOf({ id }: Frame, decoded: Decoded): SchemaNote {
-  const name = typeof id === 'number' ? { id } : { guid: id }
-  if ('json' in decoded) return { ...name, type: decoded.type }
-  const { code, message, retriable } = decoded.error
-  return { ...name, error: { code, message, retriable } }
 }

@@ -6,6 +6,7 @@ import { isUtf8 } from 'node:buffer'
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { recordJson } from '../../../protocol/record-json.ts'
 import { isJson, skipSpace } from '../../../protocol/json-check.ts'
+import type { SchemaNote } from '../../../schemas/framing.ts'
 import type { JsonObject } from './json.ts'
 
 /**
@@ -20,14 +21,6 @@ export type Text = string | Generator<string>
 
 /** The text of a record that may have to be decoded first. */
 export type PendingText = Text | Promise<Text>
-
-/** Names the schema of a framed key or value. With `type`, the key or value has been replaced with JSON text. */
-export interface SchemaNote {
-  readonly id?: number
-  readonly guid?: string
-  readonly type?: string
-  readonly error?: JsonObject
-}
 
 export interface Content extends Pick<RecordView, 'key' | 'value' | 'headers'> {
   readonly keySchema?: SchemaNote
