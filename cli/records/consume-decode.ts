@@ -1,24 +1,17 @@
 /** Decodes framed keys and values for `consume --decode`, and for conditions on their fields. */
 import { StoredMessage } from '../../client/consumer/messages.ts'
 import type { Message, Tidemark } from '../../client/index.ts'
-import { LoadingCache } from '../../client/schemas/loading-cache.ts'
 import { registryOf } from '../../client/schemas/registry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter, NOT_JSON } from '../../protocol/filter.ts'
 import { compactJson } from '../../protocol/json-source.ts'
-import type { SchemaType } from '../../schemas/format.ts'
-import { checkLimits, decodingError, loadFormat } from '../../schemas/formats.ts'
-import { frameOf, isJsonContainer, SCHEMA_ID_HEADERS, type SchemaId } from '../../schemas/framing.ts'
-import type { RegistryClient } from '../../schemas/registry-client.ts'
+import { decodingError } from '../../schemas/formats.ts'
+import { frameOf, isJsonContainer, SCHEMA_ID_HEADERS, schemaNote } from '../../schemas/framing.ts'
 import { startStatusLine } from '../terminal/progress.ts'
 import type { DecodedPart, DecodedParts } from './consume-format.ts'
+import { type SchemaLookup, schemaLookup } from './schema-lookups.ts'
 
 type Bytes = Message<Buffer, Buffer>
-
-interface Decoder {
-  readonly type: SchemaType
-  readonly decode: (payload: Buffer) => string
-}
 
 export interface DecodeOptions {
   readonly registry: string | undefined
@@ -29,14 +22,13 @@ export interface DecodeOptions {
 }
 
 export class RecordDecoder {
-  readonly #decoders: LoadingCache<SchemaId, Decoder | TidemarkError>
+  readonly #lookUp: SchemaLookup
   readonly #filter: Filter
   readonly #printsDecoded: boolean
   readonly #status = startStatusLine()
 
   constructor(tm: Tidemark, { registry: url, conditions, printsDecoded }: DecodeOptions) {
-    const registry = registryOf(tm, url === undefined ? undefined : { url })
-    this.#decoders = new LoadingCache((id) => loadDecoder(registry, id).catch((error: unknown) => TidemarkError.from(error)))
+    this.#lookUp = schemaLookup(registryOf(tm, url === undefined ? undefined : { url }))
     const warning = `warning: the filter skips records whose values ${NOT_JSON} [TIDEMARK_FILTER_UNDECODABLE]`
     this.#filter = new Filter(conditions, () => this.#status.noteOnce('filter', warning))
     this.#printsDecoded = printsDecoded
@@ -55,25 +47,19 @@ export class RecordDecoder {
     const frame = bytes === null ? undefined : frameOf(bytes, message.headers.get(SCHEMA_ID_HEADERS[part]))
     if (frame === undefined) return undefined
     const { id, payload } = frame
-    const name = typeof id === 'number' ? { id } : { guid: id }
-    const decoder = await this.#decoders.get(id)
+    const decoder = await this.#lookUp(id)
     try {
-      if ('decode' in decoder) return { json: compactJson(decoder.decode(payload)), schema: { ...name, type: decoder.type } }
-      if (isJsonContainer(payload)) return { json: compactJson(payload.toString()), schema: { ...name, type: 'JSON' } }
+      if ('decode' in decoder) return { json: compactJson(decoder.decode(payload)), schema: schemaNote(id, decoder) }
+      if (isJsonContainer(payload)) return { json: compactJson(payload.toString()), schema: schemaNote(id, { type: 'JSON' }) }
       throw decoder
     } catch (caught) {
-      const { code, message: reason, retriable } = decodingError(caught)
+      const error = decodingError(caught)
+      const { code, message: reason, retriable } = error
       const problem = `cannot decode the ${part} at offset ${message.offset} of ${message.topic}-${message.partition} with schema ${id}: ${reason}`
       const isUndecided = part === 'value' && this.#filter.needsFields && code !== 'SERIALIZATION_FAILED'
       if (retriable || isUndecided) throw new TidemarkError(code, problem, { cause: caught })
       this.#status.noteOnce(`${message.topic} ${part} ${code}`, `warning: ${problem} [${code}]; such ${part}s stay as they are stored`)
-      return { schema: { ...name, error: { code, message: reason, retriable } } }
+      return { schema: schemaNote(id, { error }) }
     }
   }
-}
-
-async function loadDecoder(registry: RegistryClient, id: SchemaId): Promise<Decoder> {
-  const source = await registry.sourceOf(id)
-  checkLimits(source)
-  return { type: source.type, decode: (await loadFormat(source.type)).jsonDecoder(source) }
 }

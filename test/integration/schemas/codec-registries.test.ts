@@ -3,7 +3,8 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { connect, topic } from '../../../client/index.ts'
+import { RecordDecoder } from '../../../cli/records/consume-decode.ts'
+import { connect, type Message, topic } from '../../../client/index.ts'
 import { registryOf } from '../../../client/schemas/registry.ts'
 import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { startTidemark } from '../../../testing/index.ts'
@@ -61,6 +62,17 @@ it('shares one request between concurrent callers', async () => {
   await Promise.all(times(100, (n) => cluster.tm.producer().send(Items, { value: { n } })))
   expect((await Promise.all(times(3, () => valuesOf(cluster.tm, Items)))).flat()).toHaveLength(300)
   expect(state.requests).toEqual(['POST /subjects/items-value/versions', 'GET /schemas/ids/7'])
+})
+
+it('repeats a failed lookup of `consume --decode`, but not for every record', async () => {
+  const { state, cluster, registry } = await withExternalRegistry(403)
+  await cluster.tm.producer().send('items', { value: framedItem(7, 1) })
+  const [message] = await Array.fromAsync(cluster.tm.consumer('items', { start: 'earliest', end: 'now' }))
+  const decoder = new RecordDecoder(cluster.tm, { registry: registry.url, conditions: [], printsDecoded: true })
+  const decode = async () => (await decoder.select(message as Message<Buffer, Buffer>))?.value?.json
+  expect([await decode(), await decode(), state.requests.length]).toEqual([undefined, undefined, 1])
+  state.status = 200
+  await expect.poll(decode).toBe('{"n":1}')
 })
 
 it('skips nothing while the registry is unavailable, and does not repeat a DELETE', async () => {
