@@ -1,5 +1,6 @@
 /** The `filter` option of consumers and tables, which warns about values that it cannot decode. */
 import type { RecordView } from '../protocol/batch-reader.ts'
+import { TidemarkError } from '../protocol/errors.ts'
 import { Filter, NOT_JSON } from '../protocol/filter.ts'
 import type { Warner } from './arguments.ts'
 import { decodeField, usesContext } from './serialization.ts'
@@ -13,7 +14,7 @@ export function recordFilter(option: string | readonly string[] | undefined, war
   return filter
 }
 
-const PROBLEM = `it skips records whose values ${NOT_JSON}`
+const PROBLEM = `it skips records whose values ${NOT_JSON}, or read Avro and Protobuf with a schema codec`
 
 /** Fails like `decodeField`. */
 export type SchemaFilter = (partition: number, record: RecordView) => boolean | Promise<boolean>
@@ -24,10 +25,14 @@ export function schemaFilter(
   { name, value }: TopicRef<unknown, unknown, never, never>,
   filter: Filter | undefined,
 ): SchemaFilter | undefined {
-  if (filter?.needsFields !== true || !usesContext(value) || value.jsonText === undefined) return undefined
+  if (filter?.needsFields !== true || !usesContext(value)) return undefined
+  if (value.jsonText === undefined)
+    throw new TidemarkError(
+      'USAGE',
+      `a filter on fields needs jsonText in the value codec of topic ${name}; forward that of the schema codec`,
+    )
   const asJson = { usesContext: true, encode: value.encode, decode: value.jsonText.bind(value) } as ContextCodec<string, never>
-  // A record that these conditions exclude needs no schema, and may have another format.
-  const others = new Filter(filter.conditions.filter((condition) => !condition.startsWith('value.')))
+  const others = filter.withoutFields()
   return (partition, record) => {
     const json = others.matches(record) ? decodeField(asJson, record.value, client, name, partition, record, 'value') : null
     return json instanceof Promise ? json.then((text) => filter.matches(record, text)) : json !== null && filter.matches(record, json)

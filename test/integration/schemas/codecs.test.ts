@@ -86,6 +86,16 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect(valuesOf(tm, Items, { filter: 'value.n=1' })).rejects.toThrow('it has no schema id')
   })
 
+  it('refuses a filter on fields if a wrapping codec hides them', async () => {
+    const { name, value } = await items('wrapped-table')
+    const Items = topic(name, { key: 'string', value: { usesContext: true, encode: value.encode, decode: value.decode } })
+    await tm.producer().send(Items, { key: 'a', value: { n: 1 } })
+    const refused = { code: 'USAGE', message: expect.stringContaining('jsonText') }
+    await expect(valuesOf(tm, Items, { filter: 'value.n=1', onDecodeError: 'skip' })).rejects.toMatchObject(refused)
+    await expect(tm.table(Items, { filter: 'value.n=1' })).rejects.toMatchObject(refused)
+    expect(await valuesOf(tm, Items, { filter: 'key=a' })).toEqual([{ n: 1 }])
+  })
+
   it('encodes transactions, jobs and their results, and dead-letters only invalid data', async () => {
     const client = await cluster.connect()
     const Jobs = await items('jobs')
@@ -166,8 +176,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect.poll(() => [...worked, ...received]).toEqual(['2/1', '1/1', '2/1', '1/1'])
   })
 
-  it.skipIf(isSecured)('does not dead-letter a record whose handler lacks the schema of its output', async () => {
-    const [warnings, client] = [captureWarnings(), await cluster.connect()]
+  it.skipIf(isSecured)('stops a group, and uses the attempts of a job, if the handler lacks the schema of its output', async () => {
+    const client = await cluster.connect()
     const [Input, Output] = [await items('input'), await items('output', { autoRegister: false })]
     const queue = client.queue(Input, { group: 'output', results: 'string' })
     const id = await queue.add({ n: 1 })
@@ -176,10 +186,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const atomic = client.consumer(Input, { group: 'atomic', start: 'earliest', delivery: 'effectively-once' })
     const runs = [plain, atomic].map((consumer) => consumer.run(send, { onFailure: 'dead-letter' }))
     await Promise.all(runs.map((run) => expect(run).rejects.toMatchObject({ code: 'UNKNOWN_SCHEMA' })))
-    void queue.work(({ attempt }) => send().then(() => `attempt ${attempt}`), { retry: { attempts: 1 }, lease: '2s' })
-    await expect.poll(() => warnings.join()).toMatch(/TIDEMARK_RETRYING queue input.*subject output-value/)
-    await registry.register('output-value', avroRecord('Item', 'n'))
-    expect(await queue.result(id)).toBe('attempt 1')
+    const attempts: number[] = []
+    const handler = ({ attempt }: { attempt: number }) =>
+      send()
+        .then(String)
+        .finally(() => attempts.push(attempt))
+    void queue.work(handler, { retry: { attempts: 2, backoff: 10 }, onError: () => {} })
+    await expect(queue.result(id)).rejects.toThrow('subject output-value')
+    expect(attempts).toEqual([1, 2])
   })
 
   it('keeps the contents of a table until an unknown id is imported', async () => {
