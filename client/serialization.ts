@@ -3,9 +3,15 @@ import { isUint8Array } from 'node:util/types'
 import { type RecordPlace, TidemarkError } from '../protocol/errors.ts'
 import { thrownMessage } from '../runtime/identity.ts'
 import { type Codec, type CodecContext, codecKind, type ContextCodec, looseCodec } from './topic.ts'
-import { describeType, type Warner } from './arguments.ts'
+import type { Warner } from './arguments.ts'
+import { warnIfLossy } from './lossy-values.ts'
 
 type Part = CodecContext['part']
+
+/** The connection for which a value is encoded. */
+export interface EncodingClient {
+  readonly warnings: Warner
+}
 
 /** Other codecs never get a second argument, which a function such as `JSON.stringify` would misinterpret. */
 export function usesContext<T, Written>(codec: Codec<T, Written> | undefined): codec is ContextCodec<T, Written> {
@@ -32,7 +38,7 @@ export function prepareCodec(
 export function encodeField<T>(
   codec: Codec<unknown, T>,
   field: T | null | undefined,
-  client: object,
+  client: EncodingClient,
   topic: string,
   part: Part,
   isReadOnly = false,
@@ -42,6 +48,7 @@ export function encodeField<T>(
   try {
     const own = isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T)
     const encoded: unknown = usesContext(codec) ? codec.encode(own, { client, topic, part, isReadOnly }) : codec.encode(own)
+    warnIfLossy(client.warnings, topic, codec, field, encoded)
     if (encoded instanceof Buffer) return encoded
     if (isPassThrough(codec) && !isUint8Array(encoded) && !isThenable(encoded))
       throw new TidemarkError('SERIALIZATION_FAILED', `got ${typeof field}, expected bytes; use a codec such as json() or 'string'`)
@@ -66,16 +73,6 @@ export async function checkDecodable(
   } catch (error) {
     throw serializationError(codec, error, `a value for ${topic} could not be read back`)
   }
-}
-
-/** Warns about a value that a built-in codec accepts although it drops the contents, such as a promise that was not awaited. */
-export function warnIfLossy(warnings: Warner, codec: unknown, value: unknown, topic: string): void {
-  if (typeof value !== 'object' || value === null || codec === looseCodec) return
-  const kind = codecKind(codec)
-  const tag = kind === 'json' && (value as { readonly [Symbol.toStringTag]?: unknown })[Symbol.toStringTag]
-  const isLossy = kind === 'string' ? Array.isArray(value) : (tag === 'Promise' || tag === 'Map' || tag === 'Set') && !('toJSON' in value)
-  if (isLossy)
-    warnings.warn('TIDEMARK_LOSSY_VALUE', `topic ${topic}`, `the ${kind} codec does not store the contents of ${describeType(value)}`)
 }
 
 /** Decodes a key or value of the record at `offset`. Throws `SERIALIZATION_FAILED`, or rejects with it if the codec is asynchronous. */

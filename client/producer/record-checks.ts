@@ -4,7 +4,6 @@
  */
 import { nearestName } from '../../protocol/nearest-name.ts'
 import { argumentError, describeType, isObject, type Warner, warnUnknown } from '../arguments.ts'
-import { warnIfLossy } from '../serialization.ts'
 import type { OutgoingRecord } from '../types.ts'
 
 /** For each optional field of a record, the names that other libraries or a guess would give it. */
@@ -32,7 +31,6 @@ const suspicions = new Map<string, Suspicion | null>()
 
 interface Destination {
   readonly name: string
-  readonly value: unknown
 }
 
 /** Checks a record or an array of records. Throws `USAGE` if one is not an object. */
@@ -51,7 +49,6 @@ function checkRecord(warnings: Warner, topic: Destination, record: unknown): voi
   const { value, headers } = record
   // Encoding rejects this record. It may be a large buffer, whose indexes must not be enumerated.
   if (value === undefined) return
-  warnIfLossy(warnings, topic.value, value, topic.name)
   if (headers !== undefined) checkHeaders(warnings, topic.name, headers)
   // The other fields of a consumed message come from the library.
   if (record['rawKey'] !== undefined && record['toJSON'] !== undefined) return

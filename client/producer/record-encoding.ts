@@ -7,7 +7,7 @@ import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DueTime, dueTimeOf } from '../../protocol/delays.ts'
 import { timestampUnitProblem } from '../../protocol/times.ts'
-import { encodeField, prepareCodec } from '../serialization.ts'
+import { type EncodingClient, encodeField, prepareCodec } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { TopicInfo } from '../topic-metadata.ts'
 import type { HeaderValue, OutgoingHeaders, OutgoingRecord } from '../types.ts'
@@ -43,7 +43,7 @@ function dueOf(record: OutgoingRecord<unknown, unknown> & { readonly [EXACT_DUE]
  * rejected too, so that a misspelled property does not become a tombstone.
  */
 export function encodeRecord<K, V>(
-  client: object,
+  client: EncodingClient,
   ref: TopicRef<unknown, unknown, K, V>,
   record: OutgoingRecord<K, V>,
   nowMs: number,
@@ -67,7 +67,7 @@ export function encodeRecord<K, V>(
 }
 
 export function encodeRecords<K, V>(
-  client: object,
+  client: EncodingClient,
   ref: TopicRef<unknown, unknown, K, V>,
   records: readonly OutgoingRecord<K, V>[],
   nowMs: number,

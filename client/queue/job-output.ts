@@ -2,7 +2,8 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { checkProgressSize, checkResultSize } from '../../protocol/job-results.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { encodeField, isPassThrough, isSchemaMissing, prepareCodec, warnIfLossy } from '../serialization.ts'
+import { warnIfLossyJson } from '../lossy-values.ts'
+import { encodeField, isPassThrough, isSchemaMissing, prepareCodec } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
 import type { QueueName } from './types.ts'
 
@@ -12,7 +13,6 @@ export async function encodeResult(
   result: unknown,
   client: ClusterClient,
 ): Promise<Buffer | null> {
-  warnIfLossy(client.warnings, results, result, topic)
   const bytes = await encodeField(results as Codec<unknown, unknown>, result, client, topic, 'result')
   checkResultSize(bytes)
   // Copy the application's buffer, which it may reuse before the acknowledgement is sent.
@@ -30,7 +30,7 @@ export async function prepareResults(client: ClusterClient, topic: string, resul
 }
 
 /** Throws `SERIALIZATION_FAILED` or `RESULT_TOO_LARGE`. */
-export function encodeProgress(progress: unknown): string {
+export function encodeProgress(topic: string, progress: unknown, client: ClusterClient): string {
   let text: string | undefined
   try {
     text = JSON.stringify(progress)
@@ -39,6 +39,7 @@ export function encodeProgress(progress: unknown): string {
   }
   if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `the progress of a job is ${typeof progress}, expected JSON`)
   checkProgressSize(text)
+  warnIfLossyJson(client.warnings, topic, 'job.progress', progress)
   return text
 }
 

@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isSameNumber, parseNumbers } from '../../schemas/exact-json.ts'
 import { JsonNumber, stringifyLossless } from '../lossless-json.ts'
+import { isOpaque } from '../lossy-values.ts'
 import { type SchemaCodec, type SchemaOptions, schemaCodec } from './codec.ts'
 import { schemaText } from './schema-text.ts'
 
@@ -45,9 +46,11 @@ export function jsonSchema<T = unknown>(schema: string | object, options?: Schem
 function refuseLossy(value: unknown, name: string): void {
   if (typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) < 1e21)
     throw new TidemarkError('SERIALIZATION_FAILED', `${JSON.stringify(name)} is not a safe integer; use a bigint or a JsonNumber`)
-  const tag = typeof value === 'object' && value !== null && Reflect.get(value, Symbol.toStringTag)
-  if (tag === 'Map' || tag === 'Set' || tag === 'Promise')
-    throw new TidemarkError('SERIALIZATION_FAILED', `${JSON.stringify(name)} is a ${tag}, whose contents JSON would drop`)
+  if (isOpaque(value))
+    throw new TidemarkError(
+      'SERIALIZATION_FAILED',
+      `${JSON.stringify(name)} is a ${Reflect.get(value as object, Symbol.toStringTag)}, whose contents JSON would drop`,
+    )
 }
 
 function exactNumber(rounded: number, source: string): number | bigint | JsonNumber {

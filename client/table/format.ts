@@ -3,9 +3,8 @@ import { isUint8Array } from 'node:util/types'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Filter } from '../../protocol/filter.ts'
-import type { Warner } from '../arguments.ts'
 import { type SchemaFilter, schemaFilter } from '../record-filter.ts'
-import { checkDecodable, decodeField, encodeField, isPassThrough, usesContext, warnIfLossy } from '../serialization.ts'
+import { checkDecodable, decodeField, type EncodingClient, encodeField, isPassThrough, usesContext } from '../serialization.ts'
 import { codecKind, looseCodec, type TopicRef } from '../topic.ts'
 import { bufferBytes, latin1Bytes, stringBytes, ValueMeter } from './memory.ts'
 
@@ -17,13 +16,13 @@ const NOT_ASCII = /[\u0080-\uffff]/
 export class TableFormat<K, V, KeyWritten, ValueWritten> {
   readonly topic: string
   readonly #ref: TopicRef<K, V, KeyWritten, ValueWritten>
-  readonly #client: object
+  readonly #client: EncodingClient
   readonly #hasStringKeys: boolean
   readonly #acceptsStringKeys: boolean
   readonly #valueKind: 'bytes' | 'string' | 'json' | 'custom'
   readonly #meter = new ValueMeter()
 
-  constructor(ref: TopicRef<K, V, KeyWritten, ValueWritten>, client: object) {
+  constructor(ref: TopicRef<K, V, KeyWritten, ValueWritten>, client: EncodingClient) {
     if (usesContext(ref.key)) {
       const problem = 'a table compares the bytes of keys, which change with the schema id'
       throw new TidemarkError(
@@ -62,8 +61,7 @@ export class TableFormat<K, V, KeyWritten, ValueWritten> {
   }
 
   /** Encodes a value to bytes that the application cannot modify. */
-  encodeValue(value: ValueWritten, warnings: Warner): Buffer | Promise<Buffer> {
-    warnIfLossy(warnings, this.#ref.value, value, this.topic)
+  encodeValue(value: ValueWritten): Buffer | Promise<Buffer> {
     const bytes = encodeField(this.#ref.value, value, this.#client, this.topic, 'value')
     if (bytes === null)
       throw new TidemarkError('USAGE', `a value of table ${this.topic} cannot be ${String(value)}; use delete to remove a key`, {

@@ -143,7 +143,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
   /** Writes the value of a key. Resolves when the record is acknowledged and this table has applied it. */
   async set(key: KeyWritten, value: ValueWritten, options: TableWriteOptions = {}): Promise<void> {
     this.#checkWritable(options)
-    await this.#writer.set(this.#format.idOf(key), this.#format.encodeValue(value, this.#host.client.warnings), options)
+    await this.#writer.set(this.#format.idOf(key), this.#format.encodeValue(value), options)
   }
 
   /** Deletes a key by writing a tombstone. Resolves when the tombstone is acknowledged and this table has applied it. */

@@ -30,7 +30,7 @@ async function usedBytes(): Promise<number> {
 }
 
 it.each(CASES)('the estimate for %s is close to the real memory usage', async (_name, count, codec, valueOf) => {
-  const format = new TableFormat(topic('t', { key: 'string', value: codec }), {})
+  const format = new TableFormat(topic('t', { key: 'string', value: codec }), { warnings: { warn() {} } })
   const view = new TableView(format, new TableEmitter(() => {}), {}, { runtime: nodeRuntime(), warnings: new Warnings(nodeClock) })
   const before = await usedBytes()
   for (let offset = 0; offset < count; offset++) {

@@ -1,4 +1,5 @@
 /** Validates a configuration as far as that is possible without a cluster. */
+import type { EncodingClient } from '../../serialization.ts'
 import type { Rule } from '../acl-admin.ts'
 import { readAcls } from './acls.ts'
 import { Field } from './field.ts'
@@ -20,7 +21,7 @@ export interface DesiredState {
   readonly routes: readonly DesiredRoute[]
 }
 
-export async function readConfiguration(configuration: unknown, client?: object): Promise<DesiredState> {
+export async function readConfiguration(configuration: unknown, client?: EncodingClient): Promise<DesiredState> {
   const root = new Field(configuration ?? null)
   root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes'], { rules: 'acls', push: 'webhooks' })
   return {

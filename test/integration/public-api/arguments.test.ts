@@ -147,6 +147,27 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expectWarnings('job.retry: the option "delay" has no effect', 'an instance of Map')
   })
 
+  it.for([false, true])('every write of JSON warns about a nested Map, Set or promise (lossless: %s)', async (lossless) => {
+    const codec = json({ lossless })
+    const to = topic(name, { key: codec, value: codec })
+    const converted = Object.assign(new Map(), { toJSON: () => [] })
+    await tm.producer().send(to, { value: { empty: {}, at: new Date(), converted, hidden: { map: new Map(), toJSON: () => 1 } } })
+    expectWarnings()
+    await tm.producer().send(to, { key: [new Set([1])], value: { a: [{ toJSON: () => ({ map: new Map([[1, 2]]) }) }] } })
+    expectWarnings('an instance of Set', 'an instance of Map')
+    expect(String((await written())[1]?.value)).toBe('{"a":[{"map":{}}]}')
+    for await (const job of tm.queue(name, { group: name, results: codec }).receive()) {
+      job.progress({ done: new Set([1]) })
+      await job.ack({ total: Promise.resolve(1) })
+      break
+    }
+    expectWarnings('job.progress does not store', 'an instance of Promise')
+    await using table = await tm.table(topic('flags', { key: 'string', value: codec }))
+    await table.set(name, { at: null, users: new Set([1]) })
+    await tm.admin.diff({ schedules: { [name]: { cron: '0 0 * * *', to: 'flags', key: 'k', value: { map: new Map([[1, 2]]) } } } })
+    expectWarnings('an instance of Set', 'an instance of Map')
+  })
+
   it('admin calls warn about unknown options, and refuse a dry run that they do not support', async () => {
     const dryRun = { dryRun: true } as never
     await expect(tm.admin.deleteTopic(name, dryRun)).rejects.toMatchObject(USAGE)
