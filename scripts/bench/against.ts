@@ -2,23 +2,27 @@
  * Detects performance regressions by benchmarking this checkout and another one, such as an earlier commit, in alternation.
  *
  *   git worktree add ../before 7fc2bec && (cd ../before && npm run typecheck)
- *   node scripts/run.mjs scripts/bench/against.ts ../before [--rounds 5] [--availability]
+ *   node scripts/run.mjs scripts/bench/against.ts ../before [--rounds 5] [--availability | --published [words]]
  *
  * Each round starts a new node and client from each checkout. They take turns several times a second, because the speed of
  * a shared machine drifts within seconds. The median and the range of the rounds are reported, and the median of the rounds' changes.
  *
- * `--availability` measures failover and whole-cluster restarts instead of throughput.
+ * `--availability` measures failover and whole-cluster restarts instead of throughput. `--published` runs the workloads of
+ * `peers/published-workloads.ts`, or those with one of the words in their name. It needs a build of the other checkout, 0.2.0 or later.
  */
 import { fork } from 'node:child_process'
-import { on, once } from 'node:events'
+import { on } from 'node:events'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { countOf, flagsOf, refuse } from '../flags.ts'
+import { runTool } from '../tools.ts'
 import type * as Harness from './harness.ts'
 import { markdown, show } from './report.ts'
+import { awaitTurn } from './turns.ts'
 import type * as Workload from './workload.ts'
 
-type Figures = Readonly<Record<string, number>>
+/** One value for each measurement, or one for each of its turns. */
+type Figures = Readonly<Record<string, number | readonly number[]>>
 
 /** Measures two checkouts once, and returns their figures in the same order. */
 type Round = (checkouts: readonly [string, string]) => Promise<Figures[]>
@@ -34,16 +38,22 @@ interface Samples {
 const TURNS = 8
 
 const { values, positionals } = flagsOf({
-  options: { rounds: { type: 'string', default: '5' }, availability: { type: 'boolean' }, measure: { type: 'boolean' } },
+  options: {
+    rounds: { type: 'string', default: '5' },
+    availability: { type: 'boolean' },
+    published: { type: 'boolean' },
+    measure: { type: 'boolean' },
+  },
   allowPositionals: true,
 })
-const [other] = positionals
+const [other, ...words] = positionals
 if (other === undefined) refuse('name the directory of the other checkout')
 
 if (values.measure === true) process.send?.(await measure(resolve(other)), () => process.exit())
 else await compare(resolve(other), countOf('rounds', values.rounds, 1))
 
 async function compare(before: string, rounds: number): Promise<void> {
+  if (values.published === true && !runTool('scripts/build.ts')) refuse('the package cannot be built')
   // Loaded here, so that a `--measure` process has only the client of the checkout that it measures.
   const { measureAvailability } = await import('./availability.ts')
   const { median } = await import('./harness.ts')
@@ -66,7 +76,7 @@ async function alternate(before: string, rounds: number, run: Round): Promise<Sa
     figures.push(round % 2 === 0 ? await run([before, process.cwd()]) : (await run([process.cwd(), before])).toReversed())
     process.stderr.write(`round ${round + 1} of ${rounds}\n`)
   }
-  const valuesOf = (at: 0 | 1, name: string): number[] => figures.map((pair) => pair[at]?.[name] ?? Number.NaN)
+  const valuesOf = (at: 0 | 1, name: string): number[] => figures.flatMap((pair) => pair[at]?.[name] ?? Number.NaN)
   return Object.keys(figures[0]?.[1] ?? {}).map((name) => ({ name, there: valuesOf(0, name), here: valuesOf(1, name) }))
 }
 
@@ -77,10 +87,14 @@ function change(ratio: number): string {
 /** Measures in child processes, so that both checkouts start cold and load their own modules. */
 async function measureInTurns(checkouts: readonly string[]): Promise<Figures[]> {
   const children = checkouts.map((checkout) => {
-    const child = fork(import.meta.filename, ['--measure', checkout], {
-      cwd: checkout,
-      execPath: join(checkout, 'node_modules/node/bin/node'),
-    })
+    const options = { cwd: checkout, execPath: join(checkout, 'node_modules/node/bin/node') }
+    const child =
+      values.published === true
+        ? fork(join(import.meta.dirname, 'peers/published-workloads.ts'), words, {
+            ...options,
+            execArgv: ['--import', import.meta.resolve('./checkout-hooks.ts')],
+          })
+        : fork(import.meta.filename, ['--measure', checkout], options)
     const messages = on(child, 'message', { close: ['disconnect'] })
     const next = async (): Promise<Figures | 'ready'> => (await messages.next()).value?.[0] ?? refuse(`the benchmark of ${checkout} failed`)
     return { child, next }
@@ -96,11 +110,6 @@ async function measureInTurns(checkouts: readonly string[]): Promise<Figures[]> 
   return figures
 }
 
-async function nextTurn(): Promise<void> {
-  process.send?.('ready')
-  await once(process, 'message')
-}
-
 /** Benchmarks the node and client of `checkout` with that checkout's own harness, whose interface is unchanged since 0.1.0. */
 async function measure(checkout: string): Promise<Figures> {
   const load = async <Module>(path: string): Promise<Module> => import(pathToFileURL(join(checkout, path)).href)
@@ -111,13 +120,13 @@ async function measure(checkout: string): Promise<Figures> {
     const note = async (name: string, records: { count: number; bytes: number }, work: () => Promise<unknown>): Promise<void> => {
       const total = { ms: 0, node: 0, client: 0 }
       for (let turn = 0; turn < TURNS; turn++) {
-        await nextTurn()
+        await awaitTurn()
         const cost = await withCost([node.pid], records, () => timed(work))
         total.ms += cost.done
         total.node += cost.figures['node CPU-s/M records'] ?? Number.NaN
         total.client += ((cost.figures['client CPU-s/GB'] ?? Number.NaN) * records.bytes) / 1000
       }
-      await nextTurn()
+      await awaitTurn()
       figures[`${name}: thousand records/s`] = (TURNS * records.count) / total.ms
       figures[`${name}: node CPU-s/M records`] = total.node / TURNS
       figures[`${name}: client CPU-s/M records`] = total.client / TURNS

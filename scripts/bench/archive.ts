@@ -9,6 +9,7 @@ import { S3_SERVER_MISSING, type S3Server, startS3Server } from '../../test/supp
 import { type Case, MIB, median, type Result, ratioResult, timed, withCost, withinBudget, withNode } from './harness.ts'
 import { asFigures, Latencies } from './latencies.ts'
 import { paced } from './pacer.ts'
+import { nextTurn } from './turns.ts'
 import { drainMbs, fill, valuesOf } from './workload.ts'
 
 const RUNS = 5
@@ -82,6 +83,7 @@ async function compareSends(archiving: Tidemark, plain: Tidemark): Promise<Resul
 }
 
 async function sendTurn(tm: Tidemark, latencies: Latencies): Promise<void> {
+  await nextTurn()
   await using producer = tm.producer()
   const values = valuesOf(SEND_BYTES)
   const sends: Promise<void>[] = []
@@ -104,7 +106,8 @@ async function compareReads(s3: S3Server, tm: Tidemark, node: NodeProcess): Prom
   const store = await openStore({ url: `s3://${s3.bucket}`, endpoint: s3.endpoint, region: undefined }, nodeRuntime())
   const folder = `${clusterId}/topics/${topicId}/`
   const [reads, downloads]: [number[], number[]] = [[], []]
-  await Promise.all([drainMbs(tm, 'large'), downloadMbs(store, folder)])
+  await drainMbs(tm, 'large')
+  await downloadMbs(store, folder)
   const { figures } = await withCost([node.pid], { count: (RUNS * LARGE_BYTES) / RECORD_BYTES, bytes: RECORD_BYTES }, async () => {
     for (let run = 0; run < RUNS; run++) {
       reads.push(await drainMbs(tm, 'large'))

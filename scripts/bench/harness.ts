@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { NodeProcess } from '../../test/support/node-process.ts'
+import { nextTurn } from './turns.ts'
 
 /** One row of the report: tidemark's measurement and a baseline from the same run. */
 export interface Result {
@@ -59,6 +60,7 @@ export function percentile(sorted: readonly number[], rank: number): number {
 }
 
 export async function timed(work: () => Promise<unknown>): Promise<number> {
+  await nextTurn()
   const startedMs = performance.now()
   await work()
   return performance.now() - startedMs

@@ -1,5 +1,6 @@
 /** A latency histogram and the percentiles that are reported. */
 import { build, type Histogram } from 'hdr-histogram-js'
+import { nextTurn } from './turns.ts'
 
 const MAX_US = 60_000_000
 
@@ -30,6 +31,7 @@ export class Latencies {
 
 /** The latency percentiles of `count` sequential calls. */
 export async function latenciesOf(count: number, call: () => Promise<unknown>): Promise<Percentiles> {
+  await nextTurn()
   const latencies = new Latencies()
   for (let round = 0; round < count; round++) {
     const startedMs = performance.now()

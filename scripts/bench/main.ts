@@ -24,6 +24,7 @@ import { resultLookup } from './job-results.ts'
 import { endToEnd, unpipelined } from './latency.ts'
 import { overload } from './overload.ts'
 import { produceCompressed, produceFsync, produceReplicated, produceWithSend } from './produce.ts'
+import { PUBLISHED } from './published-cases.ts'
 import { queue } from './queues.ts'
 import { recovery } from './recovery.ts'
 import { idlePartitions, replication } from './replication.ts'
@@ -71,8 +72,6 @@ const CASES: readonly Case[] = [
   parkedFetches,
   manyPartitions,
 ]
-
-const PUBLISHED: readonly Case[] = [produceWithSend, transactions, tableLoad, filters, routes, archiveProduce, archiveReads]
 
 const { values, positionals } = flagsOf({ options: { json: { type: 'string' }, publish: { type: 'boolean' } }, allowPositionals: true })
 if (values.publish === true && positionals.length > 0) refuse('--publish runs a fixed set of benchmarks, and takes no names')

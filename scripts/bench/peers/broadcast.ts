@@ -9,29 +9,12 @@ import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { runTool } from '../../tools.ts'
 import { inDirectory, percentile, type Result, ratioResult } from '../harness.ts'
 import { beginReport, publish, table, writeReport } from '../report.ts'
-import { type BroadcastLibrary, broadcastClient } from './broadcast-client.ts'
+import type { BroadcastLibrary } from './broadcast-client.ts'
+import { LOADS, type Load, openChannel, type Server } from './broadcast-loads.ts'
 import { type Peer, startPeer, turns } from './peer.ts'
 import { redis } from './redis.ts'
 import { tidemark } from './tidemark.ts'
 
-interface Load {
-  readonly subscribers: number
-  readonly perSecond: number
-  /** The messages per round. */
-  readonly count: number
-  /** The messages that are published first, at twice the rate, and are not measured. */
-  readonly warmUpCount: number
-}
-
-interface Server {
-  readonly library: BroadcastLibrary
-  readonly port: number
-}
-
-const LOADS: readonly Load[] = [
-  { subscribers: 1, perSecond: 500, count: 500, warmUpCount: 3000 },
-  { subscribers: 100, perSecond: 50, count: 75, warmUpCount: 1000 },
-]
 const PEERS: Readonly<Record<BroadcastLibrary, Peer>> = { tidemark, redis }
 
 const { values } = flagsOf({
@@ -81,23 +64,4 @@ async function compare(servers: readonly Server[], load: Load): Promise<Result[]
       atMost: rank === 50 ? 2 : 3,
     }),
   )
-}
-
-/** Starts a publisher process and a process with all subscribers. */
-async function openChannel({ library, port }: Server, { subscribers }: Load) {
-  const channel = `broadcast-${subscribers}`
-  const [publisher, receiver] = await Promise.all([broadcastClient(library, port), broadcastClient(library, port)])
-  await publisher.call('openPublisher', channel)
-  await receiver.call('subscribe', channel, subscribers)
-  return {
-    latenciesMs: [] as number[],
-    run: async (count: number, perSecond: number): Promise<number[]> => {
-      await publisher.call('publish', count, 1000 / perSecond)
-      return receiver.call('takeLatencies', count * subscribers)
-    },
-    close: (): void => {
-      publisher.close()
-      receiver.close()
-    },
-  }
 }

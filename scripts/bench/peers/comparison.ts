@@ -4,6 +4,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { PeerFigure } from '../../performance-tables.ts'
 import { MIB, residentMib } from '../harness.ts'
+import { nextTurn } from '../turns.ts'
 import { sizeOf } from '../workload.ts'
 import { KafkaTools, kafka } from './kafka.ts'
 import { nats } from './nats.ts'
@@ -119,6 +120,7 @@ export class Comparison {
     for (const column of columns) {
       const launch = await column.peer.prepare(this.#emptyDirectory(), true)
       const client = await this.#client(column, launch)
+      await nextTurn()
       const startedMs = performance.now()
       await this.#started(launch)
       const topic = this.#nextName()
@@ -152,6 +154,7 @@ export class Comparison {
   }
 
   async #send({ column, client }: Opened, counts: boolean): Promise<void> {
+    await nextTurn()
     const topic = this.#nextName()
     await client.createTopic(topic, true)
     const ms = await client.send(topic, SENDS)
@@ -161,6 +164,7 @@ export class Comparison {
 
   /** Measures producing to a new topic and, for the largest batches without fsync, consuming it. */
   async #stream({ column, isDurable, server, client }: Opened, { recordBytes, batchBytes }: Batches, counts: boolean): Promise<void> {
+    await nextTurn()
     const topic = this.#nextName()
     const size = sizeOf(recordBytes)
     const row = `write ${size}, ${isDurable ? 'synced' : 'as shipped'}, batches of ${batchBytes / 1024} KiB`
