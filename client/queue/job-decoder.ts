@@ -36,6 +36,15 @@ export class JobDecoder {
     return decodeRecord(this.#client, ref, lease.partition, lease.record)
   }
 
+  /** Releases a job after `holdMs`, because it or the output of its handler lacks a schema. */
+  postpone(lease: Lease, error: unknown, holdMs: number): void {
+    const release = (): void => this.#release(lease)
+    this.#held.add(lease)
+    this.#host.warnings.schemaMissing(error)
+    if (this.#isStopped) release()
+    else sleep(holdMs, this.#client.runtime.timers, lease.signal).then(release, release)
+  }
+
   /** Releases the held jobs, whose leases would otherwise expire. */
   stop(): void {
     this.#isStopped = true
@@ -60,7 +69,7 @@ export class JobDecoder {
         throw error
       }
       if (isSchemaMissing(error)) {
-        this.#postpone(lease, error)
+        this.postpone(lease, error, HOLD_MS)
         // Limit the rate of requests to the registry.
         await sleep(BACKOFF_FIRST_MS, this.#client.runtime.timers)
       } else {
@@ -69,12 +78,6 @@ export class JobDecoder {
       }
       return undefined
     }
-  }
-
-  #postpone(lease: Lease, error: TidemarkError): void {
-    const release = (): void => this.#release(lease)
-    this.#host.warnings.schemaMissing(error)
-    sleep(HOLD_MS, this.#client.runtime.timers, lease.signal).then(release, release)
   }
 
   #release(lease: Lease): void {

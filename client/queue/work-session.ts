@@ -266,6 +266,8 @@ export class WorkSession<K, V> {
     if (cause instanceof Reject) this.#settleFailure(lease, job, JobOutcome.REJECT, error)
     else if (cause instanceof RateLimited) this.#settle(lease, job, JobOutcome.RATE_LIMITED, cause.pauseMs)
     else if (this.#closing !== undefined && isInterruption(cause, this.#stopReason)) this.#worker.releaseInterrupted(lease)
+    else if (TidemarkError.is(cause) && cause.code === 'REGISTRY_UNAVAILABLE')
+      this.#worker.decoder.postpone(lease, cause, this.#settings.leaseMs)
     else if (!lease.isAborted) this.#settleFailure(lease, job, JobOutcome.RETRY, error)
     // End the lease of a cancelled job now, so that its key does not wait for the lease to expire.
     else if (lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY)

@@ -88,6 +88,19 @@ it('skips nothing while the registry is unavailable, and does not repeat a DELET
   expect(await reading).toEqual([{ n: 1 }])
 })
 
+it('uses no attempt of a job whose handler cannot reach the registry', async () => {
+  const { state, cluster, Items } = await withExternalRegistry(503)
+  const [warnings, tm] = [captureWarnings(), await cluster.connect({ requestTimeout: '2s' })]
+  await cluster.createTopic('jobs', { partitions: 1 })
+  const options = { group: 'g', results: 'string' } as const
+  const id = await cluster.tm.queue('jobs', options).add('a')
+  const send = () => tm.producer().send(Items, { value: { n: 1 } })
+  void cluster.tm.queue('jobs', options).work(({ attempt }) => send().then(() => `${attempt}`), { retry: { attempts: 1 }, lease: '2s' })
+  await expect.poll(() => warnings.join()).toMatch(/TIDEMARK_RETRYING queue jobs/)
+  state.status = 200
+  expect(await cluster.tm.queue('jobs', options).result(id)).toBe('1')
+})
+
 it.each(['consumer', 'worker'])('stops a %s that waits for the registry, without consuming the record', async (kind) => {
   const { state, cluster, Items } = await withExternalRegistry(503)
   const tm = await cluster.connect({ requestTimeout: '1h' })
