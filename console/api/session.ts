@@ -16,7 +16,7 @@ export interface Session {
   readonly enforcesRights: boolean
   /** Whether the audit log (the topic `__audit`) is enabled. */
   readonly hasAudit: boolean
-  /** Whether the node has an `archive.url`, or the cluster has used the archive. */
+  /** Whether the node has an `archive.url`, or a topic has been archived. */
   readonly hasArchive: boolean
   /** The node's `console` setting. A read-only console hides the controls that make changes. */
   readonly mode: 'on' | 'read-only'

@@ -7,7 +7,7 @@ import { bytes, count, numberOf, span, timeInSeconds } from '../parts/format.ts'
 import { Figure, Loading, Problem, State, type Tone } from '../parts/notices.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 
-/** Loads the status of one topic or of all. The value is null if the cluster has never had an archive. */
+/** Loads the status of one topic or of all. The value is null if the cluster has no archive. */
 export function useArchive(topic?: string): Loaded<ArchiveStatus | null> {
   // The page loads the session for the same resource, so the request is shared.
   const resource: Resource = topic === undefined ? { topic: '*', group: '*' } : { topic }
