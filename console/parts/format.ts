@@ -41,11 +41,21 @@ const SPANS: readonly (readonly [ms: number, unit: string])[] = [
   [1000, 's'],
 ]
 
+function unitOf(ms: number): (typeof SPANS)[number] {
+  return SPANS.find(([size]) => ms >= size) ?? [1, 'ms']
+}
+
 /** Formats a duration in its largest whole unit, such as `3 min`. */
 export function span(ms: number | string | undefined): string {
   const value = numberOf(ms)
-  const [size, unit] = SPANS.find(([size]) => value >= size) ?? [1, 'ms']
+  const [size, unit] = unitOf(value)
   return `${whole.format(Math.floor(value / size))} ${unit}`
+}
+
+/** Like `span`, with three significant digits: `1.67 min`. */
+export function preciseSpan(ms: number): string {
+  const [size, unit] = unitOf(ms)
+  return `${rate(ms / size)} ${unit}`
 }
 
 const two = (value: number): string => String(value).padStart(2, '0')

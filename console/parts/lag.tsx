@@ -3,7 +3,7 @@ import { useRef } from 'preact/hooks'
 import { type LagCurve, lagsOf, type Reader } from '../api/lags.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Chart } from './chart.tsx'
-import { count, span } from './format.ts'
+import { count, preciseSpan } from './format.ts'
 
 const HOUR_S = 3600
 
@@ -51,7 +51,7 @@ export function LagCharts({ reader, records, ms, pollResult, label }: LagChartsP
   return (
     <div class="charts">
       <Chart label={label} times={times} curves={[{ label: unit, values: valuesOf('records') }]} format={count} />
-      <Chart label="Time lag" times={times} curves={[{ label: age, values: valuesOf('ms') }]} format={span} />
+      <Chart label="Time lag" times={times} curves={[{ label: age, values: valuesOf('ms') }]} format={preciseSpan} />
     </div>
   )
 }

@@ -12,6 +12,9 @@ interface PlotOptions {
 /** Minimum range of the time axis, so that a few samples are not stretched over the whole width. */
 const SECONDS_MIN = 60
 
+/** The possible distances between grid lines. They are whole numbers, because the labels of counts and bytes have no decimals. */
+const STEPS = Array.from({ length: 16 }, (_, power) => [1, 2, 5].map((step) => step * 10 ** power)).flat()
+
 const COLOURS = ['--curve-1', '--curve-2', '--curve-3']
 /** The dash pattern of each series, so that series can be told apart without colour. The legend in style.css uses the same line styles. */
 const DASHES = [[], [6, 3], [2, 2]]
@@ -48,7 +51,7 @@ export function createPlot(target: HTMLElement, data: uPlot.AlignedData, { label
         values: (_, times, __, ___, stepS) => times.map((time) => clockOf(time, stepS)),
         grid: { show: false },
       },
-      { ...axis, size: 64, values: (_, values) => values.map(format), space: 36 },
+      { ...axis, size: 80, incrs: STEPS, values: (_, values) => values.map(format), space: 36 },
     ],
   }
   return new uPlot(options, data, target)
