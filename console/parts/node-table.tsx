@@ -31,6 +31,9 @@ const COLUMNS: readonly Column<Row>[] = [
   { title: 'Version', value: ({ version }) => version },
 ]
 
+/** A machine is identified by its first node. */
+const MACHINE: Column<Row> = { title: 'Machine', value: ({ nodeId, firstNodeId }) => numberOf(firstNodeId ?? nodeId) }
+
 function diskColumn(title: string, field: keyof DiskUsage): Column<Row> {
   return {
     title,
@@ -45,11 +48,12 @@ const DISK_COLUMNS = [diskColumn('Used by logs', 'logBytes'), diskColumn('Disk f
 export function NodeTable({ nodes, actions }: { readonly nodes: readonly Node[]; readonly actions?: Column<Node> | undefined }) {
   const showsDisks = usePermissions().allows('describe', 'cluster')
   const disks = useLoaded(async (signal) => (showsDisks ? diskUsageOfAll(signal) : undefined), [showsDisks], 10_000)
+  const columns = nodes.some(({ firstNodeId }) => firstNodeId !== undefined) ? COLUMNS.toSpliced(1, 0, MACHINE) : COLUMNS
   return (
     <>
       <Table
         label="Nodes"
-        columns={[...COLUMNS, ...(showsDisks ? DISK_COLUMNS : []), ...(actions === undefined ? [] : [actions])]}
+        columns={[...columns, ...(showsDisks ? DISK_COLUMNS : []), ...(actions === undefined ? [] : [actions])]}
         rows={nodes.map((node) => ({ ...node, disk: disks.value?.get(numberOf(node.nodeId)) }))}
         keyOf={({ nodeId }) => nodeId}
         empty="Loading …"

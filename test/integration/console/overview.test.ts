@@ -145,6 +145,17 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   // The next test runs only on a single node. On three nodes, it would need three times as many groups to reach the limit.
   if (topology !== OPEN_NODE) return
 
+  it('shows the machine of each node only if a machine has several', async (context) => {
+    const page = await open(context, deployment(), '#/cluster')
+    await page.getByRole('row', { name: /^Node Address State Rack/ }).waitFor()
+    const cluster = await (await deployment().fetch('/tidemark.v1.Cluster/DescribeCluster', json({}))).json()
+    cluster.nodes.push({ ...cluster.nodes[0], nodeId: 1001, firstNodeId: 1, alive: false })
+    await page.route('**/DescribeCluster', (route) => route.fulfill({ json: cluster }))
+    await page.reload()
+    await page.getByRole('row', { name: /^1001 1 127/ }).waitFor()
+    await page.getByRole('row', { name: /^1 1 127/ }).waitFor()
+  })
+
   it('reports when there are more consumer groups than it checks', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('empty', { partitions: 1 })
