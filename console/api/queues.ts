@@ -51,8 +51,9 @@ export async function queuePartitionsOf(
   return queues
 }
 
-export async function queuesOf(signal: AbortSignal): Promise<readonly Queue[]> {
-  return [...Map.groupBy(await queuePartitionsOf({}, signal), queueKey).values()].map(sumOf)
+/** The queues of one topic, or of all topics. */
+export async function queuesOf(signal: AbortSignal, topic = ''): Promise<readonly Queue[]> {
+  return [...Map.groupBy(await queuePartitionsOf({ topic }, signal), queueKey).values()].map(sumOf)
 }
 
 /** Returns a key that identifies a queue. It is unique, because a topic name contains no space. */

@@ -131,7 +131,7 @@ function Reassignments() {
   return (
     <>
       <Problem error={error} />
-      <p>Partitions being reassigned: {count(value.partitions.length)}</p>
+      {value.partitions.length > 0 && <p>Partitions being reassigned: {count(value.partitions.length)}</p>}
       <Table
         label="Reassignments"
         columns={REASSIGNMENTS}
@@ -144,11 +144,24 @@ function Reassignments() {
 }
 
 export const SETTING_COLUMNS: readonly Column<Json<ConfigEntry>>[] = [
-  { title: 'Setting', value: ({ key }) => key, cell: ({ key }) => <code>{key}</code> },
+  {
+    title: 'Setting',
+    isProse: true,
+    value: ({ key }) => key,
+    cell: ({ key, text }) => (
+      <>
+        <code>{key}</code>
+        <div class="faint">{text}</div>
+      </>
+    ),
+  },
   {
     title: 'Value',
+    isProse: true,
     value: ({ value }) => value,
-    cell: ({ value, defaultValue }) => (value === defaultValue ? <code>{value || '–'}</code> : <code class="changed">{value || '–'}</code>),
+    cell: ({ value, defaultValue }) => (
+      <code class={value === defaultValue ? 'setting-value' : 'setting-value changed'}>{value || '–'}</code>
+    ),
   },
   {
     title: 'Default',
@@ -156,7 +169,6 @@ export const SETTING_COLUMNS: readonly Column<Json<ConfigEntry>>[] = [
     cell: ({ defaultValue }) => <code class="faint">{defaultValue || '–'}</code>,
   },
   { title: 'Source', value: ({ source }) => source },
-  { title: 'Description', isProse: true, value: ({ text }) => text },
 ]
 
 function Settings({ node, searchText }: { readonly node: string; readonly searchText: string }) {

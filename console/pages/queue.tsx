@@ -44,7 +44,7 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
   return (
     <>
       <Head title={topic}>
-        <span class="faint">workers of {group}</span>
+        <span class="faint">group {group}</span>
         {sum.isPaused && <State tone="warn">paused</State>}
         <Pause group={group} isPaused={sum.isPaused} onDone={reload} />
         {canChange('delete', 'group') && sum.ready + sum.delayed > 0 && (

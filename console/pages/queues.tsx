@@ -72,6 +72,26 @@ export function QueuesPage({ route }: { readonly route: Route }) {
   )
 }
 
+/** The queues and webhooks that read a topic, for its page. */
+export function TopicQueues({ topic }: { readonly topic: string }) {
+  const { value, error } = useLoaded((signal) => queuesOf(signal, topic), [topic])
+  return (
+    <>
+      <h2>Queues and webhooks</h2>
+      <Problem error={error} />
+      {value !== undefined && (
+        <Table
+          label="Queues and webhooks"
+          columns={BACKLOG_COLUMNS}
+          rows={value}
+          keyOf={queueKey}
+          empty="No queue or webhook reads this topic."
+        />
+      )}
+    </>
+  )
+}
+
 function Queues({ searchText }: { readonly searchText: string }) {
   const { value, error } = useLoaded(queuesOf, [])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />

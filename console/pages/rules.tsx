@@ -74,7 +74,11 @@ export function Rules({ user, searchText = '' }: { readonly user?: string; reado
         columns={mayChange ? [...COLUMNS, remove] : COLUMNS}
         rows={value.rules.filter((rule) => matches(textOf(rule), searchText))}
         keyOf={textOf}
-        empty={searchText === '' ? 'No ACLs yet. An operation is denied unless an ACL allows it.' : `No ACL matches “${searchText}”.`}
+        empty={
+          searchText === ''
+            ? 'No ACLs yet. With authorization enabled, an operation is denied unless an ACL allows it.'
+            : `No ACL matches “${searchText}”.`
+        }
       />
       {isAdding && <AddDialog user={user} onClose={() => setAdding(false)} onDone={reload} />}
       {removed !== undefined && <RemoveDialog rule={removed} onClose={() => setRemoved(undefined)} onDone={reload} />}

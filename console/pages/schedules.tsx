@@ -6,7 +6,7 @@ import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { matches } from '../parts/filter.tsx'
-import { numberOf, time } from '../parts/format.ts'
+import { numberOf, timeInSeconds } from '../parts/format.ts'
 import { Loading, Problem, State } from '../parts/notices.tsx'
 import { hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
@@ -15,18 +15,24 @@ import { NewSchedule } from './new-schedule.tsx'
 type Schedule = Json<StoredSchedule>
 
 const COLUMNS: readonly Column<Schedule>[] = [
-  { title: 'Schedule', isWide: true, value: ({ name }) => name },
+  { title: 'Schedule', isProse: true, value: ({ name }) => name },
   { title: 'Topic', value: ({ topic }) => topic, cell: ({ topic }) => <a href={hrefOf(['topics', topic])}>{topic}</a> },
   { title: 'Cron', value: ({ cron }) => cron, cell: ({ cron }) => <code>{cron}</code> },
   { title: 'Time zone', value: ({ zone }) => zone || 'UTC' },
-  { title: 'Last run', value: ({ lastMs }) => numberOf(lastMs), cell: ({ lastMs }) => (lastMs === undefined ? '–' : time(lastMs)) },
+  {
+    title: 'Last run',
+    isProse: true,
+    value: ({ lastMs }) => numberOf(lastMs),
+    cell: ({ lastMs }) => (lastMs === undefined ? '–' : timeInSeconds(lastMs)),
+  },
   {
     title: 'Next run',
+    isProse: true,
     value: ({ nextMs }) => numberOf(nextMs),
     cell: ({ nextMs, paused, blocked }) => {
       if (paused) return <State tone="idle">paused</State>
       if (blocked) return <State tone="bad">blocked</State>
-      return nextMs === undefined ? 'never' : time(nextMs)
+      return nextMs === undefined ? 'never' : timeInSeconds(nextMs)
     },
   },
   { title: 'Owner', value: ({ owner }) => owner, cell: ({ owner }) => owner || <State tone="warn">no owner</State> },
@@ -63,6 +69,7 @@ export function Schedules({ searchText }: { readonly searchText: string }) {
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const buttons: Column<Schedule> = {
     title: 'Actions',
+    isProse: true,
     value: () => undefined,
     cell: (schedule) =>
       (['run', schedule.paused ? 'resume' : 'pause', 'adopt', 'delete'] as const).map((change) => (

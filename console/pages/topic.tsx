@@ -1,4 +1,4 @@
-/** The page of one topic: messages, delayed records, partitions, open transactions, the archive, settings and consumer groups. */
+/** The page of one topic: messages, delayed records, partitions, open transactions, the archive, settings and consumers. */
 import { useState } from 'preact/hooks'
 import type { ConfigEntry } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { call, checked, type Json } from '../api/call.ts'
@@ -17,6 +17,7 @@ import { SETTING_COLUMNS } from './cluster.tsx'
 import { Delayed } from './delayed.tsx'
 import { GroupState } from './groups.tsx'
 import { Messages } from './messages.tsx'
+import { TopicQueues } from './queues.tsx'
 import { BlockedNotice, longBlocking, Transactions } from './transactions.tsx'
 
 const TABS = {
@@ -292,13 +293,15 @@ function Readers({ topic }: { readonly topic: string }) {
   return (
     <>
       <Problem error={error} />
+      <h2>Consumer groups and routes</h2>
       <Table
         label="Consumer groups"
         columns={READERS}
         rows={value}
         keyOf={({ group }) => group.group}
-        empty="No consumer group reads this topic."
+        empty="No consumer group or route reads this topic."
       />
+      <TopicQueues topic={topic} />
     </>
   )
 }

@@ -14,7 +14,7 @@ export interface Column<Row> {
   readonly isNumber?: boolean
   /** The column takes the remaining width. */
   readonly isWide?: boolean
-  /** The text wraps. Use this only in short tables, because virtualization assumes a fixed row height. */
+  /** The content wraps, except in a virtualized table, which needs a fixed row height. */
   readonly isProse?: boolean
 }
 

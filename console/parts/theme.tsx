@@ -11,9 +11,9 @@ export function Theme() {
   }, [theme])
   return (
     <select class="plain" aria-label="Theme" value={theme} onChange={({ currentTarget }) => setTheme(currentTarget.value)}>
-      <option value="">System</option>
-      <option value="light">Light</option>
-      <option value="dark">Dark</option>
+      <option value="">System theme</option>
+      <option value="light">Light theme</option>
+      <option value="dark">Dark theme</option>
     </select>
   )
 }

@@ -30,7 +30,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await dialog.getByRole('alert').getByText('retention.ms').waitFor()
     await dialog.getByRole('textbox').fill('2d')
     await dialog.getByRole('button', { name: 'Change' }).click()
-    await page.getByRole('row', { name: /^retention\.ms 2d 7d/ }).waitFor()
+    await page.getByRole('row', { name: /^retention\.ms .* 2d 7d/ }).waitFor()
 
     await page.getByRole('button', { name: 'Add partitions' }).click()
     await dialog.getByLabel('Total partitions (currently 3)').fill('5')

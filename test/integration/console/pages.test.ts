@@ -1,4 +1,5 @@
-/** Opens every page and dialog of the console and checks its accessibility. */
+/** Opens every page and dialog of the console and checks its accessibility and layout. */
+import type { Page } from 'playwright-core'
 import { describe, expect, it } from 'vitest'
 import { Receiver } from '../webhooks/push-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
@@ -26,6 +27,7 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['#/topics/orders?tab=partitions', 'in sync'],
   ['#/topics/orders?tab=settings', 'retention.ms'],
   ['#/topics/orders?tab=readers', 'billing'],
+  ['#/topics/orders?tab=readers', 'mailers'],
   ['#/groups', 'billing'],
   ['#/groups/billing', 'This group has no members.'],
   ['#/queues', 'mailers'],
@@ -44,6 +46,12 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['#/access/clerk', 'nightly'],
   ['#/access?tab=rules', 'allow'],
 ]
+
+function overflowingTables(page: Page): Promise<string[]> {
+  return page
+    .locator('.table')
+    .evaluateAll((tables) => tables.filter((table) => table.scrollWidth > table.clientWidth).map((table) => String(table.ariaLabel)))
+}
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
   it('opens every page without accessibility violations, in light and dark mode, on wide and narrow screens', {
@@ -85,6 +93,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
         await page.getByText(text).first().waitFor()
         await expect.poll(() => page.getByRole('alert').allTextContents(), { message: hash }).toEqual([])
         faults.push(...(await faultsOf(page, rules)).map((fault) => `${hash} ${look.colorScheme}: ${fault}`))
+        if (!('width' in look)) faults.push(...(await overflowingTables(page)).map((table) => `${hash}: ${table} is too wide`))
       }
       for (const [hash, button] of DIALOGS) {
         await page.goto(cluster.url(`/${hash}`))
