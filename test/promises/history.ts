@@ -16,7 +16,7 @@ const COMMITS = {
   'level-3': '87bf737d6a0f28ee847aa94f588d7c9462a3b80c',
 } as const
 
-const SOURCES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'package.json']
+const SOURCES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'schemas', 'package.json']
 
 /**
  * Extracts a version and returns its root. Skips the test if the history does not have the commit. Tests share the directory and must not
@@ -31,7 +31,9 @@ export function extractVersion({ skip }: Pick<TestContext, 'skip'>, version: key
   mkdirSync(VERSIONS, { recursive: true })
   const draft = mkdtempSync(`${root}-`)
   try {
-    execFileSync('git', ['archive', '--output', `${draft}.tar`, commit, ...SOURCES], { cwd: ROOT })
+    // `git archive` rejects a path that the version does not have.
+    const present = execFileSync('git', ['ls-tree', '--name-only', commit, ...SOURCES], { cwd: ROOT, encoding: 'utf8' })
+    execFileSync('git', ['archive', '--output', `${draft}.tar`, commit, ...present.trim().split('\n')], { cwd: ROOT })
     execFileSync('tar', ['-xf', `${draft}.tar`, '-C', draft])
     renameSync(draft, root)
   } catch (error) {

@@ -64,9 +64,9 @@ export async function unpack<Contents>(version: string, name: string): Promise<S
 
 export async function start({ directory, runtime }: Stored<unknown>, nodeId: number, settings: ConfigOverrides): Promise<RunningNode> {
   const config = defaultNodeConfig({
+    dataDir: join(directory, `node-${nodeId}`),
     ...settings,
     nodeId,
-    dataDir: join(directory, `node-${nodeId}`),
     limits: { diskMinFreeBytes: 0 },
     compactionCheckMs: NEVER_MS,
   })

@@ -18,6 +18,9 @@ export interface Surface {
   readonly metrics?: readonly string[]
 }
 
+/** Versions up to 0.2.0 have no `tidemark/schemas`. */
+const ENTRY_POINTS = { tidemark: 'client/index.ts', 'tidemark/schemas': 'client/schemas/index.ts', 'tidemark/testing': 'testing/index.ts' }
+
 /** Of the sources below `root`, of whatever version. */
 export async function surfaceOf(root: string): Promise<Surface> {
   const load = (path: string) => import(join(root, path))
@@ -29,11 +32,9 @@ export async function surfaceOf(root: string): Promise<Surface> {
   const errors = Object.entries<{ readonly number: number }>(ERRORS).map(([code, { number }]) => [code, number])
   const { startTidemark }: typeof Testing = await load('testing/index.ts')
   await using node = await startTidemark()
+  const entries = Object.entries(ENTRY_POINTS).filter(([, path]) => existsSync(join(root, path)))
   return {
-    exports: {
-      tidemark: Object.keys(await load('client/index.ts')).sort(),
-      'tidemark/testing': Object.keys(await load('testing/index.ts')).sort(),
-    },
+    exports: Object.fromEntries(await Promise.all(entries.map(async ([name, path]) => [name, Object.keys(await load(path)).sort()]))),
     commands: Object.fromEntries(commandsOf(await createProgram(), [])),
     nodeSettings: Object.keys(NODE_SETTINGS).sort(),
     topicSettings: Object.keys(TOPIC_SETTINGS).sort(),
