@@ -48,6 +48,7 @@ import type { ConsoleFiles, Listening, NodeNetwork, ServedNode } from '../transp
 import { tcpNetwork } from '../transport/tcp-network.ts'
 import type { NodeTls } from '../transport/tls/node-tls.ts'
 import { NodeLifecycle } from './node-lifecycle.ts'
+import { type QuiesceStep, quiesce } from './quiesce.ts'
 import { startShutdownBudget } from './shutdown-budget.ts'
 
 /** Grace period for in-flight calls at shutdown, after parked requests have been completed. */
@@ -88,6 +89,8 @@ export interface RunningNode {
   readonly port: number
   /** Resolves with the error if the node fails fatally. The caller should then close the node and exit. */
   readonly failed: Promise<Error>
+  /** Runs a step that precedes the shutdown of all nodes of this machine. See `quiesce.ts`. */
+  quiesce(step: QuiesceStep, graceMs: number): Promise<void>
   /** Shuts down gracefully. Idempotent. If a step fails, for example on a full disk, rejects after everything has been closed. */
   close(): Promise<void>
 }
@@ -247,6 +250,10 @@ class Node implements RunningNode {
       cleanStart: dataDir.owner.wasCleanShutdown,
       tookMs: Math.round(this.#runtime.clock.monotonic() - startedMs),
     })
+  }
+
+  async quiesce(step: QuiesceStep, graceMs: number): Promise<void> {
+    if (this.#broker !== undefined && this.#closing === undefined) await quiesce(this.#broker, step, graceMs)
   }
 
   close(): Promise<void> {

@@ -8,11 +8,14 @@ import { thrownMessage } from '../../runtime/identity.ts'
 import { randomBytes } from '../../runtime/random-bytes.ts'
 import type { Log } from '../../runtime/runtime.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
-import { onInterrupt } from '../terminal/interrupts.ts'
+import { onInterrupt, QUIESCE_STEPS } from '../terminal/interrupts.ts'
 import { freePort, SupervisedNode } from './supervisor.ts'
 
 /** A node exits by itself after `shutdown_timeout`. One whose event loop is blocked is killed this much later. */
 const KILL_MARGIN_MS = 2000
+
+/** The fraction of `shutdown_timeout` allowed for each step of `quiesce`. */
+const QUIESCE_FRACTION = 1 / 6
 
 export interface Machine {
   /** The nodes, starting with the first. */
@@ -23,6 +26,7 @@ export interface Machine {
   }[]
   readonly secretFile: string | undefined
   readonly shutdownTimeoutMs: number
+  readonly hasArchive: boolean
 }
 
 /** The cores that this process may use. `availableParallelism` covers CPU affinity and quotas, but may ignore a quota below one core. */
@@ -32,7 +36,7 @@ export async function availableCores(quotaFile = '/sys/fs/cgroup/cpu.max'): Prom
 }
 
 /** Runs the nodes until a signal arrives or the first node fails to register. Resolves with the exit status. */
-export async function runMachine({ nodes, secretFile, shutdownTimeoutMs }: Machine, log: Log): Promise<number> {
+export async function runMachine({ nodes, secretFile, shutdownTimeoutMs, hasArchive }: Machine, log: Log): Promise<number> {
   for (const { host, port } of nodes.flatMap(({ listen }) => listen))
     await freePort(host, port, `--cores needs ${nodes.length} consecutive ports`)
   if (secretFile !== undefined && !existsSync(secretFile)) await createSecret(secretFile)
@@ -53,10 +57,19 @@ export async function runMachine({ nodes, secretFile, shutdownTimeoutMs }: Machi
     log.info('machine.started', { nodeIds: nodes.map(({ nodeId }) => nodeId), pids: all.map(({ pid }) => pid) })
     await interrupted
   }
+  if (hasArchive) await quiesce(all, shutdownTimeoutMs * QUIESCE_FRACTION, log)
   // The first node stops last, because the others may need its controller to transfer their leaderships.
   const exits = await Promise.all(additional.map((node) => node.stop(shutdownTimeoutMs + KILL_MARGIN_MS)))
   exits.unshift(await first.stop(shutdownTimeoutMs + KILL_MARGIN_MS))
   return exits.find(({ status }) => status !== EXIT.ok)?.status ?? EXIT.ok
+}
+
+/** Ends the writes on all nodes and takes the last restore point, before any node leaves. */
+async function quiesce(nodes: readonly SupervisedNode[], timeoutMs: number, log: Log): Promise<void> {
+  for (const step of QUIESCE_STEPS) {
+    const completed = await Promise.all(nodes.map((node) => node.quiesce(step, timeoutMs)))
+    if (completed.includes(false)) log.warn('machine.quiesce-timed-out', { step, timeoutMs })
+  }
 }
 
 async function createSecret(path: string): Promise<void> {

@@ -7,7 +7,7 @@ import type { Log } from '../../runtime/runtime.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { tuneBufferAccounting } from './external-memory.ts'
 import { limitGarbage } from './garbage-limit.ts'
-import { onInterrupt, reportStage } from '../terminal/interrupts.ts'
+import { onInterrupt, type QuiesceStep, reportStage } from '../terminal/interrupts.ts'
 import { useNativeChecksumOnceNeeded } from './native-checksum.ts'
 import { retainTickObject } from './next-tick.ts'
 import { releaseMemoryWhenIdle } from './release-memory.ts'
@@ -47,6 +47,8 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   )
   if (node === undefined) return
   retainTickObject()
+  if (config.machine.nodeCount > 1)
+    process.on('message', ([step, graceMs]: [QuiesceStep, number]) => void node.quiesce(step, graceMs).then(() => reportStage(step)))
   reportStage('ready')
   await started(node)
   useNativeChecksumOnceNeeded()

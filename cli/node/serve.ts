@@ -47,6 +47,7 @@ async function serveMachine(loaded: LoadedConfig): Promise<void> {
     listen,
     environment: { ...process.env, [MACHINE_SETTINGS]: JSON.stringify(sources) },
   }))
-  const machine = { nodes, secretFile: plan.secretFile, shutdownTimeoutMs: loaded.config.shutdownTimeoutMs }
+  const { shutdownTimeoutMs, archive } = loaded.config
+  const machine = { nodes, secretFile: plan.secretFile, shutdownTimeoutMs, hasArchive: archive.url !== '' }
   process.exitCode = await runMachine(machine, createLog(loaded.config, process.stderr.isTTY ?? false))
 }

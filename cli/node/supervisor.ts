@@ -2,12 +2,13 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import net from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { systemCodeOf } from '../../runtime/runtime.ts'
 import { PROGRAM } from '../command-line.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
-import { type NodeStage, STOP_WITH_PARENT } from '../terminal/interrupts.ts'
+import { type NodeStage, type QuiesceStep, STOP_WITH_PARENT } from '../terminal/interrupts.ts'
 
 /** The backoff before a restart. It doubles, and is reset by a process that runs for the maximum. */
 const BACKOFF_FIRST_MS = 250
@@ -24,7 +25,8 @@ const NOT_RUNNING: NodeExit = { status: EXIT.ok, reason: 'not running' }
 export class SupervisedNode {
   readonly #line: readonly string[]
   readonly #environment: NodeJS.ProcessEnv
-  readonly #stages = { registered: Promise.withResolvers<true>(), ready: Promise.withResolvers<true>() }
+  /** The stages that the current process has reported. */
+  readonly #stages = new Set<unknown>()
   #child: ChildProcess | undefined
   #exited: Promise<NodeExit> = Promise.resolve(NOT_RUNNING)
   #restart: NodeJS.Timeout | undefined
@@ -55,9 +57,8 @@ export class SupervisedNode {
       detached: true,
     })
     this.#child = child
-    child.on('message', (stage) => {
-      if (stage === 'registered' || stage === 'ready') this.#stages[stage].resolve(true)
-    })
+    this.#stages.clear()
+    child.on('message', (stage) => this.#stages.add(stage))
     this.#exited = new Promise((resolve) => {
       child.once('exit', (code, signal) => resolve({ status: code ?? EXIT.failed, reason: signal ?? `exit code ${code}` }))
       child.on('error', ({ message }) => resolve({ status: EXIT.failed, reason: message }))
@@ -66,7 +67,11 @@ export class SupervisedNode {
 
   /** Resolves to false if the process exits before it reaches the stage. */
   reaches(stage: NodeStage): Promise<boolean> {
-    return Promise.race([this.#stages[stage].promise, this.#exited.then(() => false)])
+    return new Promise((resolve) => {
+      if (this.#stages.has(stage)) resolve(true)
+      this.#child?.on('message', (reported) => reported === stage && resolve(true))
+      void this.#exited.then(() => resolve(false))
+    })
   }
 
   /** Restarts the node whenever it exits, until `stop` is called. */
@@ -82,6 +87,14 @@ export class SupervisedNode {
         this.keepRunning(onExit, Math.min(2 * waitMs, BACKOFF_MAX_MS))
       }, waitMs)
     })
+  }
+
+  /** Runs a step of `RunningNode.quiesce`, unless the node is still starting. Resolves to false if the step has timed out. */
+  async quiesce(step: QuiesceStep, timeoutMs: number): Promise<boolean> {
+    if (!this.#stages.has('ready')) return true
+    // Webhooks that are aborted after the grace period get half as much time again.
+    this.#child?.send([step, timeoutMs / 2], () => {})
+    return Promise.race([this.reaches(step).then(() => true), sleep(timeoutMs, false, { ref: false })])
   }
 
   /** Shuts the node down gracefully, and kills it if it still runs after `timeoutMs`. */

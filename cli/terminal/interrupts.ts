@@ -10,9 +10,13 @@ const DUPLICATE_SIGNAL_WINDOW_MS = 200
 /** The environment variable that marks a supervised node, which stops when the IPC channel to its parent closes. */
 export const STOP_WITH_PARENT = '_TIDEMARK_STOP_WITH_PARENT'
 
-export type NodeStage = 'registered' | 'ready'
+/** The steps of `broker/node/quiesce.ts`, in their order. */
+export const QUIESCE_STEPS = ['finish-deliveries', 'stop-serving', 'take-point'] as const
+export type QuiesceStep = (typeof QUIESCE_STEPS)[number]
 
-/** Reports the progress of startup to the supervisor, if there is one. A closed channel is ignored here, because it stops the node. */
+export type NodeStage = 'registered' | 'ready' | QuiesceStep
+
+/** Reports the progress of startup or shutdown to the supervisor, if there is one. A closed channel is ignored here, because it stops the node. */
 export function reportStage(stage: NodeStage): void {
   if (process.env[STOP_WITH_PARENT] !== undefined) process.send?.(stage, () => {})
 }

@@ -92,6 +92,34 @@ it('creates the cluster secret of a secured node, and reports a node that is dow
   await expect.poll(health).toContain('node 1: node 2001 of this machine is down [MACHINE_DEGRADED]')
 })
 
+it('has every acknowledged write in the restore point of its shutdown', async () => {
+  const archive = ['--set', `archive.url=file://${root}/archive`]
+  const machine = await untilStarted(launch(await reservePorts(3), 'archived', '--cores', '5', ...archive), 3)
+  await using tm = await connect(machine.address)
+  await fill(tm)
+  await tm.admin.archive.createPoint()
+  const acknowledged: string[] = []
+  const writers = (await tm.admin.describeTopic('orders')).partitions.map(async ({ partition, leader }) => {
+    const url = `http://127.0.0.1:${machine.port + Math.floor(Number(leader) / 1000)}/topics/orders/records`
+    for (let count = 0; ; count++) {
+      const value = `<${partition}-${count}>`
+      const body = JSON.stringify({ partition, value })
+      const response = await fetch(url, { method: 'POST', headers: { 'content-type': 'application/json' }, body }).catch(() => undefined)
+      if (!response?.ok) return
+      acknowledged.push(value)
+    }
+  })
+  await expect.poll(() => acknowledged.filter((value) => value.endsWith('-5>'))).toHaveLength(4)
+  await Promise.all([machine.stop(), ...writers])
+  expect(await machine.ended()).toBe(0)
+  expect(machine.stderr).not.toContain('"level":"error"')
+
+  await using restored = await connect((await untilStarted(launch(await reservePorts(1), 'restored', ...archive), 1)).address)
+  await restored.admin.archive.restoreCluster()
+  const values = await contents(restored)
+  expect(acknowledged.filter((value) => !values.includes(value))).toEqual([])
+})
+
 it('starts nothing if one of the ports is in use', async () => {
   const port = await reservePorts(2)
   await using other = createServer().listen(port + 1, '127.0.0.1')

@@ -34,7 +34,8 @@ export function createArchiveReportsService(broker: Broker): ArchiveReportsServe
   return {
     reportArchive: unary((request) => reportArchive(broker, request).then(encodeReport)),
     advancePoint: unary(async (request) => {
-      broker.checkServing()
+      // The nodes of a machine take their last point after they have stopped serving clients.
+      if (!broker.isStopping) broker.checkServing()
       return (await broker.lazyArchive.load()).points.advance(request)
     }),
     sealPartitions: unary(async (request, call) => {
