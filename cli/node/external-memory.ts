@@ -20,18 +20,30 @@ const MIN_V8_VERSION = 13
 /** How much the heap and buffers may grow between two full collections, in percent. With 0, V8 would choose the value. */
 const GROWTH_PERCENT = 100
 
+/** V8 itself never lets the heap grow by more than 300 percent. */
+const GROWTH_PERCENT_MAX = 300
+
+/**
+ * The nodes of a machine divide its memory budgets, so each has less live data and would collect more often per gigabyte transferred. If the
+ * machine has enough memory, a higher percentage gives each of them about as much room for garbage as a single node has.
+ */
+export function growthPercent(nodeCount: number, memoryBytes: number): number {
+  return memoryBytes < nodeCount * MEMORY_MIN_BYTES ? GROWTH_PERCENT : Math.min(GROWTH_PERCENT_MAX, nodeCount * GROWTH_PERCENT)
+}
+
 /**
  * Sets the V8 flags for buffer accounting and heap growth, with immediate effect. Passing `false` restores V8's defaults. Loads its modules
  * lazily to keep them off the startup path.
  */
-export function tuneBufferAccounting(isEnabled = true): void {
+export function tuneBufferAccounting(nodeCount: number, isEnabled = true): void {
   if (Number.parseInt(process.versions.v8, 10) < MIN_V8_VERSION) return
   const require = createRequire(import.meta.url)
   const v8 = require('node:v8') as typeof import('node:v8')
   const { totalmem } = require('node:os') as typeof import('node:os')
   // The cgroup memory limit. Without a limit, it is 0 or exceeds the machine's memory.
   const allowedBytes = process.constrainedMemory() || Number.POSITIVE_INFINITY
-  if (Math.min(allowedBytes, totalmem()) < MEMORY_MIN_BYTES) return
+  const memoryBytes = Math.min(allowedBytes, totalmem())
+  if (memoryBytes < MEMORY_MIN_BYTES) return
   v8.setFlagsFromString(`--${isEnabled ? '' : 'no-'}external-memory-accounted-in-global-limit`)
-  v8.setFlagsFromString(`--heap-growing-percent=${isEnabled ? GROWTH_PERCENT : 0}`)
+  v8.setFlagsFromString(`--heap-growing-percent=${isEnabled ? growthPercent(nodeCount, memoryBytes) : 0}`)
 }

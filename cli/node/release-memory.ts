@@ -22,7 +22,7 @@ const IDLE_BELOW = 0.05
  * Saves the code cache and forces a garbage collection, once, as soon as the process is idle. If the node stops before that, `stop` still
  * writes any missing code cache files.
  */
-export function releaseMemoryWhenIdle(): { stop(): Promise<void> } {
+export function releaseMemoryWhenIdle(nodeCount: number): { stop(): Promise<void> } {
   let before = performance.eventLoopUtilization()
   let saved: Promise<void> | undefined
   const timer = setInterval(() => {
@@ -31,25 +31,25 @@ export function releaseMemoryWhenIdle(): { stop(): Promise<void> } {
     before = now
     if (utilization >= IDLE_BELOW) return
     clearInterval(timer)
-    saved = saveCodeCache(true)
+    saved = saveCodeCache(nodeCount, true)
     void saved.then(() => collectGarbage('last-resort'))
   }, POLL_INTERVAL_MS).unref()
   return {
     stop: () => {
       clearInterval(timer)
-      saved ??= saveCodeCache(false)
+      saved ??= saveCodeCache(nodeCount, false)
       return saved
     },
   }
 }
 
 /** Writes the V8 code cache for the next start. Write errors are ignored, because the next start can compile from source. */
-async function saveCodeCache(isStartupComplete: boolean): Promise<void> {
+async function saveCodeCache(nodeCount: number, isStartupComplete: boolean): Promise<void> {
   process.getBuiltinModule('node:module').flushCompileCache?.()
   // Temporarily restore the default V8 flags. V8 accepts cached code only under the flags that it was created with, and the next start
   // begins with the defaults.
-  tuneBufferAccounting(false)
+  tuneBufferAccounting(nodeCount, false)
   const files = compiledCode(isStartupComplete)
-  tuneBufferAccounting()
+  tuneBufferAccounting(nodeCount)
   for (const { directory, name, content } of files) await writeFileAtomic(nodeFiles, directory, name, content).catch(() => {})
 }

@@ -53,8 +53,8 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   await started(node)
   useNativeChecksumOnceNeeded()
   // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.
-  const tuning = setTimeout(tuneBufferAccounting, TUNED_AFTER_MS)
-  const housekeeping = releaseMemoryWhenIdle()
+  const tuning = setTimeout(() => tuneBufferAccounting(config.machine.nodeCount), TUNED_AFTER_MS)
+  const housekeeping = releaseMemoryWhenIdle(config.machine.nodeCount)
   const garbageLimit = limitGarbage(runtime.timers)
   const reason = await Promise.race([stopping.promise, node.failed])
   if (reason !== 'signal') {

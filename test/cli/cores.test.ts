@@ -5,6 +5,7 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { growthPercent } from '../../cli/node/external-memory.ts'
 import { availableCores } from '../../cli/node/machine.ts'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { MachineProcess } from '../support/machine-process.ts'
@@ -137,4 +138,8 @@ it('limits `all` to the CPU quota of the container', async () => {
   expect(await availableCores(file)).toBe(unlimited)
   writeFileSync(file, '50000 100000\n')
   expect(await availableCores(file)).toBe(0.5)
+})
+
+it('allows more heap growth for divided memory budgets, unless a node has less than 1 GiB', () => {
+  expect([1, 2, 4, 8, 9].map((nodeCount) => growthPercent(nodeCount, 8 * 2 ** 30))).toEqual([100, 200, 300, 300, 100])
 })
