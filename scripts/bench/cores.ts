@@ -1,7 +1,7 @@
 /** The overhead of `serve --cores` in the built package: four nodes against one. It measures cost, not throughput. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { connect, type Tidemark } from '../../client/index.ts'
+import { connect, type Producer, type Tidemark } from '../../client/index.ts'
 import { nodeCountFor } from '../../controller/machines.ts'
 import { MachineProcess } from '../../test/support/machine-process.ts'
 import { reservePorts } from '../../test/support/ports.ts'
@@ -30,7 +30,7 @@ export const cores: Case = {
   name: 'cores',
   run: async () => {
     if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
-    return withMachine(FOUR_NODES, async (four) => [...(await idleCost(four)), await withMachine(1, (one) => produceCost(four, one))])
+    return withMachine(FOUR_NODES, async (four) => [...(await idleCost(four)), ...(await withMachine(1, (one) => produceCost(four, one)))])
   },
 }
 
@@ -83,38 +83,54 @@ function privateMib(pid: number): number {
   return lines.reduce((sum, [, kib]) => sum + Number(kib), 0) / 1024
 }
 
-/** Alternates between the two, so that other load affects both alike. The first run of each is discarded. */
-async function produceCost(four: Running, one: Running): Promise<Result> {
+/**
+ * One producer sends the batches of all partitions to a single node in one request, so four nodes get four times as many requests. With a
+ * producer per partition, the requests are equal too.
+ */
+async function produceCost(four: Running, one: Running): Promise<Result[]> {
   // Each process compiles its own code, so the warm-up needs many batches for every node.
-  for (const running of [four, one]) await secondsPerGb(running, 'warm-up', '8KiB')
-  const runs: (readonly [number, number])[] = []
-  for (let run = 0; run <= RUNS; run++) runs.push([await secondsPerGb(four, `run-${run}`), await secondsPerGb(one, `run-${run}`)])
-  const ours = runs.slice(1).map(([seconds]) => seconds)
-  return ratioResult({
-    name: 'CPU time of four nodes, fsync, 1 KiB records, 256 KiB batches',
-    ours: median(ours),
-    range: [Math.min(...ours), Math.max(...ours)],
-    baseline: median(runs.slice(1).map(([, seconds]) => seconds)),
-    unit: 'CPU-s/GB',
-    against: 'one node',
-    budget: '≤ 1.2 ×',
-    atMost: 1.2,
-  })
+  for (const running of [four, one]) await secondsPerGb(running, 'warm-up', 1, '8KiB')
+  const name = 'CPU time of four nodes, fsync, 1 KiB records, 256 KiB batches'
+  const common = { unit: 'CPU-s/GB', against: 'one node' }
+  return [
+    ratioResult({ ...common, name, ...(await compare(four, one, 1)), budget: '≤ 1.2 ×', atMost: 1.2 }),
+    ratioResult({ ...common, name: `${name}, equal requests`, ...(await compare(four, one, PARTITIONS)) }),
+  ]
 }
 
-async function secondsPerGb({ tm, machine }: Running, topic: string, batchBytes: `${number}KiB` = '256KiB'): Promise<number> {
+/** Alternates between the two, so that other load affects both alike. The first run of each is discarded. */
+async function compare(four: Running, one: Running, producerCount: number): Promise<Pick<Result, 'ours' | 'range' | 'baseline'>> {
+  const runs: (readonly [number, number])[] = []
+  for (let run = 0; run <= RUNS; run++) {
+    const topic = `run-${producerCount}-${run}`
+    runs.push([await secondsPerGb(four, topic, producerCount), await secondsPerGb(one, topic, producerCount)])
+  }
+  const ours = runs.slice(1).map(([seconds]) => seconds)
+  const baseline = median(runs.slice(1).map(([, seconds]) => seconds))
+  return { ours: median(ours), range: [Math.min(...ours), Math.max(...ours)], baseline }
+}
+
+async function secondsPerGb(
+  { tm, machine }: Running,
+  topic: string,
+  producerCount: number,
+  batchBytes: `${number}KiB` = '256KiB',
+): Promise<number> {
   await tm.admin.createTopic(topic, { partitions: PARTITIONS })
   const values = valuesOf(RECORDS.bytes)
   // The long linger time makes every batch full, however fast the nodes respond.
-  await using producer = tm.producer({ batchBytes, linger: '10s', compression: 'none', bufferBytes: '32MiB' })
-  await producer.ready({ topic })
+  const options = { batchBytes, linger: '10s', compression: 'none', bufferBytes: (32 * MIB) / producerCount } as const
+  const producers = Array.from({ length: producerCount }, () => tm.producer(options))
+  for (const producer of producers) await producer.ready({ topic })
   const { figures } = await withCost([machine.pid, ...machine.nodePids], RECORDS, async () => {
     for (let sent = 0; sent < RECORDS.count; sent++) {
+      const producer = producers[sent % producerCount] as Producer
       const record = { partition: sent % PARTITIONS, value: values[sent % values.length] as Buffer }
       while (!producer.enqueue(topic, record)) await producer.ready()
     }
-    await producer.flush()
+    await Promise.all(producers.map((producer) => producer.flush()))
   })
+  for (const producer of producers) await producer.close()
   await tm.admin.deleteTopic(topic)
   return figures['node CPU-s/GB'] as number
 }
