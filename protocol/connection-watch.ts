@@ -43,14 +43,16 @@ const CHECK_INTERVAL_MAX_MS = 2000
  * does not use itself.
  */
 export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, firstByteMs, isAwaited, ping, onTimeout }: WatchRules): void {
-  const intervalMs = Math.min(CHECK_INTERVAL_MAX_MS, Math.ceil(Math.min(quietMs, firstByteMs) / CHECKS_MIN))
+  const intervalFor = (limitMs: number): number => Math.min(CHECK_INTERVAL_MAX_MS, Math.ceil(limitMs / CHECKS_MIN))
+  let intervalMs = intervalFor(Math.min(quietMs, firstByteMs))
   const bytesBefore = socket.bytesRead
   let readBytes = bytesBefore
   let unsentBytes = 0
   let idleChecks = 0
-  const checksBeforePing = Math.floor(quietMs / intervalMs / 2)
+  const checksBeforePing = Math.floor(quietMs / intervalFor(quietMs) / 2)
   socket.on('timeout', () => {
     const hasReceived = socket.bytesRead !== bytesBefore
+    if (hasReceived) intervalMs = intervalFor(quietMs)
     const stillUnsentBytes = unsentBytesOf(socket)
     const hasActivity = socket.bytesRead !== readBytes || stillUnsentBytes !== unsentBytes
     readBytes = socket.bytesRead

@@ -59,7 +59,7 @@ export class Archive implements ArchiveServices {
   readonly #backup: ClusterBackup
   readonly #log: Log
   readonly #closed = new AbortController()
-  readonly #timer: Timer
+  #timer: Timer | undefined
   readonly #unsubscribe: () => void
   /** The partitions for which this node is the elected leader. Those that have waited longest for a step come first. */
   readonly #led = new Map<Partition, PartitionArchive>()
@@ -82,8 +82,9 @@ export class Archive implements ArchiveServices {
     this.#backup = new ClusterBackup(this)
     this.points = new RestorePoints(this, this.#backup, () => this.#archivedPartitions())
     this.#log = quietLog(runtime.log, runtime.clock)
-    this.#timer = runtime.timers.every(Math.min(TICK_MS, config.archive.everyMs / 2), () => this.#tick())
+    this.#startTicksIfUsed()
     this.#unsubscribe = view.subscribe((_, { changedPartitions, removedTopics }) => {
+      this.#startTicksIfUsed()
       if (changedPartitions.length + removedTopics.length > 0) this.#endLostEpochs()
     })
     runtime.timers.nextTurn(() => this.#tick())
@@ -158,7 +159,7 @@ export class Archive implements ArchiveServices {
 
   close(reason: TidemarkError): void {
     this.#closed.abort(reason)
-    this.#timer.cancel()
+    this.#timer?.cancel()
     this.#unsubscribe()
     this.points.participant.abandon()
     for (const archive of this.#led.values()) archive.end(reason)
@@ -197,6 +198,14 @@ export class Archive implements ArchiveServices {
       archive.end(leadershipChanged(partition))
       this.#led.delete(partition)
     }
+  }
+
+  /** Other features also raise the feature level that loads this service. It has no periodic work until the cluster uses an archive. */
+  #startTicksIfUsed(): void {
+    const { runtime, config, view } = this.node
+    if (this.#timer !== undefined) return
+    if (config.archive.url !== '' || view.image.topics.values().some(({ archives }) => archives !== undefined))
+      this.#timer = runtime.timers.every(Math.min(TICK_MS, config.archive.everyMs / 2), () => this.#tick())
   }
 
   #tick(): void {
