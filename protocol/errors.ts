@@ -300,7 +300,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the node is still in use',
-    help: 'See the message. `tidemark cluster nodes` shows how many replicas each node has.',
+    help: '`tidemark cluster nodes` shows how many replicas each node has.',
   },
   DUPLICATE_NODE: {
     number: 101,
@@ -358,7 +358,7 @@ export const ERRORS = {
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
     text: 'the group id is invalid',
-    help: 'Use 1 to 249 characters, without control characters.',
+    help: 'A group id has 1 to 249 characters and no control characters. The groups of routes and webhooks are reserved.',
   },
   GROUP_ID_NOT_FOUND: {
     number: 69,
@@ -720,7 +720,7 @@ export const ERRORS = {
     number: 1058,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
-    text: 'the queue has no job at this offset',
+    text: 'the queue has no job with this id or offset',
     help: 'Check the id, or the group, the partition and the offset.',
   },
   RESULT_EXPIRED: {
@@ -749,7 +749,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the job was rejected or has exhausted its attempts',
-    help: 'See the message for the reason. The job is in the dead-letter topic.',
+    help: 'See the message for the reason. The job is in the dead-letter topic, unless `jobs.overdue=drop` has dropped it.',
   },
   JOB_SUPERSEDED: {
     number: 1066,
