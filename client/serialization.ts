@@ -44,9 +44,20 @@ export function encodeField<T>(
   isReadOnly = false,
 ): Buffer | null | Promise<Buffer> {
   if (field === null || field === undefined) return null
-  if (isPassThrough(codec) && field instanceof Buffer) return field
+  return isPassThrough(codec) && field instanceof Buffer ? field : runCodec(codec, field, client, topic, part, isReadOnly)
+}
+
+/** Separate from `encodeField`, so that V8 can inline the common cases. */
+function runCodec<T>(
+  codec: Codec<unknown, T>,
+  field: T,
+  client: EncodingClient,
+  topic: string,
+  part: Part,
+  isReadOnly: boolean,
+): Buffer | Promise<Buffer> {
   try {
-    const own = isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T)
+    const own = typeof field !== 'object' || isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T)
     const encoded: unknown = usesContext(codec) ? codec.encode(own, { client, topic, part, isReadOnly }) : codec.encode(own)
     warnIfLossy(client.warnings, topic, codec, field, encoded)
     if (encoded instanceof Buffer) return encoded

@@ -175,6 +175,9 @@ function isCodec(codec: Partial<Codec<unknown, never>> | null): boolean {
   return typeof codec?.encode === 'function' || typeof codec?.decode === 'function'
 }
 
+/** Reused, because a producer converts the name for every record. */
+let lastNamed: { readonly name: string; readonly key: unknown; readonly value: unknown } | undefined
+
 /** Converts a topic name to a `TopicRef` with the default codecs. */
 export function refOf<K, V, KeyWritten, ValueWritten>(
   like: TopicLike<K, V, KeyWritten, ValueWritten>,
@@ -183,7 +186,8 @@ export function refOf<K, V, KeyWritten, ValueWritten>(
     if (typeof like?.name !== 'string' || like.value === undefined) throw topicError(like)
     return like
   }
-  return { name: like, key: looseCodec, value: looseCodec } as unknown as TopicRef<K, V, KeyWritten, ValueWritten>
+  if (lastNamed?.name !== like) lastNamed = { name: like, key: looseCodec, value: looseCodec }
+  return lastNamed as TopicRef<K, V, KeyWritten, ValueWritten>
 }
 
 export const looseCodec: Codec<Buffer | string> = {

@@ -51,7 +51,8 @@ export class BlockedSends {
    * recreated and its records are being repartitioned.
    */
   mustWait(topic: string): boolean {
-    return this.#codecLoading !== undefined || this.#queueTails.has(topic) || this.#recreated.held(topic) !== undefined
+    const isQueued = this.#queueTails.size > 0 && this.#queueTails.has(topic)
+    return this.#codecLoading !== undefined || isQueued || this.#recreated.held(topic) !== undefined
   }
 
   /** Queues a send behind the other sends to its topic. Errors are reported to its `group`. */

@@ -130,7 +130,7 @@ export class Producer implements AsyncDisposable {
     checkRecords(this.#client.warnings, ref, record)
     if (options !== undefined) checkSendOptions(this.#client.warnings, 'enqueue', options, {})
     const info = this.#client.lastKnownTopic(ref.name)
-    const schemas = prepareRecord(this.#client, ref, record)
+    const schemas = typeof topic === 'string' ? undefined : prepareRecord(this.#client, ref, record)
     if (info === undefined || schemas !== undefined || this.#pipeline.blocked.mustWait(ref.name)) {
       this.#enqueueCondition = { ...DEFAULT_CONDITION, topic: ref.name, schemas }
       return false
