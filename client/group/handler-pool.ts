@@ -13,12 +13,20 @@ export interface Task {
   mayStart?: () => boolean
 }
 
+/** The waiting tasks of one ordering key. */
+interface KeyQueue {
+  readonly key: string
+  readonly tasks: Task[]
+  nextReady: KeyQueue | undefined
+}
+
 export class HandlerPool {
   readonly #concurrency: number
   /** Waiting tasks by ordering key. A key has an entry from when its first task is added until its last task finishes. */
-  readonly #tasksByKey = new Map<string, Task[]>()
-  /** Keys that have waiting tasks and no running task. */
-  readonly #ready: string[] = []
+  readonly #tasksByKey = new Map<string, KeyQueue>()
+  /** The head of a linked list of the keys that have waiting tasks and no running task. Shifting a long array would move all of them. */
+  readonly #ready: Pick<KeyQueue, 'nextReady'> = { nextReady: undefined }
+  #lastReady = this.#ready
   readonly #onTaskDone: () => void
   readonly #slice: TimeSlice | undefined
   #isYielding = false
@@ -48,10 +56,11 @@ export class HandlerPool {
 
   add(key: string, task: Task): void {
     const waiting = this.#tasksByKey.get(key)
-    if (waiting !== undefined) waiting.push(task)
+    if (waiting !== undefined) waiting.tasks.push(task)
     else {
-      this.#tasksByKey.set(key, [task])
-      this.#ready.push(key)
+      const queue = { key, tasks: [task], nextReady: undefined }
+      this.#tasksByKey.set(key, queue)
+      this.#addReady(queue)
     }
     this.#waitingCount++
     this.dispatch()
@@ -65,8 +74,8 @@ export class HandlerPool {
 
   /** Drops all waiting tasks. */
   clear(): void {
-    for (const waiting of this.#tasksByKey.values()) waiting.length = 0
-    for (const key of this.#ready.splice(0)) this.#tasksByKey.delete(key)
+    for (const { tasks } of this.#tasksByKey.values()) tasks.length = 0
+    for (let queue = this.#takeReady(); queue !== undefined; queue = this.#takeReady()) this.#tasksByKey.delete(queue.key)
     this.#waitingCount = 0
     this.#checkIdle()
   }
@@ -84,7 +93,7 @@ export class HandlerPool {
 
   /** Starts waiting tasks in the free slots. */
   dispatch(): void {
-    while (!this.#isPaused && !this.#isYielding && this.#activeCount < this.#concurrency && this.#ready.length > 0) {
+    while (!this.#isPaused && !this.#isYielding && this.#activeCount < this.#concurrency && this.#ready.nextReady !== undefined) {
       if (this.#slice?.isSpent() === true) void this.#yield(this.#slice)
       else if (!this.#startNext()) return
     }
@@ -100,29 +109,35 @@ export class HandlerPool {
 
   /** Returns false if no key is ready. */
   #startNext(): boolean {
-    const key = this.#takeReady()
-    if (key === undefined) return false
-    const task = this.#tasksByKey.get(key)?.shift()
-    if (task === undefined) return true
+    const queue = this.#takeReady()
+    if (queue === undefined) return false
+    const task = queue.tasks.shift() as Task
     this.#waitingCount--
     this.#activeCount++
-    void task().finally(() => this.#done(key))
+    void task().then(() => this.#done(queue))
     return true
   }
 
-  #takeReady(): string | undefined {
-    for (let at = 0; at < this.#ready.length; at++) {
-      if (this.#tasksByKey.get(this.#ready[at] as string)?.[0]?.mayStart?.() === false) continue
-      return at === 0 ? this.#ready.shift() : this.#ready.splice(at, 1)[0]
-    }
-    return undefined
+  #addReady(queue: KeyQueue): void {
+    this.#lastReady.nextReady = queue
+    this.#lastReady = queue
   }
 
-  #done(key: string): void {
+  #takeReady(): KeyQueue | undefined {
+    let previous = this.#ready
+    while (previous.nextReady?.tasks[0]?.mayStart?.() === false) previous = previous.nextReady
+    const queue = previous.nextReady
+    if (queue === undefined) return undefined
+    previous.nextReady = queue.nextReady
+    queue.nextReady = undefined
+    if (queue === this.#lastReady) this.#lastReady = previous
+    return queue
+  }
+
+  #done(queue: KeyQueue): void {
     this.#activeCount--
-    const waiting = this.#tasksByKey.get(key)
-    if (waiting !== undefined && waiting.length > 0) this.#ready.push(key)
-    else this.#tasksByKey.delete(key)
+    if (queue.tasks.length > 0) this.#addReady(queue)
+    else this.#tasksByKey.delete(queue.key)
     this.dispatch()
     this.#checkIdle()
     this.#onTaskDone()

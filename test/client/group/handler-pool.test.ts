@@ -56,3 +56,21 @@ it('clear drops queued handlers and lets running ones finish', async () => {
   await pool.idle()
   expect(ran).toEqual(['first', 'fourth'])
 })
+
+it.each(['a', 'b', 'c'])('passes over the blocked task %s, which keeps its place', async (blocked) => {
+  const ran: string[] = []
+  let isBlocked = true
+  const pool = new HandlerPool(10, () => {})
+  const add = (key: string) =>
+    pool.add(
+      key,
+      Object.assign(async () => void ran.push(key), { mayStart: () => key !== blocked || !isBlocked }),
+    )
+  pool.setPaused(true)
+  for (const key of ['a', 'b', 'c']) add(key)
+  pool.setPaused(false)
+  isBlocked = false
+  add('d')
+  await pool.idle()
+  expect(ran).toEqual([...['a', 'b', 'c'].filter((key) => key !== blocked), blocked, 'd'])
+})
