@@ -138,9 +138,21 @@ function readHeaderList(cursor: Cursor, end: number, count: number, header: Batc
   while (headers.length < count) {
     const name = readField(cursor, end, header)
     if (name === null) throw badRecord(header)
-    headers.push([name.toString('utf8'), readField(cursor, end, header)])
+    headers.push([headerName(name, headers.length), readField(cursor, end, header)])
   }
   return headers
+}
+
+/** The last short name at each position of a header list. Records repeat their names, and comparing one is faster than decoding it. */
+const LAST_NAMES: string[] = Array.from({ length: 16 }, () => '')
+const LAST_NAME_BYTES_MAX = 32
+
+function headerName(bytes: Buffer, position: number): string {
+  const last = LAST_NAMES[position]
+  if (last === undefined || bytes.length > LAST_NAME_BYTES_MAX) return bytes.toString()
+  let at = 0
+  while (at < last.length && last.charCodeAt(at) < 0x80 && last.charCodeAt(at) === bytes[at]) at++
+  return at === last.length && at === bytes.length ? last : (LAST_NAMES[position] = bytes.toString())
 }
 
 /** Reads a length-prefixed key, value or header field as a slice of the buffer. `end` is the end position of the record. */

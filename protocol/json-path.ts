@@ -34,6 +34,10 @@ export function valuesAt(json: unknown, path: string, at = 0, found: unknown[] =
     else if (step !== 'fields') valuesAt(json[step.index], path, step.next, found)
     else for (const element of json) if (!Array.isArray(element)) valuesAt(element, path, at, found)
   } else if (typeof json === 'object' && json !== null) {
+    if (!path.includes('.', at)) {
+      const name = path.slice(at)
+      return Object.hasOwn(json, name) ? valuesAt((json as Record<string, unknown>)[name], path, path.length + 1, found) : found
+    }
     for (const name of Object.keys(json)) {
       const next = after(path, at, name)
       if (next !== undefined) valuesAt((json as Record<string, unknown>)[name], path, next, found)
