@@ -104,7 +104,9 @@ export class Cursor {
     const { name } = this.partition
     const accepted: NewRecord[] = []
     let [copied, filtered] = [0, 0]
-    for (const record of records) {
+    // An iterator that lives across an `await` allocates an object for every record.
+    for (let at = 0; at < records.length; at++) {
+      const record = records[at] as RecordView
       const { key, offset } = record
       const isMatch = filter.test(record) ?? (await filter.decide(record, records))
       if (typeof isMatch !== 'boolean') return { accepted, copied, filtered, refused: { offset, error: inPartition(name, isMatch) } }
