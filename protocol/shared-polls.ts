@@ -23,6 +23,7 @@ export class SharedPolls<Wait extends { readonly order: number }> {
   readonly #send: SendPoll<Wait>
   readonly #onIdle: () => void
   readonly #unpolled = new Set<Wait>()
+  /** The latest poll of each wait, which may have ended. */
   readonly #polled = new Map<Wait, Poll<Wait>>()
   readonly #polls = new Set<Poll<Wait>>()
   #isScheduled = false
@@ -42,17 +43,13 @@ export class SharedPolls<Wait extends { readonly order: number }> {
     const poll = this.#polled.get(wait)
     this.#polled.delete(wait)
     this.#unpolled.delete(wait)
-    poll?.waits.delete(wait)
-    if (poll?.waits.size === 0) this.#retire(poll)
+    if (poll?.waits.delete(wait) === true && poll.waits.size === 0) this.#retire(poll)
   }
 
   /** Ends a poll, and schedules another one for its remaining waits. */
   #retire(poll: Poll<Wait>): void {
     if (this.#polls.delete(poll)) poll.abort.abort()
-    for (const wait of poll.waits) {
-      this.#polled.delete(wait)
-      this.#unpolled.add(wait)
-    }
+    for (const wait of poll.waits) this.#unpolled.add(wait)
     poll.waits.clear()
     this.#schedule()
   }

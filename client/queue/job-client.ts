@@ -84,7 +84,7 @@ export class JobClient<Result> {
     const request = { ...this.#queue, partition, ...selectJobs([id ?? offset]), maxWaitMs: 0, finishedOnly: false, listsDependencies: true }
     const [status] = (await this.#client.call('describeJobs', request, { signal })).jobs
     if (status === undefined) throw idsUnsupportedError()
-    return this.#decode(partition, status)
+    return withJson(await this.#decode(partition, status))
   }
 
   async result(job: JobId | string, options: ResultOptions): Promise<Result> {
@@ -124,7 +124,7 @@ export class JobClient<Result> {
     const state = JOB_STATE_NAMES[number] ?? 'finished'
     if (state === 'unknown') throw missingResultError(id ?? { ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
     const decoded = result && (await decodeField(this.#codec, result, this.#client, this.#queue.topic, partition, { offset }, 'result'))
-    return withJson({
+    return {
       state,
       attempts,
       progress: progress === '' ? undefined : JSON.parse(progress),
@@ -134,7 +134,7 @@ export class JobClient<Result> {
       ...(warning !== undefined && { warning }),
       ...(waitingFor && { waitingFor: waitingFor.ids }),
       ...(duplicateOf && { duplicateOf }),
-    })
+    }
   }
 
   /** Whether the id names a job of this queue. */

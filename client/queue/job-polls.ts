@@ -49,10 +49,12 @@ const POLLS = new WeakMap<ClusterClient, Map<string, JobPolls>>()
 
 /** The polls of a queue partition. An instance is dropped when its last wait has ended. */
 export function jobPollsOf(client: ClusterClient, queue: QueuePartition): JobPolls {
-  const all = POLLS.get(client) ?? new Map<string, JobPolls>()
-  POLLS.set(client, all)
+  let all = POLLS.get(client)
+  if (all === undefined) POLLS.set(client, (all = new Map()))
   const key = `${queue.topic} ${queue.partition} ${queue.group}`
-  const polls = all.get(key) ?? new JobPolls(client, queue, () => all.get(key) === polls && all.delete(key))
+  const known = all.get(key)
+  if (known !== undefined) return known
+  const polls: JobPolls = new JobPolls(client, queue, () => all.get(key) === polls && all.delete(key))
   all.set(key, polls)
   return polls
 }

@@ -70,9 +70,10 @@ export class JobResolver {
 
   /** Waits until one of the jobs has ended. Omits the jobs whose results do not fit into a response. */
   async describe(place: QueuePlace, selection: Selection, wait: WaitOptions): Promise<JobStatus[]> {
-    const statuses = (await this.#resolve(place, selection, wait)).flatMap((target) =>
-      target.status ? [statusOf(target, target.status)] : [],
-    )
+    const statuses =
+      (selection.byId?.ids.length ? undefined : await this.#describePlain(place, selection, wait)) ??
+      (await this.#resolve(place, selection, wait)).flatMap((target) => (target.status ? [statusOf(target, target.status)] : []))
+    if (statuses.reduce((sum, status) => sum + sizeOfStatus(status), 0) <= RESPONSE_BYTES) return statuses
     let bytes = 0
     const fitting = new Set(
       [...statuses.filter(hasEnded), ...statuses.filter((one) => !hasEnded(one))].filter(
@@ -130,6 +131,13 @@ export class JobResolver {
       if (status.state === 'cancelled') this.#onCancelled(place)
       return statusOf(target, status)
     }
+  }
+
+  /** A shortcut for a request by offset. Returns undefined if one of its jobs needs more than one lookup. */
+  async #describePlain(place: QueuePlace, { offsets, omitsResults }: Selection, wait: WaitOptions): Promise<JobStatus[] | undefined> {
+    const statuses = await this.#jobs.describe({ ...place, offsets: sortedSet(offsets), omitsResults }, wait)
+    if (statuses.some(({ state, duplicateOf }) => state === 'unknown' || duplicateOf !== undefined)) return undefined
+    return statuses.map((status) => statusOf({ offset: status.offset, rejected: [] }, status))
   }
 
   async #resolve(place: QueuePlace, selection: Selection, wait: WaitOptions): Promise<Target[]> {
@@ -314,6 +322,7 @@ function statusOf({ id, offset = 0, duplicateOf, duplicateToken }: Target, statu
   return { ...status, id, offset, tokenHash, duplicateOf: status.duplicateOf ?? duplicateOf }
 }
 
-function sortedSet(offsets: readonly number[]): number[] {
+function sortedSet(offsets: readonly number[]): readonly number[] {
+  if (offsets.every((offset, at) => at === 0 || offset > (offsets[at - 1] as number))) return offsets
   return [...new Set(offsets)].sort((a, b) => a - b)
 }

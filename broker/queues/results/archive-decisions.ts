@@ -58,7 +58,8 @@ export function indexStep(state: QueueState, step: ArchiveStep, positions: reado
   const { results } = state
   // A slot is gone if it has been freed or rewritten, or if the queue was deleted meanwhile.
   const slots = [...step.slots].filter(([slot, stored]) => results.slots.get(slot) === stored)
-  const present = new Set(slots.flatMap(([, stored]) => stored))
+  const present = new Set<JobOutcome>()
+  for (const [, stored] of slots) for (const outcome of stored) present.add(outcome)
   const written = new Map<JobOutcome, number>()
   for (const [at, outcome] of step.outcomes.entries()) {
     const position = positions[at]
