@@ -20,7 +20,7 @@ it.each([
   }
   watchConnection(socket, { quietMs: 8000, sendingMs: 32_000, firstByteMs: 5000, isAwaited: () => true })
   socket.bytesRead = bytesRead
-  for (let count = 0; count < 16 && !isDestroyed; count++) check()
+  for (let count = 0; count < 16; count++) if (!isDestroyed) check()
   expect(isDestroyed).toBe(true)
   const totalMs = intervals.reduce((sum, ms) => sum + ms)
   expect(totalMs).toBeGreaterThan(0.9 * limitMs)

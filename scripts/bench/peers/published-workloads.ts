@@ -44,7 +44,8 @@ function record(name: string, ...values: readonly number[]): void {
 function withServer(work: (port: number) => Promise<void>): Promise<void> {
   return inDirectory(async (directory) => {
     const server = await startPeer(tidemark, directory, true)
-    await work(server.port).finally(() => server.stop())
+    await work(server.port)
+    await server.stop()
   })
 }
 
