@@ -26,7 +26,8 @@ import { ImageTopics } from './image-topics.ts'
 import type { GroupLag } from './lag.ts'
 import { GROUPS, type LiveGroup } from './live-group.ts'
 import { rebalanceForTopics } from './member-changes.ts'
-import { expireOffsets } from './offsets.ts'
+import { groupConfigOf } from './group-config.ts'
+import { expireOffsets, keepOffsets } from './offsets.ts'
 import { TopicPatterns } from './topic-patterns.ts'
 import { liveOffsets, type TopicView } from './topic-view.ts'
 
@@ -292,7 +293,14 @@ export class GroupCoordinator {
       // Expire nothing while a classic group forms its first generation. Its members are not stored yet, so the stored state looks empty.
       if (classic.members.size > 0 && state.classic === undefined) return []
       // While the cluster time is unknown, only the offsets of deleted topics expire.
-      return expireOffsets(state, retentionOf(state.group), { nowMs: time.atLeast() ?? 0, topics: this.topics })
+      const policy = groupConfigOf(view.image, state.group).paused ? keepOffsets : expireOffsets
+      return policy(state, retentionOf(state.group), { nowMs: time.atLeast() ?? 0, topics: this.topics })
+    }
+    const expire = async (shard: GroupShard, { state }: LiveGroup): Promise<void> => {
+      const before = liveOffsets(state, this.topics).length
+      await shard.changeInPieces(state.group, decide)
+      const partitionCount = before - liveOffsets(state, this.topics).length
+      if (partitionCount > 0) runtime.log.warn('offsets.expired', { group: state.group, partitionCount, retentionMs: offsetsRetentionMs })
     }
     await this.#shards.runTask('offset-expiry', 'offsets.expiry-failed', async (shard) => {
       const groups = [...shard.entities.values()]
@@ -300,7 +308,7 @@ export class GroupCoordinator {
       for (let at = 0; at < groups.length && shard.isActive; at += EXPIRY_GROUPS_PER_TURN) {
         const some = groups.slice(at, at + EXPIRY_GROUPS_PER_TURN)
         const expiring = some.filter((group) => decide(group).length > 0)
-        await Promise.all(expiring.map(({ state }) => shard.changeInPieces(state.group, decide)))
+        await Promise.all(expiring.map((group) => expire(shard, group)))
         keptCount += this.#countKept(some)
         await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
       }

@@ -178,6 +178,18 @@ export function expireOffsets(
 }
 
 /**
+ * Replaces `expireOffsets` for a paused group, and deletes only the offsets of deleted topics. It restarts the retention time of an empty
+ * group when half of it has passed, so that the offsets do not expire as soon as the group is resumed.
+ */
+export function keepOffsets(state: GroupState, retentionMs: number, context: Pick<OffsetsContext, 'nowMs' | 'topics'>): GroupRecord[] {
+  if (state.offsets.size === 0) return expireOffsets(state, retentionMs, context)
+  const { group, epoch, emptySinceMs, usesConsumerProtocol: hadConsumerProtocol } = state
+  const records = expireOffsets(state, Number.POSITIVE_INFINITY, context)
+  if (emptySinceMs === 0 || context.nowMs - emptySinceMs < retentionMs / 2) return records
+  return [...records, { kind: 'group', group, value: { epoch, emptySinceMs: context.nowMs, hadConsumerProtocol } }]
+}
+
+/**
  * Whether the topic of an offset was deleted for good. A missing topic counts as deleted only if this node's metadata is at least as new as
  * the offset. Otherwise the node may not have received the topic yet.
  */

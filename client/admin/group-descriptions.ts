@@ -97,7 +97,7 @@ export interface GroupDescription {
   readonly epoch: number
   /** The id of the node that coordinates the group. */
   readonly coordinatorId: number
-  /** When the last member left. 0 if the group has members or never had any. */
+  /** When the last member left, or when a paused group's retention time last restarted. 0 if the group has members or never had any. */
   readonly emptySinceMs: number
   readonly members: readonly MemberDescription[]
   /** Partitions that are assigned to a member or have a committed offset. */
