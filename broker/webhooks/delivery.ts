@@ -25,7 +25,7 @@ import { CircuitBreaker, type RequestKind } from './circuit-breaker.ts'
 import type { Endpoint, PostResult } from './endpoint.ts'
 import type { WebhookAttempt, WebhookHistory } from './history.ts'
 import { LeaseKeeper, leaseDurationMs } from './lease-keeper.ts'
-import { messageOf } from './message.ts'
+import { messageOf, TRUNCATED_HEADER } from './message.ts'
 import { ownerProblem } from './permissions.ts'
 import { Settler } from './settler.ts'
 
@@ -128,6 +128,7 @@ export class Delivery {
   /** The read memory charged for the leased records. */
   readonly #memory: ReadLease
   #inFlight = 0
+  #hasLoggedTruncation = false
   readonly #leaseError: LastingError
   /** The minimum number of records to lease next. It grows while the filter rejects all records, to skip them faster. */
   #filterBatch = 1
@@ -394,7 +395,13 @@ export class Delivery {
       const { partition, record, attempt } = job
       const timeMs = clock.now()
       const topicId = this.#broker.view.image.topics.get(this.webhook.topic)?.topicId ?? ''
-      const result = await this.#endpoint.post(messageOf(this.webhook, record, { partition, attempt, topicId }, timeMs), leaseLost)
+      const message = messageOf(this.webhook, record, { partition, attempt, topicId }, timeMs)
+      const parts = message.headers[TRUNCATED_HEADER]
+      if (parts !== undefined && !this.#hasLoggedTruncation) {
+        this.#hasLoggedTruncation = true
+        this.#broker.runtime.log.warn('push.truncated', { subscription: this.webhook.name, partition, offset: record.offset, parts })
+      }
+      const result = await this.#endpoint.post(message, leaseLost)
       const { status, problem, tookMs } = result
       this.#recordAttempt({ timeMs, partition, offset: record.offset, attempt, status, tookMs, problem })
       if (status === GONE) {

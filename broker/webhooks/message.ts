@@ -13,6 +13,9 @@ import { secondsOf, signaturesOf } from './signature.ts'
  */
 const RECORD_HEADERS_MAX_BYTES = 4096
 
+/** Names the parts of the record that the request does not have in full. */
+export const TRUNCATED_HEADER = 'tidemark-truncated'
+
 /** The record's topic and partition, and the attempt number. */
 export interface DeliveryAttempt {
   readonly topicId: string
@@ -27,13 +30,17 @@ export interface Message {
 
 export function messageOf(webhook: StoredSubscription, record: RecordView, delivery: DeliveryAttempt, timeMs: number): Message {
   const body = record.value ?? Buffer.alloc(0)
+  const { included, isComplete } = recordHeaders(record.headers)
+  const key = record.key && percentEncode(record.key.subarray(0, RECORD_HEADERS_MAX_BYTES + 1))
+  // Do not end within an escape sequence.
+  const sentKey = key?.slice(0, RECORD_HEADERS_MAX_BYTES).replace(/%.?$/, '') ?? null
+  const truncated = [sentKey !== key && 'key', !isComplete && 'headers'].filter(Boolean).join(', ')
   const headers = {
     'content-type': contentTypeOf(record, body),
-    ...recordHeaders(record.headers),
+    ...included,
     ...validTraceHeaders(headerText(record.headers, TRACEPARENT), headerText(record.headers, TRACESTATE)),
-    ...(record.key === null
-      ? {}
-      : { 'tidemark-key': percentEncode(record.key.subarray(0, RECORD_HEADERS_MAX_BYTES)).slice(0, RECORD_HEADERS_MAX_BYTES) }),
+    ...(sentKey !== null && { 'tidemark-key': sentKey }),
+    ...(truncated !== '' && { [TRUNCATED_HEADER]: truncated }),
     // Mark a tombstone with a header, because its empty body looks the same as an empty value.
     ...(record.value === null && { 'tidemark-tombstone': 'true' }),
     'tidemark-topic': webhook.topic,
@@ -80,18 +87,19 @@ export function isHeaderName(name: string): boolean {
   return /^[\w!#$%&'*+.^`|~-]+$/.test(name)
 }
 
-function recordHeaders(headers: RecordView['headers']): Record<string, string> {
+function recordHeaders(headers: RecordView['headers']): { readonly included: Record<string, string>; readonly isComplete: boolean } {
   const included: Record<string, string> = {}
   let bytes = 0
-  for (const [name, value] of headers) {
-    // Skip names that are invalid in HTTP, and the internal headers that hold the redrive history.
-    if (!isHeaderName(name) || KEPT_HEADERS.includes(name)) continue
+  // The headers with the redrive history are internal.
+  const own = headers.filter(([name]) => !KEPT_HEADERS.includes(name))
+  for (const [name, value] of own) {
+    if (!isHeaderName(name)) continue
     const text = percentEncode(value?.subarray(0, RECORD_HEADERS_MAX_BYTES) ?? Buffer.alloc(0))
     bytes += name.length + text.length
     if (bytes > RECORD_HEADERS_MAX_BYTES) break
     included[`tidemark-header-${name.toLowerCase()}`] = text
   }
-  return included
+  return { included, isComplete: Object.keys(included).length === own.length }
 }
 
 /** Encodes `%` and all bytes other than printable ASCII as in a URL: `%C3%A4`. */

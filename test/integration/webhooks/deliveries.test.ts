@@ -54,6 +54,22 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(Math.abs(Date.now() / 1000 - Number(headers['webhook-timestamp']))).toBeLessThan(60)
   })
 
+  it('a request names the parts of its record that it lacks', async () => {
+    const receiver = await Receiver.start()
+    await subscribe(webhook, receiver.url)
+    const records = [
+      { value: 'undefined', key: 'k'.repeat(4096), headers: { a: 'x'.repeat(4095) } },
+      { value: 'key', key: 'k'.repeat(4097) },
+      { value: 'headers', headers: { 'a b': '1' } },
+      { value: 'headers', headers: { a: '1', A: '2' } },
+      { value: 'key, headers', key: '%'.repeat(2000), headers: { a: 'x'.repeat(4096) } },
+    ]
+    await tm.producer().send(webhook.topic, records as never[])
+    await receiver.count(records.length)
+    for (const { body, headers } of receiver.received) expect(String(headers['tidemark-truncated'])).toBe(body)
+    expect(receiver.received.map(({ headers }) => headers['tidemark-key'])).toContain('%25'.repeat(1365))
+  })
+
   it('a record is retried with the same id until the receiver accepts it', async () => {
     const receiver = await Receiver.start()
     receiver.reply = ({ headers }, response) => {
