@@ -2,6 +2,9 @@
  * Compares this checkout with another one, which must be built, in the workload of `cluster.ts`.
  *
  *   node scripts/run.mjs scripts/bench/peers/against.ts ../before [--rounds 5]
+ *
+ * Each round starts a new cluster from each checkout. Only one runs at a time, because the checkpoints and garbage collections of an idle
+ * cluster would add to the other's p99.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,7 +21,8 @@ const PARTITIONS = 48
 const FULL_SPEED = 0
 const RATE = 2000
 const SECONDS = 5
-const WARM_ROUNDS = 3
+const WARM_STEPS = 3
+const STEPS = 4
 
 const { values, positionals } = flagsOf({ options: { rounds: { type: 'string', default: '5' } }, allowPositionals: true })
 const rounds = countOf('rounds', values.rounds, 1)
@@ -29,34 +33,37 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => 
 if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
 
 const client = new JavaProgram('ClusterLoad.java')
-await inDirectory(async (directory) => {
-  const subjects = [await start(other, join(directory, 'there')), await start(root, join(directory, 'here'))]
-  for (let round = 0; round < WARM_ROUNDS + rounds; round++) {
-    for (const { cluster, results } of turns(subjects, round)) {
-      const { mbs } = await cluster.load('t', FULL_SPEED, SECONDS)
-      const { p50, p99 } = await cluster.load('t', RATE, SECONDS)
-      if (round >= WARM_ROUNDS) results.push({ mbs, p50, p99 })
-    }
-  }
-  const cells = (metric: Metric): string[] => subjects.map(({ results }) => summaryOf(results.map((result) => result[metric])))
-  const rows = [
-    ['throughput, MB/s', ...cells('mbs')],
-    ['p50, ms', ...cells('p50')],
-    ['p99, ms', ...cells('p99')],
-    ['peak memory of a node, MiB', ...subjects.map(({ cluster }) => show(cluster.peakMib))],
-  ]
-  console.log(markdown(['median (range)', 'there', 'here'], rows))
-  await Promise.all(subjects.map(({ cluster }) => cluster.stop()))
-})
+const subjects = [other, root].map((checkout) => ({ checkout, results: [] as Result[] }))
+for (let round = 0; round < rounds; round++)
+  for (const { checkout, results } of turns(subjects, round))
+    results.push(...(await inDirectory((directory) => measure(checkout, directory))))
+const cells = (metric: keyof Result): string[] => subjects.map(({ results }) => summaryOf(results.map((result) => result[metric])))
+const rows = [
+  ['throughput, MB/s', ...cells('mbs')],
+  ['p50, ms', ...cells('p50')],
+  ['p99, ms', ...cells('p99')],
+  ['peak memory of a node, MiB', ...cells('peakMib')],
+]
+console.log(markdown(['median (range)', 'there', 'here'], rows))
 process.exit()
 
-type Metric = 'mbs' | 'p50' | 'p99'
+type Result = Record<'mbs' | 'p50' | 'p99' | 'peakMib', number>
 
-async function start(checkout: string, prefix: string): Promise<{ cluster: JavaCluster; results: Record<Metric, number>[] }> {
-  const directories = [1, 2, 3].map((nodeId) => `${prefix}-${nodeId}`)
+async function measure(checkout: string, directory: string): Promise<Result[]> {
+  const directories = [1, 2, 3].map((nodeId) => join(directory, `node-${nodeId}`))
   const cluster = await JavaCluster.start(await tidemarkNodes(directories, [], checkout), client)
-  await cluster.createTopic('t', PARTITIONS, [])
-  return { cluster, results: [] }
+  const results: Result[] = []
+  try {
+    await cluster.createTopic('t', PARTITIONS, [])
+    for (let step = 0; step < WARM_STEPS + STEPS; step++) {
+      const { mbs } = await cluster.load('t', FULL_SPEED, SECONDS)
+      const { p50, p99 } = await cluster.load('t', RATE, SECONDS)
+      results.push({ mbs, p50, p99, peakMib: cluster.peakMib })
+    }
+  } finally {
+    await cluster.stop()
+  }
+  return results.slice(WARM_STEPS)
 }
 
 function summaryOf(all: readonly number[]): string {
