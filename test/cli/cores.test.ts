@@ -121,6 +121,19 @@ it('has every acknowledged write in the restore point of its shutdown', async ()
   expect(acknowledged.filter((value) => !values.includes(value))).toEqual([])
 })
 
+it.each(['nodes', 'nodes/1001'])('reports the loss of the folder %s instead of serving empty partitions', async (folder) => {
+  const [port, name] = [await reservePorts(2), `lost-${folder.length}`]
+  let machine = await untilStarted(launch(port, name, '--cores', '4'), 2)
+  await using tm = await connect(machine.address)
+  await fill(tm)
+  await machine.stop()
+  rmSync(join(root, name, folder), { recursive: true })
+  machine = await untilStarted(launch(port, name, '--cores', '4'), 1)
+  await expect.poll(() => machine.stderr).toContain('no other node has a complete replica of topic orders; start it with the old directory')
+  const health = await runCli(['cluster', 'health', '--bootstrap', machine.address])
+  expect(health).toMatchObject({ code: 10, stdout: expect.stringContaining('node 1001 of this machine is down') })
+})
+
 it('starts nothing if one of the ports is in use', async () => {
   const port = await reservePorts(2)
   await using other = createServer().listen(port + 1, '127.0.0.1')

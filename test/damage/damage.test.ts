@@ -56,6 +56,8 @@ it('has every kind of file of a node process and of the stored directories of re
   expect(written).toContain('controller.saved')
   const stored = globSync(join(import.meta.dirname, '../promises/*/*.tar.gz'))
     .flatMap((archive) => execFileSync('tar', ['-tzf', archive], { encoding: 'utf8' }).split('\n'))
+    // With `--cores`, each folder in nodes/ is a data directory of its own. test/cli/cores.test.ts covers the loss of these folders.
+    .map((path) => path.replace(/(?<=node-\d\/)nodes\/(?:\d+\/|$)/, ''))
     .flatMap((path) => /^(?:\.\/)?node-\d\/(.+)/.exec(path)?.[1] ?? [])
   expect(stored).not.toEqual([])
   const known = new Set(cells.map(({ kind }) => kind.replace(/ACTIVE|SEALED|COMPACTED/, 'N')))
