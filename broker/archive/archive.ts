@@ -1,4 +1,5 @@
 /** The archive service of a node. It schedules the work of the partitions that the node leads, and reports its progress. */
+import { hasArchiveStates } from '../../controller/metadata/lookup.ts'
 import { enableFeature } from '../../controller/enable-feature.ts'
 import { levelOf } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
@@ -204,7 +205,7 @@ export class Archive implements ArchiveServices {
   #startTicksIfUsed(): void {
     const { runtime, config, view } = this.node
     if (this.#timer !== undefined) return
-    if (config.archive.url !== '' || view.image.topics.values().some(({ archives }) => archives !== undefined))
+    if (config.archive.url !== '' || hasArchiveStates(view.image))
       this.#timer = runtime.timers.every(Math.min(TICK_MS, config.archive.everyMs / 2), () => this.#tick())
   }
 

@@ -111,3 +111,8 @@ export function requiredIsrSize(config: TopicConfig, replicas: readonly number[]
 export function isReservedTopic({ topics }: MetadataImage, name: string): boolean {
   return isInternalTopic(name) && topics.get(name)?.internal !== false
 }
+
+/** Whether any partition has an archive state. It scans all topics. */
+export function hasArchiveStates(image: MetadataImage): boolean {
+  return image.topics.values().some(({ archives }) => archives !== undefined)
+}

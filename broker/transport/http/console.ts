@@ -2,6 +2,7 @@
  * Serves the console's static files, and the endpoints that it needs besides the gRPC API: the caller's principal and permissions,
  * the node's throughput, the lag history of groups and queues, and decoding.
  */
+import { hasArchiveStates } from '../../../controller/metadata/lookup.ts'
 import { gunzipSync } from 'node:zlib'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ACL_OPERATIONS, type Access, ANONYMOUS, CLUSTER_NAME, type ResourceType } from '../../access/access.ts'
@@ -92,7 +93,7 @@ export class Console {
       hasUsers: guard !== undefined,
       enforcesRights: config.auth.mode === 'required',
       hasAudit: config.audit === 'on' || (config.audit === 'auto' && guard !== undefined),
-      hasArchive: config.archive.url !== '' || view.image.topics.values().some(({ archives }) => archives !== undefined),
+      hasArchive: config.archive.url !== '' || hasArchiveStates(view.image),
       mode: config.console,
       allowed: {
         cluster: allowed('cluster', CLUSTER_NAME),
