@@ -55,6 +55,37 @@ describe('a node that restarts from an older image of its disk', () => {
       expect(s.replicaOn(node).log.logEndOffset).toBe(6)
     }))
 
+  it.each([[[5]], [[5, 4]]])('does not lead after an automatic restart, and its current disk can return (replicas %j)', (replicas) =>
+    play({ ...TWO_COPIES, configs: { 'min.insync.replicas': '1' } }, async (s) => {
+      await s.place(...replicas)
+      const node = s.node(5)
+      await s.send(3)
+      const outdated = await s.cluster.run(node.disk.image())
+      s.node(4).kill()
+      await s.until('node 5 is the only in-sync replica', () => s.state.isr.join() === '5')
+      node.kill()
+      node.start()
+      await s.send(3)
+      const current = await s.cluster.run(node.disk.image())
+      s.cluster.oracles.acceptsLoss = true
+      putBack(node, outdated)
+      node.start()
+      s.node(4).start()
+      await s.until('the directory is rejected', () => s.countOf('directory.renewed', 5) === 1)
+      await s.until('the node has restarted', () => node.isUp && s.cluster.image.nodes.get(5)?.fenced === false)
+      // Longer than `recovery_wait`.
+      await s.advance(60_000)
+      expect(s.state.leader).toBe(-1)
+      putBack(node, current)
+      node.start()
+      await s.advance(60_000)
+      expect(s.state.leader).toBe(-1)
+      await s.cluster.run(s.admin.cluster.electLeaders([{ topic: TOPIC }], { unclean: true }))
+      await s.untilInSync(...replicas.toSorted())
+      expect(s.replicaOn(node).log.logEndOffset).toBe(6)
+    }),
+  )
+
   it('taken in the latest incarnation is detected by the leader before it can be elected', () =>
     play(TWO_COPIES, async (s) => {
       await s.place(4, 5)
