@@ -34,7 +34,7 @@ export async function* withoutBlankJsonLines(
   if (isJson === undefined) yield leading
 }
 
-function isJsonStructure(line: Buffer): boolean {
+export function isJsonStructure(line: Buffer): boolean {
   try {
     const json: unknown = JSON.parse(line.toString())
     return typeof json === 'object' && json !== null

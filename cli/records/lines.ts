@@ -14,6 +14,8 @@ export interface SplitOptions {
   readonly maxBytes?: number
   /** True if the input may be binary. A CR alone then never ends a line. */
   readonly isBinary?: boolean
+  /** Called with the last line, before it is yielded, if it lacks its terminator. */
+  readonly onUnterminated?: ((line: Buffer) => void) | undefined
 }
 
 /**
@@ -22,7 +24,7 @@ export interface SplitOptions {
  */
 export async function* splitLines(
   input: AsyncIterable<Buffer>,
-  { maxBytes = RECORD_BYTES_MAX, isBinary = false }: SplitOptions = {},
+  { maxBytes = RECORD_BYTES_MAX, isBinary = false, onUnterminated }: SplitOptions = {},
 ): AsyncGenerator<Buffer[], void, undefined> {
   let pieces: Buffer[] = []
   let pendingBytes = 0
@@ -48,7 +50,9 @@ export async function* splitLines(
   }
   if (pieces.length === 0) return
   const rest = withoutReturn(Buffer.concat(pieces))
-  yield isCrOnly() ? splitAtReturns(rest) : [rest]
+  const lines = isCrOnly() ? splitAtReturns(rest) : [rest]
+  if (pieces.at(-1)?.at(-1) !== RETURN) onUnterminated?.(lines.at(-1) as Buffer)
+  yield lines
 }
 
 /** True if a line contains a CR that was not treated as a line ending. */

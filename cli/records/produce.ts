@@ -8,7 +8,7 @@ import { parseTime } from '../../protocol/times.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { isBlank, withoutBlankJsonLines } from './json-lines.ts'
 import { hasReturn, RECORD_BYTES_MAX, splitLines } from './lines.ts'
-import { produceAtomically } from './produce-atomic.ts'
+import { checkUnterminated, produceAtomically } from './produce-atomic.ts'
 import { note } from '../terminal/output.ts'
 import { BYTES, decodeLines, decoderOf } from './text-input.ts'
 
@@ -135,11 +135,14 @@ async function* linesOf(flags: ProduceFlags, signal: AbortSignal): AsyncGenerato
   const { file, encoding, keySeparator, tombstone, quiet } = flags
   const name = file ?? 'standard input'
   const isBinary = encoding === BYTES
-  const all = splitLines(decodeLines(readInput(file, signal), name, encoding), { isBinary })
   const mayBeJson = !isBinary && !tombstone && keySeparator === undefined
+  let firstLine: Buffer | undefined
+  const onUnterminated = flags.atomic ? (line: Buffer) => checkUnterminated(name, line, mayBeJson ? firstLine : undefined) : undefined
+  const all = splitLines(decodeLines(readInput(file, signal), name, encoding), { isBinary, onUnterminated })
   let skippedCount = 0
   let checksReturns = !isBinary
   for await (const lines of mayBeJson ? withoutBlankJsonLines(all, (count) => (skippedCount += count)) : all) {
+    firstLine ??= lines[0]
     if (checksReturns && lines.some(hasReturn)) {
       checksReturns = false
       note(`warning: ${name} has a carriage return inside a line; it is kept as part of the record`)

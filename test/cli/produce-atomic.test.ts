@@ -45,6 +45,24 @@ describe('produce --atomic', () => {
     expect(await keys()).toHaveLength(400)
   })
 
+  it('commits nothing if NDJSON input ends in the middle of a value', async () => {
+    const { name, keys } = await newTopic('truncated')
+    expect(await cli(['produce', name, '--atomic'], '\n{"a":1}\n{"a":')).toMatchObject({
+      code: 2,
+      stderr: expect.stringMatching(/standard input is truncated.*no records were committed/),
+    })
+    expect(await keys(true)).toEqual([])
+  })
+
+  it('commits other input without a final line ending, and warns unless it ends with complete JSON', async () => {
+    const { name, keys } = await newTopic('unterminated')
+    const produce = (text: string) => cli(['produce', name, '--atomic', '-q'], text)
+    for (const text of ['a\n[info] b', '{"a":1}\n12'])
+      expect(await produce(text)).toMatchObject({ code: 0, stderr: expect.stringMatching(/^warning: .*may be truncated/) })
+    for (const text of ['{"a":1}\n{"a":2}', 'a\rb\r']) expect(await produce(text)).toMatchObject({ code: 0, stderr: '' })
+    expect(await keys()).toHaveLength(8)
+  })
+
   it('rejects options that a transaction cannot honour', async () => {
     expect(await cli(['produce', 'any', '--atomic', '--acks', 'leader'])).toMatchObject({
       code: 2,
