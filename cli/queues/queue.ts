@@ -196,7 +196,7 @@ async function purge(topic: string, group: string, options: GlobalOptions & { re
   const jobs = `jobs of group ${group} on topic ${topic}`
   await confirm(
     options.complete
-      ? `Discard all waiting and leased ${jobs}, and cancel its delayed records for all consumers`
+      ? `Discard all waiting and leased ${jobs}, and cancel its delayed records unless the topic has other groups`
       : `Discard all waiting ${jobs}`,
     options,
   )

@@ -182,8 +182,8 @@ export class QueueAdmin {
   }
 
   /**
-   * Discards all waiting and leased jobs, and cancels the topic's delayed records, which consumers then do not receive either. If another
-   * queue, a webhook, a route or a group in `backlog.groups` reads the topic, the delayed records are kept instead.
+   * Discards all waiting and leased jobs, and cancels the topic's delayed records. If another queue, a webhook, a route or a consumer
+   * group reads the topic, the delayed records are kept instead. Consumers without a group are not detected.
    */
   async purgeCompletely(
     { topic, group }: QueueName,

@@ -44,7 +44,10 @@ export type GroupsDeps = HeartbeatDeps & LogPositionsDeps
 /** The group operations of another node. */
 export interface RemoteGroups {
   fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets>
+  listGroups(): Promise<GroupTopics>
 }
+
+export type GroupTopics = Pick<GroupList, 'loadingPartitions'> & { readonly groups: readonly Pick<GroupSummary, 'topics'>[] }
 
 export const GROUPS_PER_REQUEST_MAX = 1000
 export const PARTITIONS_PER_REQUEST_MAX = 10_000

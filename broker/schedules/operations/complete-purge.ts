@@ -3,12 +3,14 @@ import { checkAllNodesSupport } from '../../../controller/metadata/feature-level
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { hasConsumerGroups, type TopicGroupsDeps } from '../../groups/topic-groups.ts'
 import { listQueues } from '../../queues/list-queues.ts'
 import { type PurgeQueuesDeps, type PurgeResult, purgeQueues } from '../../queues/operations/purge-queues.ts'
 import { findQueue, permissionsOf, type QueueName, type ResetQueuesDeps } from '../../queues/operations/reset-queues.ts'
+import { THIS_NODE } from '../../records/router.ts'
 import { cancelDelayedRecords, countDelayedRecords, type DelayedAdminDeps } from './delayed-admin.ts'
 
-export type CompletePurgeDeps = DelayedAdminDeps & PurgeQueuesDeps & ResetQueuesDeps
+export type CompletePurgeDeps = DelayedAdminDeps & PurgeQueuesDeps & ResetQueuesDeps & TopicGroupsDeps
 
 export interface CompletePurge {
   readonly partitions: readonly PurgeResult[]
@@ -47,7 +49,7 @@ export async function purgeCompletely(
   return total
 }
 
-/** Whether another queue, a webhook, a route, or a consumer group in `backlog.groups` reads the topic. */
+/** Whether another queue, a webhook, a route or a consumer group reads the topic. */
 async function hasOtherReaders(broker: CompletePurgeDeps, { topic, group }: QueueName, topicId: string): Promise<boolean> {
   const queues = await listQueues(broker, { topicId }, broker.router.failoverMs)
   const { pushes, routes, topics } = broker.view.image
@@ -55,7 +57,8 @@ async function hasOtherReaders(broker: CompletePurgeDeps, { topic, group }: Queu
   // A webhook or an SQS queue can have no state before its first receive.
   for (const webhook of pushes.values()) if (webhook.topic === topic) groups.push(webhook.name)
   if (topics.get(topic)?.config.sqsQueue !== 'none') groups.push(sqsGroupOf(topic))
-  return groups.some((other) => other !== group && other !== '') || [...routes.values()].some((route) => route.source === topic)
+  if (groups.some((other) => other !== group && other !== '') || [...routes.values()].some((route) => route.source === topic)) return true
+  return broker.router.retry(THIS_NODE, broker.router.failoverMs, () => hasConsumerGroups(broker, topic))
 }
 
 async function cancelAll(

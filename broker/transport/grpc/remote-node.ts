@@ -55,6 +55,7 @@ export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels:
       const { decodeCommittedOffsets, encodeFetchOffsetsRequest } = await import('./groups-codec.ts')
       return decodeCommittedOffsets(await call('Groups', 'fetchOffsets', encodeFetchOffsetsRequest(request)))
     },
+    listGroups: () => call('Groups', 'listGroups', { states: [] }),
     ...recordCalls(send, nodeId),
     ...scheduleCalls(call),
     ...queueCalls(call),
