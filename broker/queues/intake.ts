@@ -24,6 +24,8 @@ export interface ScannedJob {
   readonly key: number
   /** The digest of the key. Set for `ordering: 'latest'` and for a recheck, unless the record has no key. */
   readonly digest?: string | undefined
+  /** See `LatestKey.redriveDistance`. */
+  readonly redriveDistance?: number | undefined
   readonly options?: RecordOptions | undefined
 }
 
@@ -141,7 +143,7 @@ function track(draft: Draft, job: ScannedJob): void {
   const { offset, key } = job
   const attempts = draft.job(offset)?.attempts ?? 0
   const digest = digestOf(draft, job)
-  const latest = digest === undefined ? undefined : latestKeyOf(digest, offset)
+  const latest = digest === undefined ? undefined : latestKeyOf(digest, offset, job.redriveDistance)
   draft.set(offset, withOptions(draft, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key, latest }, job.options))
   if (digest !== undefined) supersede(draft, digest)
 }

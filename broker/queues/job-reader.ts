@@ -4,6 +4,7 @@
  */
 import { hash } from 'node:crypto'
 import type { RecordView } from '../../protocol/batch-reader.ts'
+import { verifiedHistory } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { murmur2 } from '../../protocol/partitioner.ts'
 import type { Timers } from '../../runtime/runtime.ts'
@@ -191,8 +192,14 @@ function withKey({ offset, key }: RecordView): ScannedJob {
 }
 
 /** The digest is the first 132 bits of the key's SHA-256 hash, so nobody can construct a key that supersedes another. */
-function withDigest({ offset, key }: RecordView): ScannedJob {
-  return { offset, key: hashOf(key), digest: key === null ? undefined : hash('sha256', key, 'base64').slice(0, 22) }
+function withDigest(record: RecordView): ScannedJob {
+  const { offset, key } = record
+  const job = { offset, key: hashOf(key), digest: key === null ? undefined : hash('sha256', key, 'base64').slice(0, 22) }
+  const { first, redriven } = verifiedHistory(record)
+  if (redriven === 0) return job
+  // An unknown original, such as one in a deleted topic of the same name, is older than every record.
+  const originalOffset = Number(first?.split('-')[1])
+  return { ...job, redriveDistance: offset - (originalOffset <= offset ? originalOffset : -1) }
 }
 
 /** Hashes a record key for ordering by key. 0 is reserved for records without a key, which are not ordered. */

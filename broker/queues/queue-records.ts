@@ -133,23 +133,25 @@ function valueOfBlock(block: Block): QueueBlockValue {
 }
 
 function latestOf(block: Block): QueueBlockLatest {
-  const value: QueueBlockLatest = { offsets: [], digests: [], firstOffsets: [], ranks: [] }
+  const value: QueueBlockLatest = { offsets: [], digests: [], firstOffsets: [], ranks: [], redriveDistances: [] }
   for (const [offset, job] of block.entries()) {
     if (job?.latest === undefined) continue
     value.offsets.push(offset)
     value.digests.push(job.latest.digest)
     value.firstOffsets.push(job.latest.firstOffset)
     value.ranks.push(job.latest.rank)
+    value.redriveDistances.push(job.latest.redriveDistance)
   }
+  if (!value.redriveDistances.some(Boolean)) value.redriveDistances = []
   return value
 }
 
-function addLatest(block: (Job | undefined)[], { offsets, digests, firstOffsets, ranks }: QueueBlockLatest): void {
+function addLatest(block: (Job | undefined)[], { offsets, digests, firstOffsets, ranks, redriveDistances }: QueueBlockLatest): void {
   for (const [index, offset] of offsets.entries()) {
     const [job, digest, firstOffset, rank] = [block[offset], digests[index], firstOffsets[index], ranks[index]]
     if (job === undefined || digest === undefined || firstOffset === undefined || rank === undefined)
       throw new TidemarkError('CORRUPT_LOG', `entry ${offset} has an incomplete key digest`)
-    block[offset] = { ...job, latest: { digest, firstOffset, rank } }
+    block[offset] = { ...job, latest: { digest, firstOffset, rank, redriveDistance: redriveDistances[index] ?? 0 } }
   }
 }
 

@@ -84,6 +84,8 @@ export interface LatestKey {
   readonly firstOffset: number
   /** The offset that determines the job's place in the order of delivery. */
   readonly rank: number
+  /** For a redriven record, its offset minus the offset of its original. Otherwise 0. */
+  readonly redriveDistance: number
 }
 
 /** How a queue uses the keys of its jobs: see `policies/keying.ts`. */

@@ -55,20 +55,21 @@ export function recheck(draft: Draft, range: ScannedRange, logStartOffset: numbe
   draft.recheck = next < draft.nextOffset ? { offset: next, isAfterLoss } : undefined
 }
 
-function addKey(draft: Draft, { offset, key, digest }: ScannedJob, job: Job): void {
+function addKey(draft: Draft, { offset, key, digest, redriveDistance = 0 }: ScannedJob, job: Job): void {
   if (draft.keying === undefined || key === 0) return
   const isLatest = draft.keying.isLatest && digest !== undefined
-  const latest = job.latest ?? (isLatest ? latestKeyOf(digest, offset) : undefined)
+  let latest = job.latest ?? (isLatest ? latestKeyOf(digest, offset) : undefined)
+  if (latest !== undefined && redriveDistance > 0) latest = { ...latest, redriveDistance }
   if (job.key !== key || job.latest !== latest) draft.set(offset, { ...job, key, latest })
   if (isLatest) supersede(draft, digest)
 }
 
 /** Moves a restored job (see `restoreSuperseded`) to a newer record of its key, which had been superseded too. */
-function moveRestored(draft: Draft, { offset, key, digest, options }: ScannedJob): void {
+function moveRestored(draft: Draft, { offset, key, digest, redriveDistance, options }: ScannedJob): void {
   if (digest === undefined || offset >= (draft.backlogs.get(key)?.offset ?? Number.POSITIVE_INFINITY)) return
   const newest = draft.offsetsOfDigest(digest).at(-1)
   if (newest === undefined || newest > offset || draft.job(newest)?.state !== 'ready') return
-  draft.set(offset, withOptions(draft, { ...NEW_JOB, key, latest: latestKeyOf(digest, offset) }, options))
+  draft.set(offset, withOptions(draft, { ...NEW_JOB, key, latest: latestKeyOf(digest, offset, redriveDistance) }, options))
   draft.totals.superseded--
   supersede(draft, digest)
 }

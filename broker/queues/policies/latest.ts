@@ -14,8 +14,8 @@ import { type Job, type LatestKey, NEW_JOB } from '../queue-state.ts'
 export const SUPERSEDING_BLOCKS_MAX = 200
 
 /** The `Job.latest` of a job that has superseded no other. */
-export function latestKeyOf(digest: string, offset: number): LatestKey {
-  return { digest, firstOffset: offset, rank: offset }
+export function latestKeyOf(digest: string, offset: number, redriveDistance = 0): LatestKey {
+  return { digest, firstOffset: offset, rank: offset, redriveDistance }
 }
 
 /** Whether a new job with this digest would supersede another, so that the number of tracked jobs stays the same. */
@@ -23,9 +23,9 @@ export function replacesJob(draft: Draft, digest: string | undefined): boolean {
   return digest !== undefined && draft.offsetsOfDigest(digest).some((offset) => draft.job(offset)?.state === 'ready')
 }
 
-/** Finishes the waiting jobs of a key, except its newest job. */
+/** Finishes the waiting jobs of a key, except its newest job. A redriven record is as old as its original. */
 export function supersede(draft: Draft, digest: string): void {
-  const offsets = draft.offsetsOfDigest(digest)
+  const offsets = draft.offsetsOfDigest(digest).sort((a, b) => originalOffset(draft, a) - originalOffset(draft, b))
   while (offsets.length > 0 && !maySupersede(draft.job(offsets.at(-1) as number) as Job)) offsets.pop()
   const newest = offsets.pop()
   if (newest === undefined) return
@@ -34,12 +34,16 @@ export function supersede(draft: Draft, digest: string): void {
     if (state !== 'ready' || older === undefined) continue
     draft.finish(offset, 'superseded')
     const job = draft.job(newest) as Job
-    const { firstOffset, rank } = job.latest as LatestKey
+    const { firstOffset, rank, redriveDistance } = job.latest as LatestKey
     // Inherit the rank, or a key that changes often would never reach the head of a long queue. A job that has been delivered has had its
     // turn, so its successor queues at the end.
     const inherited = { firstOffset: Math.min(firstOffset, older.firstOffset), rank: attempts === 0 ? Math.min(rank, older.rank) : rank }
-    draft.set(newest, { ...job, latest: { digest, ...inherited } })
+    draft.set(newest, { ...job, latest: { digest, ...inherited, redriveDistance } })
   }
+}
+
+function originalOffset(draft: Draft, offset: number): number {
+  return offset - (draft.job(offset)?.latest?.redriveDistance ?? 0)
 }
 
 /** A job supersedes none while it may depend on them, or if it has failed without running. */

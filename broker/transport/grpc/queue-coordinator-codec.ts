@@ -38,7 +38,7 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
     seenUpTo: scanned.upTo,
     offsets: scanned.jobs.map(({ offset }) => offset),
     keys: scanned.jobs.some(({ key }) => key !== 0) ? scanned.jobs.map(({ key }) => key) : [],
-    digests: digestsOf(scanned),
+    ...latestKeysOf(scanned),
     options: optionsOf(scanned),
     isDedupeFull: request.isDedupeFull,
     filtered: [...(scanned.filtered ?? [])],
@@ -56,7 +56,7 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
       upTo: rescanned.upTo,
       offsets: rescanned.jobs.map(({ offset }) => offset),
       keys: rescanned.jobs.map(({ key }) => key),
-      digests: digestsOf(rescanned),
+      ...latestKeysOf(rescanned),
       options: optionsOf(rescanned),
     },
   }
@@ -66,12 +66,14 @@ function optionsOf({ jobs }: ScannedRange): RescannedRange['options'] {
   return jobs.map(({ options }, index) => options && { ...options, index }).filter((options) => options !== undefined)
 }
 
-function digestsOf({ jobs }: ScannedRange): string[] {
-  return jobs.some(({ digest }) => digest !== undefined) ? jobs.map(({ digest = '' }) => digest) : []
+function latestKeysOf({ jobs }: ScannedRange): Pick<RescannedRange, 'digests' | 'redriveDistances'> {
+  if (!jobs.some(({ digest }) => digest !== undefined)) return { digests: [], redriveDistances: [] }
+  const redriveDistances = jobs.some((job) => job.redriveDistance) ? jobs.map((job) => job.redriveDistance ?? 0) : []
+  return { digests: jobs.map(({ digest = '' }) => digest), redriveDistances }
 }
 
 export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
-  const { group, topic, topicId, partition, calls, seenFrom, seenUpTo, offsets, keys, logStartOffset } = message
+  const { group, topic, topicId, partition, calls, seenFrom, seenUpTo, offsets, keys, options, redriveDistances, logStartOffset } = message
   const { leaderEpoch, inheritedEpoch, inheritedUpTo, round, rescanned, hasMixedOrdering, digests, filtered, policy } = message
   const inherited = inheritedEpoch === undefined ? undefined : { epoch: inheritedEpoch, upTo: inheritedUpTo }
   return {
@@ -85,7 +87,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
         settlements: settlements.map(decodeSettlement),
         wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
       })),
-      scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests, options: message.options }), filtered },
+      scanned: { ...decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys, digests, options, redriveDistances }), filtered },
       isDedupeFull: message.isDedupeFull,
       policy: policy && { ...policy, ordering: ORDERINGS[policy.order as 0 | 1 | 2] ?? 'key' },
       rescanned: rescanned && decodeRange(rescanned),
@@ -99,12 +101,13 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
   }
 }
 
-function decodeRange({ from, upTo, offsets, keys, digests, options }: RescannedRange): ScannedRange {
+function decodeRange({ from, upTo, offsets, keys, digests, options, redriveDistances }: RescannedRange): ScannedRange {
   const byIndex = new Map(options.map((one) => [one.index, one]))
+  const jobs = offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0, digest: digests[at] || undefined, options: byIndex.get(at) }))
   return {
     from,
     upTo,
-    jobs: offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0, digest: digests[at] || undefined, options: byIndex.get(at) })),
+    jobs: redriveDistances.length === 0 ? jobs : jobs.map((job, at) => ({ ...job, redriveDistance: redriveDistances[at] })),
   }
 }
 

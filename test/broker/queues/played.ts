@@ -21,6 +21,7 @@ export class Played {
   policy: RoundPolicy | undefined
   /** Whether a record matches the queue's filter. */
   matches: (offset: number) => boolean = () => true
+  redriveDistances: readonly number[] = []
   digestOf: (offset: number) => string | undefined = () => undefined
   readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, isCompacted: true, partitionCount: 1 }
   readonly wanted = { leaseMs: 30, attemptsMax: 3, reportsStart: false }
@@ -78,7 +79,9 @@ export class Played {
     const from = Math.max(offset, this.logStartOffset)
     const upTo = Math.min(this.count, from + count)
     const offsets = Array.from({ length: upTo - from }, (_, at) => from + at).filter((one) => !this.compacted.has(one))
-    const jobs = offsets.filter(this.matches).map((one) => ({ offset: one, key: this.#keyOf(one), digest: this.digestOf(one) }))
+    const jobs = offsets
+      .filter(this.matches)
+      .map((one) => ({ offset: one, key: this.#keyOf(one), digest: this.digestOf(one), redriveDistance: this.redriveDistances[one] }))
     return { from, upTo, jobs, filtered: offsets.flatMap((one) => (this.matches(one) ? [] : [one, one + 1])) }
   }
 }

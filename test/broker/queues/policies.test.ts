@@ -102,6 +102,31 @@ describe("ordering: 'latest'", () => {
     expect(drain(played)).toEqual([2])
   })
 
+  it.each([
+    ['a newer record and a redriven one', [0, 3], 2],
+    ['a redriven record and a newer one', [2, 0], 3],
+    ['records redriven in order', [2, 2], 3],
+    ['records redriven in reverse order', [1, 3], 2],
+  ])('compares %s by their original offsets', (_records, distances, newest) => {
+    for (const before of ['waiting', 'leased', 'ordered by key', 'truncated']) {
+      const played = latestQueue('aaaaa')
+      played.redriveDistances = [0, 0, ...distances]
+      played.count = 2
+      drain(played, { leader: { epoch: 1 } })
+      if (before === 'ordered by key') played.policy = { ordering: 'key', perKey: 0 }
+      played.count = 3
+      played.work('w', before === 'leased' ? 1 : 0, [], { leader: { epoch: 1 } })
+      played.reload()
+      played.count = before === 'truncated' ? 5 : 4
+      played.work('w', 0, [], { leader: { epoch: 1 } })
+      played.count = 4
+      played.work('w', 0, [], { leader: { epoch: 2, inherited: { epoch: 1, upTo: 4 } } })
+      if (before === 'leased') settle(played, 2, retry(0))
+      played.policy = { ordering: 'latest', perKey: 0 }
+      expect(drain(played, { leader: { epoch: 2 } }), before).toEqual([newest])
+    }
+  })
+
   it('keeps the place of a key that changes while it waits', () => {
     const played = latestQueue('abcdaaaa', distinct)
     expect(drain(played)).toEqual([7, 1, 2, 3])

@@ -39,7 +39,10 @@ function validBlock(chance: Chance): Buffer {
     leasesMs: each(0, 30_000),
     reasons: { 1: 'failed' },
     extras: pick(chance, [undefined, { excusedCounts: each(0, 2), flags: each(0, 1, 2, 4, 8), finished: [2], pendingAcks }]),
-    latest: pick(chance, [undefined, { offsets, digests: each('x', 'y'), firstOffsets: each(0, 3), ranks: each(0, 9) }]),
+    latest: pick(chance, [
+      undefined,
+      { offsets, digests: each('x', 'y'), firstOffsets: each(0, 3), ranks: each(0, 9), redriveDistances: each(0, 2) },
+    ]),
     options: pick(chance, [
       undefined,
       {

@@ -96,6 +96,49 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await queues.purgeCompletely(name)).toEqual({ purged: 1, delayedCancelled: 0, delayedKept: 1 })
   })
 
+  it('keeps delayed records while the topic has a consumer group, even one that the caller cannot see', async () => {
+    const { name, producer } = await create('shared', 1)
+    await producer.send('shared', { value: 'later', delay: '1h' })
+    const acls = [
+      { operation: 'delete', group: 'g' },
+      { operation: 'read', topic: 'shared' },
+      { operation: 'delete', topic: 'shared' },
+    ] as const
+    const { admin } = isSecured
+      ? await cluster.connect({ auth: { token: (await cluster.createUser('owner', [...acls])).token } })
+      : cluster.tm
+    const kept = { delayedCancelled: 0, delayedKept: 1 }
+    // The groups have different coordinators, and one has the name of the queue.
+    for (const group of ['g', 'h', 'i']) {
+      const member = cluster.tm.consumer('shared', { group, start: 'earliest' })
+      const received = Promise.withResolvers<void>()
+      const running = member.run(() => received.resolve())
+      await received.promise
+      expect(await admin.queues.purgeCompletely(name)).toMatchObject(kept)
+      await Promise.all([member.close(), running])
+      expect(await admin.queues.purgeCompletely(name)).toMatchObject(kept)
+      await cluster.tm.admin.groups.delete(group)
+    }
+    expect(await admin.queues.purgeCompletely(name)).toMatchObject({ delayedCancelled: 1, delayedKept: 0 })
+  })
+
+  it("does not let a redriven dead letter supersede a newer job with ordering: 'latest'", async () => {
+    const { name, producer, receive, settles, until } = await create('redriven', 0)
+    await producer.send('redriven', [
+      { key: 'a', value: 'old' },
+      { key: 'b', value: 'only' },
+    ])
+    const latest = { ordering: 'latest', max: 10 }
+    // The groups have different coordinators, and only `g` redrives.
+    const groups = ['g', 'h', 'i', 'j']
+    for (const job of await receive(latest)) await settles('reject', job)
+    await until({ deadLettered: 2 })
+    await producer.send('redriven', { key: 'a', value: 'new' })
+    expect(await cluster.tm.admin.queues.deadLetters.redrive(name)).toMatchObject({ count: 2 })
+    for (const group of groups) expect(await receive({ ...latest, group })).toMatchObject([{ offset: 2 }, { offset: 4 }])
+    await until({ superseded: 1, ready: 0 })
+  })
+
   it('drops existing jobs that exceed a new jobs.retention.ms, but no younger job', async () => {
     const { name, producer, receive, settles, until } = await create('aged', 0, {})
     await producer.send(

@@ -66,7 +66,11 @@ export interface DecideJobsRequest {
   concurrency?: number | undefined;
   options: ScannedOptions[];
   /** Set while the leader reads no further because the queue has too many deduplication ids. */
-  isDedupeFull?: boolean | undefined;
+  isDedupeFull?:
+    | boolean
+    | undefined;
+  /** For each record in `offsets`; see QueueBlockLatest. */
+  redriveDistances: number[];
 }
 
 /** The job options in the headers of a record. */
@@ -156,6 +160,7 @@ export interface RescannedRange {
   keys: number[];
   digests: string[];
   options: ScannedOptions[];
+  redriveDistances: number[];
 }
 
 /** The request of one worker. */
@@ -520,6 +525,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     concurrency: undefined,
     options: [],
     isDedupeFull: undefined,
+    redriveDistances: [],
   };
 }
 
@@ -605,6 +611,13 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.isDedupeFull !== undefined) {
       writer.uint32(248).bool(message.isDedupeFull);
+    }
+    if (message.redriveDistances.length !== 0) {
+      writer.uint32(258).fork();
+      for (const v of message.redriveDistances) {
+        writer.uint64(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -836,6 +849,24 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             message.isDedupeFull = reader.bool();
             continue;
           }
+          case 32: {
+            if (tag === 256) {
+              message.redriveDistances.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 258) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.redriveDistances.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -880,6 +911,7 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     message.concurrency = object.concurrency ?? undefined;
     message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
     message.isDedupeFull = object.isDedupeFull ?? undefined;
+    message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
     return message;
   },
 };
@@ -1631,7 +1663,7 @@ export const RoundPolicy: MessageFns<RoundPolicy> = {
 };
 
 function createBaseRescannedRange(): RescannedRange {
-  return { from: 0, upTo: 0, offsets: [], keys: [], digests: [], options: [] };
+  return { from: 0, upTo: 0, offsets: [], keys: [], digests: [], options: [], redriveDistances: [] };
 }
 
 export const RescannedRange: MessageFns<RescannedRange> = {
@@ -1661,6 +1693,13 @@ export const RescannedRange: MessageFns<RescannedRange> = {
     }
     for (const v of message.options) {
       ScannedOptions.encode(v!, writer.uint32(50).fork()).join();
+    }
+    if (message.redriveDistances.length !== 0) {
+      writer.uint32(58).fork();
+      for (const v of message.redriveDistances) {
+        writer.uint64(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -1746,6 +1785,24 @@ export const RescannedRange: MessageFns<RescannedRange> = {
             message.options.push(ScannedOptions.decode(reader, reader.uint32()));
             continue;
           }
+          case 7: {
+            if (tag === 56) {
+              message.redriveDistances.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 58) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.redriveDistances.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1769,6 +1826,7 @@ export const RescannedRange: MessageFns<RescannedRange> = {
     message.keys = object.keys?.map((e) => e) || [];
     message.digests = object.digests?.map((e) => e) || [];
     message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
+    message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
     return message;
   },
 };

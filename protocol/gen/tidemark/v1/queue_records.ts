@@ -319,6 +319,8 @@ export interface QueueBlockLatest {
   firstOffsets: number[];
   /** The offset that determines the job's place in the order of delivery. */
   ranks: number[];
+  /** For a redriven record, its offset minus the offset of its original, and otherwise 0. Empty if all are 0. */
+  redriveDistances: number[];
 }
 
 /** The rarely used fields of a QueueBlockValue. `excused_counts` and `flags` have one entry for each of the block's `offsets`. */
@@ -2355,7 +2357,7 @@ export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
 };
 
 function createBaseQueueBlockLatest(): QueueBlockLatest {
-  return { offsets: [], digests: [], firstOffsets: [], ranks: [] };
+  return { offsets: [], digests: [], firstOffsets: [], ranks: [], redriveDistances: [] };
 }
 
 export const QueueBlockLatest: MessageFns<QueueBlockLatest> = {
@@ -2380,6 +2382,13 @@ export const QueueBlockLatest: MessageFns<QueueBlockLatest> = {
     if (message.ranks.length !== 0) {
       writer.uint32(34).fork();
       for (const v of message.ranks) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.redriveDistances.length !== 0) {
+      writer.uint32(42).fork();
+      for (const v of message.redriveDistances) {
         writer.uint64(v);
       }
       writer.join();
@@ -2462,6 +2471,24 @@ export const QueueBlockLatest: MessageFns<QueueBlockLatest> = {
 
             break;
           }
+          case 5: {
+            if (tag === 40) {
+              message.redriveDistances.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 42) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.redriveDistances.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2483,6 +2510,7 @@ export const QueueBlockLatest: MessageFns<QueueBlockLatest> = {
     message.digests = object.digests?.map((e) => e) || [];
     message.firstOffsets = object.firstOffsets?.map((e) => e) || [];
     message.ranks = object.ranks?.map((e) => e) || [];
+    message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
     return message;
   },
 };
