@@ -75,10 +75,12 @@ export interface StoredOffset {
   readonly metadataVersion: number
   /** The topic name, for display after the topic is deleted. */
   readonly topic: string
+  /** The topic's partition count at the time of the commit, if known. See `new-partitions.ts`. */
+  readonly partitionCount?: number | undefined
 }
 
 /** An offset that an open transaction has staged. */
-export interface PendingOffset extends Omit<StoredOffset, 'commitTimeMs' | 'progressTimeMs'> {
+export interface PendingOffset extends Omit<StoredOffset, 'commitTimeMs' | 'progressTimeMs' | 'partitionCount'> {
   /** The member epoch in which the partition was assigned to the staging member. */
   readonly assignedEpoch: number
   /** The staging order. An offset that was staged later has a higher value. */
@@ -255,10 +257,15 @@ export function ownersOf(members: Iterable<Member>): Map<PartitionKey, string> {
 export function offsetRecord(
   group: string,
   key: PartitionKey,
-  { topic, offset, metadata = '' }: Pick<StoredOffset, 'topic' | 'offset'> & { readonly metadata?: string },
+  {
+    topic,
+    offset,
+    partitionCount,
+    metadata = '',
+  }: Pick<StoredOffset, 'topic' | 'offset' | 'partitionCount'> & { readonly metadata?: string },
   nowMs: number,
   metadataVersion: number,
 ): GroupRecord {
-  const value = { offset, leaderEpoch: -1, metadata, commitTimeMs: nowMs, progressTimeMs: nowMs, metadataVersion, topic }
+  const value = { offset, leaderEpoch: -1, metadata, commitTimeMs: nowMs, progressTimeMs: nowMs, metadataVersion, topic, partitionCount }
   return { kind: 'offset', group, topicId: topicIdOf(key), partition: partitionOf(key), value }
 }

@@ -12,6 +12,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { type GroupRecord, type GroupState, type Member, NEVER, offsetRecord, type StoredOffset } from './group-state.ts'
 import { fencedInstanceError, unknownMember } from './member-changes.ts'
 import { MembersDraft } from './members-draft.ts'
+import { committedPartitionCounts } from './new-partitions.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 import { dropPendingOffsets, hasPendingOffset, isSuperseded } from './pending-offsets.ts'
 import { readersOf } from './readers.ts'
@@ -145,7 +146,12 @@ export function resetOffsets(
   const draft = new MembersDraft(state)
   for (const member of draft.members.values()) fence(draft, member, offsets)
   const members = draft.records(nowMs)
-  const records = [...offsets].map(([key, position]) => offsetRecord(state.group, key, position, nowMs, topics.version))
+  const counts = committedPartitionCounts(state)
+  const records = [...offsets].map(([key, position]) => {
+    // Keep the earlier count, so that added partitions outside the reset still count as new.
+    const partitionCount = counts.get(topicIdOf(key)) ?? topics.byId(topicIdOf(key))?.partitionCount
+    return offsetRecord(state.group, key, { ...position, partitionCount }, nowMs, topics.version)
+  })
   const dropped = dropPendingOffsets(state, (key) => offsets.has(key))
   return [...(members.length > 0 ? members : groupCreationRecords(state, records.length, nowMs)), ...records, ...dropped]
 }
@@ -327,7 +333,8 @@ export function nextOffset(
     if (isSame && nowMs - present.commitTimeMs < retentionMs * RENEWAL_FRACTION) return present
   }
   const progressTimeMs = present?.offset === offset ? present.progressTimeMs : nowMs
-  return { offset, leaderEpoch, metadata, commitTimeMs: nowMs, progressTimeMs, metadataVersion: topics.version, topic }
+  const partitionCount = topics.byName(topic)?.partitionCount
+  return { offset, leaderEpoch, metadata, commitTimeMs: nowMs, progressTimeMs, metadataVersion: topics.version, topic, partitionCount }
 }
 
 /** Returns the record that creates an empty group, if offsets are being committed to a group that does not exist yet. */

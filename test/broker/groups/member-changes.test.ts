@@ -315,7 +315,7 @@ describe('topics that change', () => {
     expect([made.has('a').length, made.has('b').length]).toEqual([3, 3])
   })
 
-  it('have new partitions read from the start by an active group, except for new subscriptions and partitions added while it was empty', () => {
+  it('have new partitions read from the start, also if the group was empty, except for new subscriptions', () => {
     const made = group({ orders: 1, payments: 1 })
     const begun = (): string[] => [...made.state.offsets].map(([key, { offset }]) => `${made.nameOf(key)} at ${offset}`)
     made.beat({ memberId: 'a' })
@@ -326,7 +326,7 @@ describe('topics that change', () => {
     made.write(removeMembers(made.state, ['a', 'b'], made.context()))
     made.topics.grow('orders', 3)
     made.beat({ memberId: 'c' })
-    expect(begun()).toEqual(['orders-1 at 0'])
+    expect(begun()).toEqual(['orders-1 at 0', 'orders-2 at 0'])
   })
 
   it('are assigned when they are created, for subscriptions by name and by pattern', () => {

@@ -83,6 +83,7 @@ describe('a commit by a member', () => {
     expect(made.state.offsets.get(made.topics.key('orders', 0))).toEqual({
       offset: 7,
       leaderEpoch: 3,
+      partitionCount: 4,
       metadata: 'checkpoint',
       commitTimeMs: made.nowMs,
       progressTimeMs: made.nowMs,

@@ -79,3 +79,16 @@ it('a topic that existed before the group started is not treated as new, even if
   await cluster.advance(1000)
   expect(values).toEqual(['late'])
 })
+
+it('an older partition without an offset begins at `start`, and a reset does not hide an added partition', async () => {
+  const w = await world(2)
+  const { admin } = w.outside.tm
+  const reset = () => w.cluster.run(admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders', partitions: [0] }] }))
+  await reset()
+  await w.cluster.run(admin.growTopic('orders', 3))
+  for (const partition of [1, 2]) await send(w, 1, partition, partition)
+  await reset()
+  const values = valuesOf(join(w, 'member', LATEST).member)
+  await w.cluster.advance(5000)
+  expect(values).toEqual(['2'])
+})

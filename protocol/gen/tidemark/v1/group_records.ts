@@ -130,6 +130,8 @@ export interface OffsetRecordValue {
   metadataVersion: number;
   /** The topic name, for display. */
   topic: string;
+  /** The topic's partition count at the time of the commit, which identifies partitions that were added later. Absent before version 0.3. */
+  partitionCount?: number | undefined;
 }
 
 /** The offsets that one open transaction has staged. The transaction's marker deletes the record. */
@@ -1044,6 +1046,7 @@ function createBaseOffsetRecordValue(): OffsetRecordValue {
     progressTimeMs: 0,
     metadataVersion: 0,
     topic: "",
+    partitionCount: undefined,
   };
 }
 
@@ -1069,6 +1072,9 @@ export const OffsetRecordValue: MessageFns<OffsetRecordValue> = {
     }
     if (message.topic !== "") {
       writer.uint32(58).string(message.topic);
+    }
+    if (message.partitionCount !== undefined) {
+      writer.uint32(64).uint32(message.partitionCount);
     }
     return writer;
   },
@@ -1142,6 +1148,14 @@ export const OffsetRecordValue: MessageFns<OffsetRecordValue> = {
             message.topic = reader.string();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.partitionCount = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1166,6 +1180,7 @@ export const OffsetRecordValue: MessageFns<OffsetRecordValue> = {
     message.progressTimeMs = object.progressTimeMs ?? 0;
     message.metadataVersion = object.metadataVersion ?? 0;
     message.topic = object.topic ?? "";
+    message.partitionCount = object.partitionCount ?? undefined;
     return message;
   },
 };
