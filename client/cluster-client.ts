@@ -63,6 +63,8 @@ export class ClusterClient {
   readonly tracing: Tracing
   readonly warnings: Warnings
   readonly slice: TimeSlice
+  /** Called when a transaction fails before it starts to commit, so that no enlistment is notified. */
+  readonly earlyFailureListeners: Set<() => void> = new Set()
   readonly #nodes: KnownNodes
   readonly #metadata: TopicMetadata
   #metadataVersion = 0

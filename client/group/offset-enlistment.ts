@@ -3,6 +3,7 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 import type { ParticipantSet } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import type { Enlistment, TransactionIdentity } from '../transactions/enlistment.ts'
 import type { Commits, OffsetCommit, StagedOffset } from './commits.ts'
+import type { FailedTransactions } from './failed-transactions.ts'
 import type { PartitionState } from './partition-state.ts'
 
 export class OffsetEnlistment implements Enlistment {
@@ -11,13 +12,15 @@ export class OffsetEnlistment implements Enlistment {
   results: readonly StagedOffset[] = []
   readonly #commits: Commits
   readonly #requireStable: boolean
-  readonly #offsets = new Map<PartitionState, OffsetCommit>()
+  readonly #failures: FailedTransactions | undefined
+  readonly #offsets = new Map<PartitionState, OffsetCommit & { lowestOffset: number }>()
 
   /** With `requireStable`, staging waits for other transactions with these partitions, so that the `results` include their outcome. */
-  constructor(group: string, commits: Commits, requireStable = false) {
+  constructor(group: string, commits: Commits, requireStable = false, failures?: FailedTransactions) {
     this.participant = { group, topic: '', topicId: '', partitions: [] }
     this.#commits = commits
     this.#requireStable = requireStable
+    this.#failures = failures
   }
 
   /** Adds an offset, unless the partition has a higher one. The partition is not released before the transaction ends. */
@@ -25,7 +28,8 @@ export class OffsetEnlistment implements Enlistment {
     const present = this.#offsets.get(assigned)
     if (present === undefined) assigned.onWorkStart()
     if (present === undefined || offset > present.offset)
-      this.#offsets.set(assigned, { offset, leaderEpoch, metadata: '', mayGoBack: false })
+      this.#offsets.set(assigned, { offset, leaderEpoch, metadata: '', mayGoBack: false, lowestOffset: present?.lowestOffset ?? offset })
+    else present.lowestOffset = Math.min(present.lowestOffset, offset)
   }
 
   async stage({ producerId, epoch }: TransactionIdentity, signal: AbortSignal): Promise<void> {
@@ -34,7 +38,8 @@ export class OffsetEnlistment implements Enlistment {
   }
 
   ended(error: TidemarkError | undefined): void {
-    for (const [assigned, { offset }] of this.#offsets) {
+    for (const [assigned, { offset, lowestOffset }] of this.#offsets) {
+      this.#failures?.onEnd(assigned, lowestOffset, error === undefined)
       if (error === undefined) assigned.onTransactionCommit(offset)
       assigned.onWorkEnd()
     }

@@ -24,6 +24,7 @@ import { Assignment } from './assignment.ts'
 import type { PartitionState, Work } from './partition-state.ts'
 import { Commits, isFencing, notAssignedError } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
+import { FailedTransactions } from './failed-transactions.ts'
 import { Heartbeats } from './heartbeats.ts'
 import { OffsetEnlistment } from './offset-enlistment.ts'
 import { StoreProgress } from './store-progress.ts'
@@ -60,13 +61,15 @@ export class GroupSession<K, V> {
   readonly #commits: Commits
   readonly #assignment: Assignment<K, V>
   readonly #storeProgress: StoreProgress | undefined
+  readonly #failures: FailedTransactions
+  readonly #onEarlyFailure = (): void => this.#failures.onEarlyFailure(this.assigned)
   readonly #inFlight = new Set<Work>()
   /**
    * The partition count of each topic when this member started, by topic id. A partition that was added later and has no committed offset
    * is read from its beginning, regardless of the `start` option.
    *
-   * The coordinator normally ensures this, but it discards its own counts when the last member's session expires. This copy covers a
-   * group's only member that rejoins after such an expiry.
+   * The coordinator normally ensures this, but not in an empty group without offsets for the topic. This copy covers a group's only
+   * member that rejoins after its session has expired.
    */
   readonly #partitionCounts = new Map<string, number>()
   readonly #leaving = new AbortController()
@@ -86,6 +89,7 @@ export class GroupSession<K, V> {
     this.#client = client
     this.slice = client.slice
     this.warnings = new GroupWarnings(client.warnings, settings.group)
+    this.#failures = new FailedTransactions(this.warnings)
     this.#subscription = subscription
     this.#settings = settings
     this.#emitter = emitter
@@ -380,7 +384,9 @@ export class GroupSession<K, V> {
     if (this.isOrderedByKey) throw usage("requires ordering: 'partition', because its offset also covers the earlier messages")
     if (assigned.state === 'over') throw notAssignedError(assigned)
     checkNotSuperseded(work)
-    enlistments.of(this, () => new OffsetEnlistment(this.calls.group, this.#commits)).add(assigned, nextOffset, leaderEpoch)
+    enlistments
+      .of(this, () => new OffsetEnlistment(this.calls.group, this.#commits, false, this.#failures))
+      .add(assigned, nextOffset, leaderEpoch)
   }
 
   /** Filters out partitions that are being released. A handler may still pause or resume them, but they are no longer fetched. */
@@ -397,6 +403,7 @@ export class GroupSession<K, V> {
     }
     if (this.#closing !== undefined) return
     this.#heartbeats.start()
+    if (style === 'manual') this.#client.earlyFailureListeners.add(this.#onEarlyFailure)
     const { timers } = this.#client.runtime
     this.#timers.push(timers.every(Math.min(WATCH_EVERY_MS, this.#settings.stallTimeoutMs), () => this.#watch()))
     if (typeof style === 'object') this.#timers.push(timers.every(style.intervalMs, () => this.#commitAllFinished()))
@@ -496,6 +503,7 @@ export class GroupSession<K, V> {
     if (pending.size > 0) this.warnings.commitFailed([...pending], 'the consumer closed before the commit was confirmed')
     this.#leaving.abort()
     this.#assignment.clear()
+    this.#client.earlyFailureListeners.delete(this.#onEarlyFailure)
     await this.#heartbeats.leave()
     this.#ended.resolve()
   }

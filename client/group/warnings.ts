@@ -36,6 +36,11 @@ export class GroupWarnings {
     this.#warn('TIDEMARK_COMMIT_FAILED', `could not commit the offsets of ${listOf(partitions)}: ${summaryOf(error)}`)
   }
 
+  skipped({ topic, partition }: PartitionState, offset: number): void {
+    const problem = `a transaction failed and tx.ack committed a later message, so ${topic}-${partition} from offset ${offset} may lack results`
+    this.#warn('TIDEMARK_MESSAGE_SKIPPED', `${problem}; retry a failed transaction, or call message.commit() to skip its message`)
+  }
+
   interrupted(work: Work, option: string): void {
     this.#warn('TIDEMARK_WORK_INTERRUPTED', `the record ${recordName(work)} was not finished within \`${option}\``)
   }

@@ -69,7 +69,10 @@ export class RunningTransaction {
 
   /** Calls `work` and commits its buffer. If the transaction fails first, this rejects without waiting for `work`. */
   async run<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>, bufferBytes: number): Promise<Result> {
-    if (this.#cancellation !== undefined) throw this.#cancellation
+    if (this.#cancellation !== undefined) {
+      this.#reportEarlyFailure()
+      throw this.#cancellation
+    }
     const attempt = this.#attempt
     const buffer = new TransactionBuffer(this.#parts.client, bufferBytes, (records) => {
       this.#isSentAhead = true
@@ -84,6 +87,7 @@ export class RunningTransaction {
     } catch (thrown) {
       const hasFailedFirst = attempt.failed.aborted
       buffer.discard()
+      this.#reportEarlyFailure()
       const { error } = await attempt.abort(new TidemarkError('TRANSACTION_ABORTED'))
       throw hasFailedFirst ? error : thrown
     }
@@ -97,6 +101,7 @@ export class RunningTransaction {
     try {
       this.#enlist(buffers, enlistments)
     } catch (caught) {
+      this.#reportEarlyFailure()
       this.#attempt.fail(caught)
     }
     try {
@@ -107,6 +112,10 @@ export class RunningTransaction {
     }
     for (const enlistment of enlistments) enlistment.ended?.(error)
     if (error !== undefined) throw error
+  }
+
+  #reportEarlyFailure(): void {
+    for (const listener of this.#parts.client.earlyFailureListeners) listener()
   }
 
   /** Adds the enlistments of the acknowledged messages and jobs to `all`. */
