@@ -51,6 +51,8 @@ export class LiveGroup implements Entity<GroupRecord> {
   needsRebalance = false
   /** After a failed write, background work on this group pauses until this monotonic time. */
   retryAtMs = 0
+  /** The number of offset resets that are waiting for open transactions. */
+  waitingResetCount = 0
   /** True once the group's shard has closed. */
   isClosed = false
   /** One entry for each producer in `state.pending`. */

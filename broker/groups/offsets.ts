@@ -14,7 +14,7 @@ import { fencedInstanceError, unknownMember } from './member-changes.ts'
 import { MembersDraft } from './members-draft.ts'
 import { committedPartitionCounts } from './new-partitions.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
-import { dropPendingOffsets, hasPendingOffset, isSuperseded } from './pending-offsets.ts'
+import { checkStable, dropPendingOffsets, hasPendingOffset, isSuperseded } from './pending-offsets.ts'
 import { readersOf } from './readers.ts'
 import type { KnownTopic, TopicView } from './topic-view.ts'
 
@@ -136,13 +136,14 @@ export function fetchOffset(
 
 /**
  * Overwrites committed offsets and fences the partitions' owners. The owners resume from the new offsets, and commits that they sent before
- * the reset are rejected. Pending offsets of these partitions are dropped.
+ * the reset are rejected. Throws `UNSTABLE_OFFSET_COMMIT` if one of the partitions has a pending offset.
  */
 export function resetOffsets(
   state: GroupState,
   offsets: ReadonlyMap<PartitionKey, { readonly topic: string; readonly offset: number; readonly metadata?: string }>,
   { nowMs, topics }: Pick<OffsetsContext, 'nowMs' | 'topics'>,
 ): GroupRecord[] {
+  checkStable(state, offsets)
   const draft = new MembersDraft(state)
   for (const member of draft.members.values()) fence(draft, member, offsets)
   const members = draft.records(nowMs)
@@ -152,8 +153,7 @@ export function resetOffsets(
     const partitionCount = counts.get(topicIdOf(key)) ?? topics.byId(topicIdOf(key))?.partitionCount
     return offsetRecord(state.group, key, { ...position, partitionCount }, nowMs, topics.version)
   })
-  const dropped = dropPendingOffsets(state, (key) => offsets.has(key))
-  return [...(members.length > 0 ? members : groupCreationRecords(state, records.length, nowMs)), ...records, ...dropped]
+  return [...(members.length > 0 ? members : groupCreationRecords(state, records.length, nowMs)), ...records]
 }
 
 /**

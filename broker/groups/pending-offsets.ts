@@ -6,12 +6,18 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { GroupRecord, GroupState, PendingOffset, PendingOffsets } from './group-state.ts'
-import type { PartitionKey } from './partition-keys.ts'
+import { type PartitionKey, partitionOf } from './partition-keys.ts'
 
 /** Whether an open transaction, other than that of `exceptProducerId`, includes an offset for the partition. */
 export function hasPendingOffset({ pending }: GroupState, key: PartitionKey, exceptProducerId?: number): boolean {
   for (const [producerId, { offsets }] of pending) if (producerId !== exceptProducerId && offsets.has(key)) return true
   return false
+}
+
+/** Throws `UNSTABLE_OFFSET_COMMIT` if one of the partitions has a pending offset. */
+export function checkStable(state: GroupState, partitions: ReadonlyMap<PartitionKey, { readonly topic: string }>): void {
+  for (const [key, { topic }] of partitions)
+    if (hasPendingOffset(state, key)) throw unstableOffsetError(state.group, topic, partitionOf(key))
 }
 
 /** Returns the records that remove the pending offsets for which `isDropped` is true. */

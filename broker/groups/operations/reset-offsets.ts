@@ -12,15 +12,17 @@ import { lookUpPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 import type { Router } from '../../records/router.ts'
 import type { GroupState } from '../group-state.ts'
+import type { LiveGroup } from '../live-group.ts'
 import { resetOffsets as decideReset } from '../offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import { checkStable, hasPendingOffset } from '../pending-offsets.ts'
 import { holdersOf } from '../readers.ts'
 import { checkRouteReset } from '../route-groups.ts'
 import { filteredTopics, type TopicView } from '../topic-view.ts'
 import { partitionsOf } from './group-lag.ts'
 import { checkGroupLimit } from './group-limit.ts'
 import type { GroupsDeps, RemoteGroups } from './groups.ts'
-import { checkKnown, fetchOffsets, PARTITIONS_PER_REQUEST_MAX, type TopicSelection } from './groups.ts'
+import { checkKnown, fetchOffsets, PARTITIONS_PER_REQUEST_MAX, type TopicSelection, waitForPendingOffsets } from './groups.ts'
 
 export type ResetOffsetsDeps = { readonly router: Router<RemoteGroups> } & GroupsDeps
 
@@ -101,10 +103,13 @@ export async function resetOffsets(
     return denial === undefined ? one : errorResult(one.topic, 'key' in one ? partitionOf(one.key) : one.partition, denial)
   })
   const toReset = selected.filter((one): one is PartitionToReset => 'key' in one)
+  // Clients apply the result of a shift's dry run, so it must not start from an offset that a transaction is about to replace.
+  const needsStableOffsets = !request.isDryRun || target.kind === 'shift'
   const positions = await lookUpPositions(
     broker,
     toReset.map(({ topic, key }) => ({ topic, partition: partitionOf(key), target: lookupFor(target) })),
   )
+  if (needsStableOffsets) await waitForTransactions(broker, shard.entities.get(group), toReset)
   return shard.change(group, (live) => {
     live.checkUnchanged(request.asOfVersion)
     const { state } = live
@@ -121,6 +126,7 @@ export async function resetOffsets(
         return offset === undefined ? [] : [[key, { topic, offset, metadata }] as const]
       }),
     )
+    if (request.isDryRun && needsStableOffsets) checkStable(state, offsets)
     const now = { nowMs: broker.time.atMost(), topics: broker.groups.topics }
     const failed = selected.filter((one): one is ResetOffsetsResult => !('key' in one))
     return {
@@ -128,6 +134,18 @@ export async function resetOffsets(
       respond: () => [...results, ...failed].sort(byPartition),
     }
   })
+}
+
+/** Waits briefly until the partitions have no pending offsets. New transactions are held back, or a busy group would always have some. */
+async function waitForTransactions(
+  broker: GroupsDeps,
+  live: LiveGroup | undefined,
+  partitions: readonly PartitionToReset[],
+): Promise<void> {
+  if (live === undefined) return
+  live.waitingResetCount++
+  await waitForPendingOffsets(broker, live, ({ state }) => partitions.some(({ key }) => hasPendingOffset(state, key)))
+  live.waitingResetCount--
 }
 
 async function select(

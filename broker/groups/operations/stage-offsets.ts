@@ -57,6 +57,8 @@ export async function stageLibraryOffsets(
       const message = `an earlier transaction still has pending offsets in group ${group}`
       throw new TidemarkError('CONCURRENT_TRANSACTIONS', message, { outcome: 'failed' })
     }
+    if (live.waitingResetCount > 0 && !live.state.pending.has(producerId))
+      throw new TidemarkError('CONCURRENT_TRANSACTIONS', `the offsets of group ${group} are being reset`, { outcome: 'failed' })
     if (memberId === '') live.classic.checkCommit(undefined, broker.runtime.clock.monotonic())
     const staging = { memberId, instanceId, partitions, transaction, principal: context.access.principal, isAllOrNone: true }
     const { records, results } = decideStaging(broker, { transactions, shard, live }, staging)

@@ -166,11 +166,16 @@ describe('a pending offset', () => {
     }
   })
 
-  it('is dropped by a reset of its partition', () => {
+  it('prevents a reset of its partition only', () => {
     const group = new Group()
-    group.stage(LIBRARY, { 0: 5, 1: 5 })
-    group.write(resetOffsets(group.state, new Map([[group.topics.key('orders', 0), { topic: 'orders', offset: 1 }]]), group.offsetsContext))
-    expect(group.end(LIBRARY)).toEqual({ 0: 1, 1: 5 })
+    const reset = (partition: number): void =>
+      group.write(
+        resetOffsets(group.state, new Map([[group.topics.key('orders', partition), { topic: 'orders', offset: 1 }]]), group.offsetsContext),
+      )
+    group.stage(LIBRARY, { 0: 5 })
+    expect(() => reset(0)).toThrow('an open transaction includes an offset')
+    reset(1)
+    expect(group.end(LIBRARY)).toEqual({ 0: 5, 1: 1 })
   })
 
   it('keeps its committed offset and the group from expiring', () => {

@@ -8,6 +8,7 @@ import {
   GroupsService,
   HeartbeatIntent,
   HeartbeatRequest,
+  ResetOffsetsRequest,
 } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES, type User } from '../topologies.ts'
@@ -85,6 +86,12 @@ class RawGroup {
     return (await this.#call(GroupsService.fetchOffsets, request)).partitions[0]?.offset
   }
 
+  /** Shifts the committed offsets by one record, in one attempt. */
+  shiftOnce(dryRun: boolean) {
+    const request = { group: this.#group, topics: [{ topic: this.#group }], target: { $case: 'shift', value: 1 } as const, dryRun }
+    return this.#call(GroupsService.resetOffsets, ResetOffsetsRequest.fromPartial(request))
+  }
+
   async committed(): Promise<number[]> {
     return (await this.#cluster.admin.admin.groups.offsets(this.#group)).map(({ offset }) => Number(offset))
   }
@@ -138,6 +145,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(await group.committed()).toEqual([3])
     },
   )
+
+  it('resets an offset only after its open transaction has ended', async () => {
+    const [group, tx] = [await RawGroup.create(cluster, 'r'), await RawTransaction.begin(cluster)]
+    await cluster.tm.producer().send(
+      'r',
+      Array.from({ length: 9 }, () => ({ value: 'input' })),
+    )
+    await group.stage(tx, [5])
+    await Promise.all(
+      [true, false].map((dryRun) => expect(group.shiftOnce(dryRun)).rejects.toMatchObject({ code: 'UNSTABLE_OFFSET_COMMIT' })),
+    )
+    const [results] = await Promise.all([
+      cluster.tm.admin.groups.resetOffsets('r', { shift: 1 }, { topics: [{ topic: 'r' }] }),
+      tx.commit(),
+    ])
+    expect(results).toMatchObject([{ previous: 5n, offset: 6n }])
+  })
 
   it('drops pending offsets when the offsets or the group are deleted', async () => {
     const [group, tx] = [await RawGroup.create(cluster, 'd'), await RawTransaction.begin(cluster)]
