@@ -184,15 +184,25 @@ export function expireOffsets(
 }
 
 /**
- * Replaces `expireOffsets` for a paused group, and deletes only the offsets of deleted topics. It restarts the retention time of an empty
- * group when half of it has passed, so that the offsets do not expire as soon as the group is resumed.
+ * Replaces `expireOffsets` for a paused group, and deletes only the offsets of deleted topics. It commits an offset again when half of
+ * its retention time has passed, so that it does not expire as soon as the group is resumed.
  */
 export function keepOffsets(state: GroupState, retentionMs: number, context: Pick<OffsetsContext, 'nowMs' | 'topics'>): GroupRecord[] {
   if (state.offsets.size === 0) return expireOffsets(state, retentionMs, context)
-  const { group, epoch, emptySinceMs, usesConsumerProtocol: hadConsumerProtocol } = state
-  const records = expireOffsets(state, Number.POSITIVE_INFINITY, context)
-  if (emptySinceMs === 0 || context.nowMs - emptySinceMs < retentionMs / 2) return records
-  return [...records, { kind: 'group', group, value: { epoch, emptySinceMs: context.nowMs, hadConsumerProtocol } }]
+  const { nowMs } = context
+  const renewed = [...state.offsets]
+    .filter(([, { commitTimeMs }]) => nowMs - commitTimeMs >= retentionMs / 2)
+    .map(
+      ([key, stored]): GroupRecord => ({
+        kind: 'offset',
+        group: state.group,
+        topicId: topicIdOf(key),
+        partition: partitionOf(key),
+        value: { ...stored, commitTimeMs: nowMs },
+      }),
+    )
+  // The tombstones come last, so that they override a renewal.
+  return [...renewed, ...expireOffsets(state, Number.POSITIVE_INFINITY, context)]
 }
 
 /**
