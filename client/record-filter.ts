@@ -1,5 +1,6 @@
 /** The `filter` option of consumers and tables, which warns about values that it cannot decode. */
 import type { RecordView } from '../protocol/batch-reader.ts'
+import { crc32c } from '../protocol/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { Filter, NOT_JSON } from '../protocol/filter.ts'
 import type { Warner } from './arguments.ts'
@@ -15,6 +16,11 @@ export function recordFilter(option: string | readonly string[] | undefined, war
 }
 
 const PROBLEM = `it skips records whose values ${NOT_JSON}, or read Avro and Protobuf with a schema codec`
+
+/** The `filter_hash` of a group member's heartbeats. */
+export function filterHash(filter: Filter | undefined): number {
+  return filter === undefined ? 0 : crc32c(Buffer.from([...new Set(filter.conditions)].sort().join('\n')))
+}
 
 /** Fails like `decodeField`. */
 export type SchemaFilter = (partition: number, record: RecordView) => boolean | Promise<boolean>

@@ -38,6 +38,8 @@ export interface Heartbeat extends MemberIdentity {
   readonly kafka: boolean
   readonly rackId: string
   readonly owned: ReadonlySet<PartitionKey>
+  /** Identifies the member's record filter: 0 for none, and undefined if the client does not report it. */
+  readonly filterHash?: number | undefined
 }
 
 export interface MemberContext {

@@ -7,6 +7,7 @@
  * - The member starts the rebalance timeout when it receives a revocation. The coordinator starts it when a heartbeat confirms receipt.
  */
 import type { Member } from './group-state.ts'
+import type { Heartbeat } from './member-changes.ts'
 import type { PartitionKey } from './partition-keys.ts'
 
 /** A process that is waiting to take over a static member's instance id is expected to retry its join within this time. */
@@ -18,6 +19,7 @@ interface Session {
   knownEpoch: number
   /** The remote address of the member's connection. */
   peer: string
+  filterHash?: Heartbeat['filterHash']
   /** The oldest revocation epoch among the partitions that the member has not released, or 0. */
   revokedEpoch: number
   /**
@@ -54,6 +56,10 @@ export class Sessions {
     return this.#sessions.get(memberId)?.peer ?? ''
   }
 
+  filterHash(memberId: string): number | undefined {
+    return this.#sessions.get(memberId)?.filterHash
+  }
+
   silentMs(memberId: string, nowMs: number): number {
     const session = this.#sessions.get(memberId)
     return session === undefined ? 0 : Math.max(0, nowMs - session.lastHeartbeatMs)
@@ -74,7 +80,7 @@ export class Sessions {
 
   /** Renews the session. `epoch` is the member epoch in the heartbeat. */
   recordHeartbeat(
-    { memberId, sessionTimeoutMs }: Pick<Member, 'memberId' | 'sessionTimeoutMs'>,
+    { memberId, sessionTimeoutMs, filterHash }: Pick<Heartbeat, 'memberId' | 'sessionTimeoutMs' | 'filterHash'>,
     epoch: number,
     peer: string,
     nowMs: number,
@@ -88,6 +94,7 @@ export class Sessions {
     session.knownEpoch = Math.max(session.knownEpoch, epoch)
     if (epoch > 0 && epoch >= session.revokedEpoch) session.rebalanceStartMs = Math.min(session.rebalanceStartMs, nowMs)
     session.peer = peer
+    session.filterHash = filterHash
     session.graceMs = undefined
   }
 

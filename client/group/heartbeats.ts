@@ -39,6 +39,8 @@ export interface HeartbeatEvents {
   /** The member no longer owns these partitions. If some were assigned again in a new epoch, `assigned` follows. */
   lost(keys: readonly PartitionKey[], error: TidemarkError): void
   idle(isIdle: boolean): void
+  /** Another member reads one of this member's topics with a different filter. */
+  filterMismatch(): void
   /** The group was paused or resumed. Called before `assigned` for the same response. */
   paused(isPaused: boolean): void
   /** Another member has this `instanceId`, and the join is being retried. Called once per wait, not per retry. */
@@ -56,7 +58,7 @@ interface OwnedPartition {
   releaseByMs: number
 }
 
-type SubscriptionFields = Pick<HeartbeatRequest, 'topics' | 'topicPattern' | 'clientId'>
+type SubscriptionFields = Pick<HeartbeatRequest, 'topics' | 'topicPattern' | 'clientId' | 'filterHash'>
 
 export class Heartbeats {
   readonly memberId: string
@@ -252,7 +254,7 @@ export class Heartbeats {
     }
   }
 
-  #applyResponse({ assignment, idle, paused, rebalanceTimeoutMs }: HeartbeatResponse): void {
+  #applyResponse({ assignment, idle, paused, filterMismatch, rebalanceTimeoutMs }: HeartbeatResponse): void {
     const target = new Map(assignment.flatMap(partitionsOf).map((assigned) => [assigned.key, assigned]))
     const fenced = [...this.#owned.values()].filter(
       ({ assigned }) => (target.get(assigned.key)?.epoch ?? assigned.epoch) !== assigned.epoch,
@@ -266,6 +268,7 @@ export class Heartbeats {
     for (const assigned of fresh) this.#owned.set(assigned.key, { assigned, releaseByMs: Number.POSITIVE_INFINITY })
     this.#releaseByMs = this.#earliestReleaseMs()
     this.#watchSession()
+    if (filterMismatch === true) this.#events.filterMismatch()
     if (paused !== this.#isPaused) {
       this.#isPaused = paused
       this.#events.paused(paused)

@@ -15,6 +15,7 @@ import { Reader, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
 import { CLAIMED, type ClaimedWork } from '../offset-stores/claim.ts'
 import { isInterruption } from '../reason.ts'
+import { filterHash } from '../record-filter.ts'
 import type { TimeSlice } from '../time-slice.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
@@ -105,7 +106,8 @@ export class GroupSession<K, V> {
       failed: (partition, error) => this.#assignment.onFetchError(partition, error),
       beforeReset: (partition, offset) => this.#assignment.jump(partition, offset),
     })
-    const subscriptionFields = { topics: [...subscription.topics], topicPattern: subscription.pattern, clientId: client.clientId }
+    const { topics, pattern: topicPattern } = subscription
+    const subscriptionFields = { topics: [...topics], topicPattern, clientId: client.clientId, filterHash: filterHash(settings.filter) }
     this.#heartbeats = new Heartbeats(client.runtime, this.calls, settings, subscriptionFields, {
       assigned: (partitions) => this.#assignment.add(partitions),
       revoked: (keys) => this.#assignment.revoke(keys),
@@ -115,6 +117,7 @@ export class GroupSession<K, V> {
         this.reader.hold(isPaused)
         void emitter.emit('paused', { isPaused }).catch((error: unknown) => this.fail(error))
       },
+      filterMismatch: () => this.warnings.filterMismatch(),
       waiting: (error) => this.#onWaiting(error),
       unreachable: (error) => this.warnings.cannotJoin(error),
       failed: (error) => this.fail(error),

@@ -36,6 +36,11 @@ export class GroupWarnings {
     this.#warn('TIDEMARK_COMMIT_FAILED', `could not commit the offsets of ${listOf(partitions)}: ${summaryOf(error)}`)
   }
 
+  filterMismatch(): void {
+    const problem = 'its members read a topic with different filters, so each skips records that another would process'
+    this.#warn('TIDEMARK_FILTER_MISMATCH', `${problem}; use one group per filter`)
+  }
+
   skipped({ topic, partition }: PartitionState, offset: number): void {
     const problem = `a transaction failed and tx.ack committed a later message, so ${topic}-${partition} from offset ${offset} may lack results`
     this.#warn('TIDEMARK_MESSAGE_SKIPPED', `${problem}; retry a failed transaction, or call message.commit() to skip its message`)

@@ -35,6 +35,7 @@ export interface HeartbeatRequest {
   readonly maxWaitMs: number
   /** Whether the group was paused according to the member's last heartbeat response. Undefined if the client does not support pausing. */
   readonly lastPaused: boolean | undefined
+  readonly filterHash?: Heartbeat['filterHash']
 }
 
 /** Validates a heartbeat request and applies the node's defaults. Throws an error that names the invalid field. */
@@ -71,6 +72,7 @@ export function parseHeartbeat(request: HeartbeatRequest, settings: GroupSetting
     kafka: false,
     rackId: '',
     owned: ownedOf(memberId, request.owned),
+    filterHash: request.filterHash,
   }
 }
 

@@ -7,6 +7,7 @@ import { groupConfigOf } from '../group-config.ts'
 import { type Member, pendingOf } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
 import { type Heartbeat, unknownMember } from '../member-changes.ts'
+import { subscribedTopics, type TopicView } from '../topic-view.ts'
 
 interface ResponseDeps {
   readonly config: NodeConfig
@@ -32,6 +33,8 @@ export interface HeartbeatResult {
   readonly unknownTopics: readonly string[]
   /** True if the group is paused. The member must then not start processing new records. */
   readonly isPaused: boolean
+  /** True if another member reads one of this member's topics with a different filter. Checked only when the member epoch changes. */
+  readonly hasFilterMismatch?: boolean
 }
 
 /**
@@ -39,11 +42,12 @@ export interface HeartbeatResult {
  * leave request.
  */
 export function heartbeatResponse(
-  { state }: LiveGroup,
+  group: LiveGroup,
   beat: Heartbeat,
   member: Member | undefined,
   { config, groups, view }: ResponseDeps,
 ): HeartbeatResult {
+  const { state } = group
   if (beat.intent !== 'stay') return emptyResponse(state.epoch, beat, config.groups)
   if (member === undefined) throw unknownMember(state.group, beat.memberId)
   const { topics } = groups
@@ -56,7 +60,18 @@ export function heartbeatResponse(
     pendingCount: pendingOf(member).length,
     unknownTopics: member.topics.filter((name) => topics.byName(name) === undefined),
     isPaused: paused,
+    hasFilterMismatch: member.epoch !== beat.memberEpoch && hasFilterMismatch(group, member, topics),
   }
+}
+
+function hasFilterMismatch({ state, sessions }: LiveGroup, member: Member, topics: TopicView): boolean {
+  const hash = sessions.filterHash(member.memberId)
+  if (hash === undefined) return false
+  const names = new Set(subscribedTopics(member, topics).map(({ name }) => name))
+  return state.members.values().some((other) => {
+    const otherHash = other.kafka ? 0 : (sessions.filterHash(other.memberId) ?? hash)
+    return otherHash !== hash && subscribedTopics(other, topics).some(({ name }) => names.has(name))
+  })
 }
 
 function emptyResponse(

@@ -68,6 +68,7 @@ export function decodeHeartbeatRequest(message: HeartbeatRequestMessage): Heartb
     owned: message.owned.map(({ topicId, partitions }) => ({ topicId: decodeTopicId(topicId), partitions })),
     maxWaitMs: message.maxWaitMs,
     lastPaused: message.paused,
+    filterHash: message.filterHash,
   }
 }
 
@@ -85,12 +86,13 @@ function decodeIntent(intent: HeartbeatIntent): HeartbeatRequest['intent'] {
 }
 
 export function encodeHeartbeatResult(heartbeat: HeartbeatResult): HeartbeatResponse {
-  const { isIdle, isPaused, pendingCount, assignment, unknownTopics, ...result } = heartbeat
+  const { isIdle, isPaused, hasFilterMismatch, pendingCount, assignment, unknownTopics, ...result } = heartbeat
   return {
     ...result,
     assignment: assignment.map(encodeAssignedPartitions),
     idle: isIdle,
     paused: isPaused,
+    filterMismatch: hasFilterMismatch || undefined,
     pendingPartitions: pendingCount,
     unknownTopics: [...unknownTopics],
   }

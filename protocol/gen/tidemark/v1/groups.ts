@@ -153,7 +153,11 @@ export interface HeartbeatRequest {
    * The value of `paused` in the member's last response. If the group has been paused or resumed since, the coordinator responds without
    * waiting. Absent if the client does not support pausing.
    */
-  paused?: boolean | undefined;
+  paused?:
+    | boolean
+    | undefined;
+  /** The CRC-32C of the member's distinct filter conditions, sorted and joined by newlines; 0 without a filter. Absent if unknown. */
+  filterHash?: number | undefined;
 }
 
 /** Partitions of one topic that a member owns. */
@@ -186,6 +190,8 @@ export interface HeartbeatResponse {
    * response clears this flag.
    */
   paused: boolean;
+  /** Another member subscribes to one of this member's topics with a different filter_hash. Reported only when member_epoch changes. */
+  filterMismatch?: boolean | undefined;
 }
 
 /** Partitions of one topic that were assigned to a member in the same epoch. */
@@ -857,6 +863,7 @@ function createBaseHeartbeatRequest(): HeartbeatRequest {
     owned: [],
     maxWaitMs: 0,
     paused: undefined,
+    filterHash: undefined,
   };
 }
 
@@ -903,6 +910,9 @@ export const HeartbeatRequest: MessageFns<HeartbeatRequest> = {
     }
     if (message.paused !== undefined) {
       writer.uint32(112).bool(message.paused);
+    }
+    if (message.filterHash !== undefined) {
+      writer.uint32(120).uint32(message.filterHash);
     }
     return writer;
   },
@@ -1032,6 +1042,14 @@ export const HeartbeatRequest: MessageFns<HeartbeatRequest> = {
             message.paused = reader.bool();
             continue;
           }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.filterHash = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1063,6 +1081,7 @@ export const HeartbeatRequest: MessageFns<HeartbeatRequest> = {
     message.owned = object.owned?.map((e) => OwnedPartitions.fromPartial(e)) || [];
     message.maxWaitMs = object.maxWaitMs ?? 0;
     message.paused = object.paused ?? undefined;
+    message.filterHash = object.filterHash ?? undefined;
     return message;
   },
 };
@@ -1159,6 +1178,7 @@ function createBaseHeartbeatResponse(): HeartbeatResponse {
     unknownTopics: [],
     rebalanceTimeoutMs: 0,
     paused: false,
+    filterMismatch: undefined,
   };
 }
 
@@ -1190,6 +1210,9 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
     }
     if (message.paused !== false) {
       writer.uint32(72).bool(message.paused);
+    }
+    if (message.filterMismatch !== undefined) {
+      writer.uint32(80).bool(message.filterMismatch);
     }
     return writer;
   },
@@ -1279,6 +1302,14 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
             message.paused = reader.bool();
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.filterMismatch = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1305,6 +1336,7 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
     message.unknownTopics = object.unknownTopics?.map((e) => e) || [];
     message.rebalanceTimeoutMs = object.rebalanceTimeoutMs ?? 0;
     message.paused = object.paused ?? false;
+    message.filterMismatch = object.filterMismatch ?? undefined;
     return message;
   },
 };
