@@ -4,7 +4,8 @@
  *   node scripts/run.mjs scripts/bench/peers/against.ts ../before [--rounds 5]
  *
  * Each round starts a new cluster from each checkout. Only one runs at a time, because the checkpoints and garbage collections of an idle
- * cluster would add to the other's p99.
+ * cluster would add to the other's p99. The bursts come last, because a virtual disk can stall for 100 ms or more after one, whichever
+ * program wrote it. Set `TMPDIR` to a RAM disk of 8 GB to exclude those stalls.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,10 +19,11 @@ import { turns } from './peer.ts'
 import { tidemarkNodes } from './tidemark.ts'
 
 const PARTITIONS = 48
+const MANY_PARTITIONS = 480
 const FULL_SPEED = 0
 const RATE = 2000
 const SECONDS = 5
-const WARM_STEPS = 3
+const WARM_SECONDS = 25
 const STEPS = 4
 
 const { values, positionals } = flagsOf({ options: { rounds: { type: 'string', default: '5' } }, allowPositionals: true })
@@ -33,37 +35,40 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => 
 if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
 
 const client = new JavaProgram('ClusterLoad.java')
-const subjects = [other, root].map((checkout) => ({ checkout, results: [] as Result[] }))
+const subjects = [other, root].map((checkout) => ({ checkout, results: new Map<string, number[]>() }))
 for (let round = 0; round < rounds; round++)
   for (const { checkout, results } of turns(subjects, round))
-    results.push(...(await inDirectory((directory) => measure(checkout, directory))))
-const cells = (metric: keyof Result): string[] => subjects.map(({ results }) => summaryOf(results.map((result) => result[metric])))
-const rows = [
-  ['throughput, MB/s', ...cells('mbs')],
-  ['p50, ms', ...cells('p50')],
-  ['p99, ms', ...cells('p99')],
-  ['peak memory of a node, MiB', ...cells('peakMib')],
-]
+    await inDirectory(async (directory) => {
+      const directories = [1, 2, 3].map((nodeId) => join(directory, `node-${nodeId}`))
+      const cluster = await JavaCluster.start(await tidemarkNodes(directories, [], checkout), client)
+      await measure(cluster, (name, value) => results.set(name, [...(results.get(name) ?? []), value])).finally(() => cluster.stop())
+    })
+const names = [...(subjects[0]?.results.keys() ?? [])]
+const rows = names.map((name) => [name, ...subjects.map(({ results }) => summaryOf(results.get(name) ?? []))])
 console.log(markdown(['median (range)', 'there', 'here'], rows))
 process.exit()
 
-type Result = Record<'mbs' | 'p50' | 'p99' | 'peakMib', number>
-
-async function measure(checkout: string, directory: string): Promise<Result[]> {
-  const directories = [1, 2, 3].map((nodeId) => join(directory, `node-${nodeId}`))
-  const cluster = await JavaCluster.start(await tidemarkNodes(directories, [], checkout), client)
-  const results: Result[] = []
-  try {
-    await cluster.createTopic('t', PARTITIONS, [])
-    for (let step = 0; step < WARM_STEPS + STEPS; step++) {
-      const { mbs } = await cluster.load('t', FULL_SPEED, SECONDS)
-      const { p50, p99 } = await cluster.load('t', RATE, SECONDS)
-      results.push({ mbs, p50, p99, peakMib: cluster.peakMib })
-    }
-  } finally {
-    await cluster.stop()
+async function measure(cluster: JavaCluster, record: (name: string, value: number) => void): Promise<void> {
+  const measureLatency = async (topic: string, name: string): Promise<void> => {
+    const { p50, p99 } = await cluster.load(topic, RATE, SECONDS)
+    record(`${name}, p50, ms`, p50)
+    record(`${name}, p99, ms`, p99)
   }
-  return results.slice(WARM_STEPS)
+  await cluster.createTopic('few', PARTITIONS, [])
+  await cluster.load('few', RATE, WARM_SECONDS)
+  for (let step = 0; step < STEPS; step++) await measureLatency('few', 'steady')
+  await cluster.createTopic('many', MANY_PARTITIONS, [])
+  await cluster.load('many', RATE, SECONDS)
+  for (let step = 0; step < STEPS; step++) await measureLatency('many', `${MANY_PARTITIONS} partitions`)
+  await cluster.deleteTopic('many')
+  await cluster.load('few', FULL_SPEED, SECONDS)
+  for (let step = 0; step < STEPS; step++) {
+    record('throughput, MB/s', (await cluster.load('few', FULL_SPEED, SECONDS)).mbs)
+    await measureLatency('few', 'after a burst')
+  }
+  record('peak memory of a node, MiB', cluster.peakMib)
+  // This closes the clients, which would otherwise keep reconnecting during the next cluster's measurements.
+  await cluster.deleteTopic('few')
 }
 
 function summaryOf(all: readonly number[]): string {
