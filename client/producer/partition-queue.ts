@@ -5,6 +5,7 @@ import { readPlainRecords } from '../../protocol/batch-reader.ts'
 import type { CompressionName } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
+import type { BatchBuffers } from './batch-buffers.ts'
 import { receiptOf, type SendGroup } from './send-group.ts'
 import { type EncodedRecord } from './record-encoding.ts'
 
@@ -349,33 +350,4 @@ export class ProducerBatch {
 function build(builder: BatchBuilder, compression: CompressionName, stamp: ProducerStamp): Buffer {
   const bytes = builder.buildSync(compression, stamp)
   return compression !== 'none' && bytes.length >= builder.sizeBytes ? builder.buildSync('none', stamp) : bytes
-}
-
-/** The limits of the buffer pool, sized for the in-flight batches of one busy partition. */
-const POOLED_MAX = 64
-const POOLED_BYTES_MAX = 4 * 1024 * 1024
-
-/**
- * A pool that reuses the buffers of acknowledged batches. It reduces garbage collection: V8 runs a full collection for every few dozen
- * megabytes of newly allocated buffers.
- */
-export class BatchBuffers {
-  readonly #pool: Buffer[] = []
-  #pooledBytes = 0
-
-  /** Returns an uninitialized buffer of at least `bytes`. */
-  take(bytes: number): Buffer {
-    const last = this.#pool.pop()
-    if (last === undefined) return Buffer.allocUnsafe(bytes)
-    this.#pooledBytes -= last.length
-    // Drop a pooled buffer that no longer matches the batch size.
-    return last.length >= bytes && last.length <= 2 * bytes ? last : Buffer.allocUnsafe(bytes)
-  }
-
-  /** Returns a buffer to the pool. The caller must not use it afterwards. */
-  giveBack(buffer: Buffer): void {
-    if (this.#pool.length >= POOLED_MAX || this.#pooledBytes + buffer.length > POOLED_BYTES_MAX) return
-    this.#pool.push(buffer)
-    this.#pooledBytes += buffer.length
-  }
 }

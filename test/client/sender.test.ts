@@ -1,6 +1,7 @@
 import { beforeEach, expect, it, vi } from 'vitest'
 import { Linger } from '../../client/producer/sender.ts'
-import { BatchBuffers, PartitionQueue } from '../../client/producer/partition-queue.ts'
+import { BatchBuffers } from '../../client/producer/batch-buffers.ts'
+import { PartitionQueue } from '../../client/producer/partition-queue.ts'
 import { VirtualTime } from '../sim/virtual-time.ts'
 
 const LINGER_MS = 10
