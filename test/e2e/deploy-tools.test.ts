@@ -139,7 +139,7 @@ describe('Kubernetes', () => {
   })
 
   it('creates the pods under the restricted policy, and schedules each on its own machine', async () => {
-    await expect(kubectl('run unrestricted --image tidemark:0.2.0')).rejects.toThrow('violates PodSecurity "restricted')
+    await expect(kubectl('run unrestricted --image tidemark:0.3.0')).rejects.toThrow('violates PodSecurity "restricted')
     await expect
       .poll(async () => (await field('pods', '{.items[*].spec.nodeName}')).split(' ').sort())
       .toEqual(['machine-1', 'machine-2', 'machine-3'])
