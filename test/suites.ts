@@ -33,7 +33,7 @@ export const SLOW_UNIT = [
   'test/sim/scenarios/!(healthy|leaders).test.ts',
   // These use real delays or force a garbage collection.
   'test/broker/{partitions/waiting,transport/kafka/connection}.test.ts',
-  'test/client/{changed-topics,cluster,cluster-properties,consumer,names-and-proxies,producer-properties,producer-rules}.test.ts',
+  'test/client/{batch-buffers,changed-topics,cluster,cluster-properties,consumer,names-and-proxies,producer-properties,producer-rules}.test.ts',
   'test/client/group/{busy,consumer}.test.ts',
   'test/protocol/grpc-dial.test.ts',
 ]

@@ -41,7 +41,11 @@ for (let round = 0; round < rounds; round++)
     await inDirectory(async (directory) => {
       const directories = [1, 2, 3].map((nodeId) => join(directory, `node-${nodeId}`))
       const cluster = await JavaCluster.start(await tidemarkNodes(directories, [], checkout), client)
-      await measure(cluster, (name, value) => results.set(name, [...(results.get(name) ?? []), value])).finally(() => cluster.stop())
+      try {
+        await measure(cluster, (name, value) => results.set(name, [...(results.get(name) ?? []), value]))
+      } finally {
+        await cluster.stop()
+      }
     })
 const names = [...(subjects[0]?.results.keys() ?? [])]
 const rows = names.map((name) => [name, ...subjects.map(({ results }) => summaryOf(results.get(name) ?? []))])

@@ -81,7 +81,7 @@ describe('a node that restarts from an older image of its disk', () => {
       await s.advance(60_000)
       expect(s.state.leader).toBe(-1)
       await s.cluster.run(s.admin.cluster.electLeaders([{ topic: TOPIC }], { unclean: true }))
-      await s.untilInSync(...replicas.toSorted())
+      await s.untilInSync(...replicas.toSorted((a, b) => a - b))
       expect(s.replicaOn(node).log.logEndOffset).toBe(6)
     }),
   )
