@@ -17,10 +17,13 @@ export const ATTEMPTS_MAX = 5
 const RETRY_WINDOW_MS = 45_000
 /** A larger body waits for `100 Continue`, so that a server which rejects the request does not reset the connection during the upload. */
 const IMMEDIATE_BODY_BYTES_MAX = 64 * 1024
+/** How long, and for how many objects, a signed download is reused for other ranges. S3 accepts a signature for 15 minutes. */
+const SIGNED_MS = 10_000
+const SIGNED_MAX = 256
 
 export interface S3Response<Output = unknown> extends HttpResponse {
   readonly origin: string
-  /** Undefined if the SDK has rejected the response. */
+  /** Undefined if the SDK has rejected the response, or was not needed for a `range`. */
   readonly output: Output | undefined
   readonly document: ErrorDocument | undefined
 }
@@ -29,6 +32,8 @@ export interface S3Request<T, Output = unknown> {
   /** The operation and its object, for error messages. */
   readonly description: string
   readonly command: (sdk: Sdk, options: SendOptions) => Promise<Output>
+  /** The Range header of a download. It is not signed, so that all chunks of an object need the SDK's millisecond of CPU time only once. */
+  readonly range?: string | undefined
   /** The content of an upload. It bypasses the SDK, so that it is not copied. */
   readonly body?: readonly Buffer[]
   /** Reads the body of a successful response as object data. Without it, the body is read as an XML document. */
@@ -45,6 +50,8 @@ export class S3Client {
   readonly #source: CredentialSource
   /** An SDK client keeps credentials that the store has rejected, so each set of credentials gets its own. */
   readonly #sdks = new WeakMap<Credentials, Sdk>()
+  /** Recent requests with a range, by their description. */
+  readonly #signed = new Map<string, { readonly signed: HttpRequest; readonly credentials: Credentials; readonly untilMs: number }>()
   readonly #closed = new AbortController()
   #supportsContinue = true
 
@@ -117,8 +124,18 @@ export class S3Client {
     const sdk = this.#sdks.get(credentials) ?? createSdk(this.#settings, credentials, this.#handler)
     this.#sdks.set(credentials, sdk)
     let sent: { readonly origin: string; readonly response: Promise<HttpResponse> } | undefined
+    const nowMs = this.#runtime.clock.monotonic()
+    const known = request.range === undefined ? undefined : this.#signed.get(request.description)
+    if (known?.credentials === credentials && nowMs < known.untilMs) {
+      sent = { origin: known.signed.origin, response: this.#transfer(request, known.signed, signal) }
+      const response = await sent.response
+      // The SDK decodes an error below, without another request.
+      if (isSuccess(response)) return { ...response, origin: sent.origin, output: undefined, document: undefined }
+    }
     const transfer = (signed: HttpRequest): Promise<HttpResponse> => {
-      sent = { origin: signed.origin, response: this.#transfer(request, signed, signal) }
+      if (this.#signed.size >= SIGNED_MAX) this.#signed.clear()
+      if (request.range !== undefined) this.#signed.set(request.description, { signed, credentials, untilMs: nowMs + SIGNED_MS })
+      sent ??= { origin: signed.origin, response: this.#transfer(request, signed, signal) }
       return sent.response
     }
     const { output, error } = await request.command(sdk, { abortSignal: signal, transfer }).then(
@@ -134,7 +151,7 @@ export class S3Client {
   }
 
   async #transfer(
-    request: Pick<S3Request<unknown>, 'body' | 'readerFor'>,
+    request: Pick<S3Request<unknown>, 'body' | 'range' | 'readerFor'>,
     signed: HttpRequest,
     signal: AbortSignal,
   ): Promise<HttpResponse> {
@@ -143,6 +160,7 @@ export class S3Client {
     const headers = {
       ...signed.headers,
       'accept-encoding': 'identity',
+      ...(request.range !== undefined && { range: request.range }),
       ...(signed.method === 'PUT' && { 'content-length': String(totalBytes(body)) }),
       ...(totalBytes(body) > IMMEDIATE_BODY_BYTES_MAX && this.#supportsContinue && { expect: '100-continue' }),
     }

@@ -11,10 +11,10 @@ import { checkSize, OBJECT_BYTES_MAX, truncatedObject } from './store-rules.ts'
 /** The request's result is undefined if the object does not exist. `range` must not be empty. */
 export function getObject(bucket: string, key: string, range: ByteRange | undefined): S3Request<Buffer | undefined> {
   const url = `s3://${bucket}/${key}`
-  const Range = range && `bytes=${range.start}-${range.start + range.length - 1}`
   return {
     description: `GetObject ${url}`,
-    command: (sdk, options) => sdk.send(new GetObjectCommand({ Bucket: bucket, Key: key, Range }), options),
+    command: (sdk, options) => sdk.send(new GetObjectCommand({ Bucket: bucket, Key: key }), options),
+    range: range && `bytes=${range.start}-${range.start + range.length - 1}`,
     readerFor(head, origin) {
       if (head.headers['content-type']?.startsWith('text/html') === true) throw notS3(origin, 'it returned a web page')
       return range === undefined ? wholeObjectReader(head) : partReader(head, range)

@@ -303,3 +303,28 @@ describe('misconfiguration', () => {
       await expect(putText(await openS3(URL, endpoint), 'k')).rejects.toMatchObject(failure('MISCONFIGURED', text))
   })
 })
+
+describe('the ranges of one object', () => {
+  const whole = respond(200, 'abcdef')
+
+  it('share a signature for ten seconds', async () => {
+    const { endpoint, requests } = await startFake(whole)
+    const { runtime, pass } = manualTime()
+    const store = await openS3(URL, endpoint, runtime)
+    expect([await getRange(store, 0, 2), await getRange(store, 2, 3)]).toEqual(['ab', 'cde'])
+    await store.get('other', { start: 0, length: 1 }, signal)
+    pass(10)
+    expect(await getRange(store, 5, 1)).toBe('f')
+    expect(requests.map(({ headers }) => headers.range)).toEqual(['bytes=0-1', 'bytes=2-4', 'bytes=0-0', 'bytes=5-5'])
+    const signatures = requests.map(({ headers }) => headers.authorization)
+    expect(signatures.map((signature) => signatures.indexOf(signature))).toEqual([0, 0, 2, 3])
+  })
+
+  it('follow rotated credentials, and report a deletion without another request', async () => {
+    const { store, requests } = await storeOn(whole, s3Error(400, 'ExpiredToken'), whole, s3Error(404, 'NoSuchKey'))
+    await getRange(store, 0, 1)
+    process.env['AWS_SESSION_TOKEN'] = 'rotated'
+    expect([await getRange(store, 1, 1), await getRange(store, 2, 1)]).toEqual(['b', undefined])
+    expect(requests.map(({ headers }) => headers['x-amz-security-token'])).toEqual(['hunter3', 'hunter3', 'rotated', 'rotated'])
+  })
+})
