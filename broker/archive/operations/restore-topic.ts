@@ -15,7 +15,7 @@ import { authorize } from '../../access/access.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { targetPermissions } from '../../topics/dead-letter-target.ts'
-import type { ArchivedTopic, Catalog } from '../catalog.ts'
+import { type ArchivedTopic, type Catalog, knownTopics } from '../catalog.ts'
 import { timeText } from '../restore/point-source.ts'
 import { type PreparedTopic, prepareTopic, type RestoredTopicInfo, restoredRange, type TopicRestore } from '../restore/prepare-topic.ts'
 import { tableSource } from '../restore/select-point.ts'
@@ -70,7 +70,7 @@ export async function restoreTopic(
   const found = await findSource(services, request.source ?? {}, !request.source?.url, signal)
   const hasOnlyOwn = found.clusters.length === 1 && found.clusters[0]?.clusterId === broker.view.image.clusterId
   const catalog = await openCatalog(services, hasOnlyOwn ? { ...found, clusterId: broker.view.image.clusterId } : found, signal)
-  const { source, otherIds } = await findTopic(catalog, request)
+  const { source, otherIds } = await findTopic(catalog, request, catalog.clusterId === broker.view.image.clusterId)
   const restorable = name === source.name ? findRestorable(services, catalog, source) : undefined
   const { 'remote.storage.enable': _enabled, 'remote.log.delete.on.disable': _deleted, ...configs } = source.configs
   const relaxed = request.includeDeleted ? relaxedRetention({ ...broker.view.image.clusterConfigs, ...configs }, request.configs) : {}
@@ -200,11 +200,16 @@ function newTopicId({ node }: ArchiveServices, { requestId, topic, target }: Res
   )
 }
 
-/** `otherIds` are those of the other topics that have had the name. */
+/** For a deleted source, `otherIds` are those of the other topics that have had the name. */
 async function findTopic(
   catalog: Catalog,
   { topic: name, topicId }: RestoreTopicRequest,
+  isOwnCluster: boolean,
 ): Promise<{ readonly source: ArchivedTopic; readonly otherIds: readonly string[] }> {
+  // An existing topic is the newest with its name. Listing all topics would take several requests for each deleted one.
+  const existing = isOwnCluster && topicId === '' ? knownTopics(catalog.image).find((topic) => topic.name === name) : undefined
+  const source = existing && (await catalog.withPartitions(existing))
+  if (source !== undefined && source.storedPartitions.size > 0) return { source, otherIds: [] }
   const named = (await catalog.topics()).filter((topic) => topic.name === name)
   const found = named.find((topic) => topicId === '' || topic.topicId === topicId)
   const where = `the archive of cluster ${catalog.clusterId} in ${catalog.store.url}`
