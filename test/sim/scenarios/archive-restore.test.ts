@@ -18,5 +18,8 @@ it.for([1, 3])('a copy of an existing topic does not wait for the objects of del
     await cluster.run(admin.archive.restoreTopic('existing', { as: 'copy' }))
     held.release()
     expect(await cluster.run(admin.offsets('copy'))).toMatchObject([{ highWatermark: 1n }])
+    if (nodeCount > 1) cluster.leaderOf('copy')?.kill()
+    const messages = await cluster.run(Array.fromAsync(cluster.openClient().tm.consumer('copy', { start: 'earliest', end: 'now' })))
+    expect(messages.map(({ value }) => String(value))).toEqual(['existing'])
   })
 })
