@@ -7,6 +7,10 @@ export class Semaphore {
     this.#free = count
   }
 
+  get hasWaiters(): boolean {
+    return this.#waiting.length > 0
+  }
+
   /** Resolves when the caller holds a permit. The caller must call `release` exactly once, even if its work fails. */
   async acquire(): Promise<void> {
     if (this.#free > 0) this.#free--

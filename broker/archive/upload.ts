@@ -10,6 +10,7 @@ import type { Partition } from '../partitions/partition.ts'
 import { ObjectBuilder } from './chunks.ts'
 import { type Uploaded, withObjects } from './manifest.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
+import { type IsPaced, PACED_STEP_BYTES, PAUSE_MS } from './store/pacing.ts'
 
 /** The target size of an object. */
 export const OBJECT_BYTES: number = 16 * 1024 * 1024
@@ -19,10 +20,6 @@ const MERGED_BYTES_MAX = 1024 * 1024
 
 /** A backlog is committed in steps of this many objects, so that the disks are freed on the way. */
 const OBJECTS_PER_STEP = 4
-
-/** Reading and verifying a whole object in one burst would raise the producers' p99, so it is read in small steps with pauses. */
-const READ_BYTES = 128 * 1024
-const PAUSE_MS = 3
 
 /** With a larger backlog there are no pauses, so that the uploads keep up with any producer. */
 const PACED_BYTES_MAX = 2 * OBJECT_BYTES
@@ -93,7 +90,7 @@ export async function uploadRange(writer: ManifestWriter, from: number, endOffse
   const puts: Promise<void>[] = []
   const failures: unknown[] = []
   const put = async ({ extent }: Uploaded, parts: readonly Buffer[]): Promise<void> => {
-    await store.put(extent.key, parts, writer.signal)
+    await store.put(extent.key, parts, writer.signal, pacingOf(writer, extent.baseOffset, extent.sizeBytes))
     counters.uploadedBytes += extent.sizeBytes
     for (const part of parts) freeRead(part)
   }
@@ -118,6 +115,12 @@ export async function uploadRange(writer: ManifestWriter, from: number, endOffse
   return uploaded
 }
 
+/** An object is paced unless it is small, its partition has a large backlog, or another upload waits for it. */
+function pacingOf({ partition, services }: ManifestWriter, baseOffset: number, sizeBytes: number): IsPaced {
+  const mayPause = sizeBytes >= PACED_STEP_BYTES / 2 && partition.log.estimateBytesFrom(baseOffset) <= PACED_BYTES_MAX
+  return () => mayPause && !services.uploads.hasWaiters
+}
+
 /** Returns undefined if no batch is left in the range. */
 async function readObject(
   writer: ManifestWriter,
@@ -128,11 +131,10 @@ async function readObject(
   const builder = new ObjectBuilder()
   let lateAppendMs = 0
   for (let next = from; next < endOffset && builder.sizeBytes < OBJECT_BYTES; next = builder.endOffset) {
-    const isPaced = builder.sizeBytes >= READ_BYTES / 2 && log.estimateBytesFrom(from) <= PACED_BYTES_MAX
-    if (isPaced) await sleep(PAUSE_MS, writer.services.node.runtime.timers)
+    if (pacingOf(writer, from, builder.sizeBytes)()) await sleep(PAUSE_MS, writer.services.node.runtime.timers)
     writer.signal.throwIfAborted()
     // Verify the checksums, because the archive may become the only copy.
-    const read = await readWithAborted(log, next, Math.min(READ_BYTES, builder.chunkRoomBytes), endOffset, true)
+    const read = await readWithAborted(log, next, Math.min(PACED_STEP_BYTES, builder.chunkRoomBytes), endOffset, true)
     if (read.batches.length === 0) break
     builder.add(read)
     lateAppendMs = Math.max(lateAppendMs, log.lateAppendMsAt(next))

@@ -1,16 +1,19 @@
 /** Processes a large request body in slices, so that it does not delay other work on the event loop. */
 import { createHash } from 'node:crypto'
+import { sleep } from '../../../protocol/retry.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { Semaphore } from '../../../runtime/semaphore.ts'
+import { type IsPaced, PACED_STEP_BYTES, PAUSE_MS } from './pacing.ts'
 
 /** Hashing or encrypting a slice takes about 0.4 ms on a CPU with SHA and AES instructions. */
 const SLICE_BYTES_MAX = 512 * 1024
 const SLICE_BUFFERS_MAX = 512
 
 /** Groups and splits `parts` into slices of bounded size, without copying. */
-export function* slicesOf(parts: readonly Buffer[]): Generator<Buffer[]> {
+export function* slicesOf(parts: readonly Buffer[], isPaced?: IsPaced): Generator<Buffer[]> {
+  const sliceBytes = (): number => (isPaced?.() === true ? PACED_STEP_BYTES : SLICE_BYTES_MAX)
   let slice: Buffer[] = []
-  let freeBytes = SLICE_BYTES_MAX
+  let freeBytes = sliceBytes()
   for (const part of parts)
     for (let position = 0; position < part.length; ) {
       const piece = part.subarray(position, position + freeBytes)
@@ -20,7 +23,7 @@ export function* slicesOf(parts: readonly Buffer[]): Generator<Buffer[]> {
       if (freeBytes > 0 && slice.length < SLICE_BUFFERS_MAX) continue
       yield slice
       slice = []
-      freeBytes = SLICE_BYTES_MAX
+      freeBytes = sliceBytes()
     }
   if (slice.length > 0) yield slice
 }
@@ -35,9 +38,10 @@ export class BodyHasher {
   }
 
   /** Returns the SHA-256 of the concatenation of `parts`, in hexadecimal. */
-  async hash(parts: readonly Buffer[], signal: AbortSignal): Promise<string> {
+  async hash(parts: readonly Buffer[], signal: AbortSignal, isPaced?: IsPaced): Promise<string> {
     const hash = createHash('sha256')
-    for (const slice of slicesOf(parts)) {
+    for (const slice of slicesOf(parts, isPaced)) {
+      if (isPaced?.() === true) await sleep(PAUSE_MS, this.#timers)
       signal.throwIfAborted()
       await this.#turn.acquire()
       await new Promise<void>((resolve) => this.#timers.nextTurn(resolve))

@@ -7,6 +7,7 @@ import { type AbortObserver, observeAbort, unobserveAbort } from '../../../runti
 import type { Runtime, Timer, Timers } from '../../../runtime/runtime.ts'
 import { Semaphore } from '../../../runtime/semaphore.ts'
 import { slicesOf } from './body-slices.ts'
+import { type IsPaced, PAUSE_MS } from './pacing.ts'
 import type { BodyReader } from './response-body.ts'
 
 export const SOCKETS_MAX = 64
@@ -34,6 +35,7 @@ export interface HttpRequest {
   readonly path: string
   readonly headers: Readonly<Record<string, string>>
   readonly body: readonly Buffer[]
+  readonly isPaced?: IsPaced | undefined
   /** Chooses how to read the response body. If it throws, the request fails with that error. */
   readonly readerFor: (head: ResponseHead) => BodyReader
 }
@@ -117,7 +119,7 @@ class Exchange implements AbortObserver {
     this.#request = request
     this.#outgoing = outgoing
     this.#timers = timers
-    this.#slices = slicesOf(request.body)
+    this.#slices = slicesOf(request.body, request.isPaced)
     this.#nextSlice = this.#slices.next()
     // The timeouts start when the request gets a socket, not while it waits for one.
     outgoing.once('socket', () => this.#start())
@@ -165,7 +167,9 @@ class Exchange implements AbortObserver {
     const isLast = this.#nextSlice.done === true
     const onWritten = (error: Error | null | undefined): void => {
       this.#idleSeconds = 0
-      if (!error && !isLast) this.#timers.nextTurn(() => this.#writeSlice())
+      if (error || isLast) return
+      if (this.#request.isPaced?.() === true) this.#timers.after(PAUSE_MS, () => this.#writeSlice())
+      else this.#timers.nextTurn(() => this.#writeSlice())
     }
     for (const [index, piece] of pieces.entries()) this.#outgoing.write(piece, index === pieces.length - 1 ? onWritten : undefined)
     if (isLast) this.#outgoing.end()

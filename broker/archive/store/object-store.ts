@@ -1,5 +1,6 @@
 /** The operations that the archive needs from an object store. Keys are relative to the store's URL and use `/` as the separator. */
 import type { ArchiveSettings } from '../../config/node-config.ts'
+import type { IsPaced } from './pacing.ts'
 
 export interface ObjectInfo {
   readonly key: string
@@ -25,7 +26,7 @@ export interface ByteRange {
 export interface ObjectStore {
   readonly url: string
   /** Stores the concatenation of `parts`. When it resolves, the object is complete and durable. A failure leaves no partial object. */
-  put(key: string, parts: readonly Buffer[], signal: AbortSignal): Promise<void>
+  put(key: string, parts: readonly Buffer[], signal: AbortSignal, isPaced?: IsPaced): Promise<void>
   /** Returns the whole object or exactly `range` of it, or undefined if the object does not exist. */
   get(key: string, range: ByteRange | undefined, signal: AbortSignal): Promise<Buffer | undefined>
   /** Yields every object whose key starts with `folder`, which ends with `/`, in no particular order. */

@@ -6,6 +6,7 @@ import { backoffMs, sleep } from '../../../protocol/retry.ts'
 import { type AbortObserver, observeAbort, unobserveAbort } from '../../../runtime/abort.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import { HttpPool, type HttpRequest, type HttpResponse, type ResponseHead } from './http-pool.ts'
+import type { IsPaced } from './pacing.ts'
 import type { BodyReader } from './response-body.ts'
 import { CredentialSource } from './s3-credentials.ts'
 import { type ErrorDocument, errorDocumentOf, EXPIRED_TOKEN_CODES, networkError, responseError } from './s3-errors.ts'
@@ -36,6 +37,7 @@ export interface S3Request<T, Output = unknown> {
   readonly range?: string | undefined
   /** The content of an upload. It bypasses the SDK, so that it is not copied. */
   readonly body?: readonly Buffer[]
+  readonly isPaced?: IsPaced | undefined
   /** Reads the body of a successful response as object data. Without it, the body is read as an XML document. */
   readonly readerFor?: (head: ResponseHead, origin: string) => BodyReader
   /** Returns the result, or undefined if the response is an error. May throw a retriable error. */
@@ -151,11 +153,11 @@ export class S3Client {
   }
 
   async #transfer(
-    request: Pick<S3Request<unknown>, 'body' | 'range' | 'readerFor'>,
+    request: Pick<S3Request<unknown>, 'body' | 'isPaced' | 'range' | 'readerFor'>,
     signed: HttpRequest,
     signal: AbortSignal,
   ): Promise<HttpResponse> {
-    const { body = signed.body } = request
+    const { body = signed.body, isPaced } = request
     // Proxies may rewrite the headers that are added here, so they are not signed.
     const headers = {
       ...signed.headers,
@@ -167,7 +169,7 @@ export class S3Client {
     const readerFor = (head: ResponseHead): BodyReader =>
       request.readerFor !== undefined && isSuccess(head) ? request.readerFor(head, signed.origin) : signed.readerFor(head)
     try {
-      return await this.#pool.send({ ...signed, headers, body, readerFor }, signal)
+      return await this.#pool.send({ ...signed, headers, body, isPaced, readerFor }, signal)
     } catch (error) {
       throw networkError(error, signed.origin, this.#pool.proxyVariableOf(signed.origin))
     }

@@ -16,6 +16,7 @@ import type { Runtime } from '../../../runtime/runtime.ts'
 import { parseArchiveEndpoint, type S3Location } from '../../config/archive-url.ts'
 import { BodyHasher } from './body-slices.ts'
 import type { ByteRange, ObjectInfo, ObjectStore, StoreOptions } from './object-store.ts'
+import type { IsPaced } from './pacing.ts'
 import { isSuccess, S3Client, type S3Request } from './s3-client.ts'
 import { getObject, isMissingKey } from './s3-download.ts'
 import { isAmbiguous, notS3 } from './s3-errors.ts'
@@ -58,10 +59,10 @@ class S3Store implements ObjectStore {
     }
   }
 
-  async put(key: string, parts: readonly Buffer[], signal: AbortSignal): Promise<void> {
+  async put(key: string, parts: readonly Buffer[], signal: AbortSignal, isPaced?: IsPaced): Promise<void> {
     checkKey(key)
     checkSize(`${this.url}/${key}`, totalBytes(parts))
-    const sha256 = await this.#hasher.hash(parts, signal)
+    const sha256 = await this.#hasher.hash(parts, signal, isPaced)
     const input = { ...this.#target(key), ...this.#attributes, ContentType: 'application/octet-stream', ContentLength: totalBytes(parts) }
     // Object Lock requires a checksum. SHA-256 costs nothing, because the signature needs it too.
     const checksum = { ChecksumAlgorithm: 'SHA256', ChecksumSHA256: Buffer.from(sha256, 'hex').toString('base64') } as const
@@ -74,6 +75,7 @@ class S3Store implements ObjectStore {
         return sdk.send(command, options)
       },
       body: parts,
+      isPaced,
       // A server that responds 200 to every request must not be mistaken for one that has stored the object.
       interpret: (response) => (isSuccess(response) && response.headers.etag !== undefined ? { result: undefined } : undefined),
     }

@@ -183,6 +183,21 @@ describe('large uploads', () => {
   const receive: Handler = (request, response) =>
     void buffer(request).then((body) => (body.equals(LARGE) ? stored : s3Error(400, 'BadDigest'))(request, response))
 
+  // The body has 64 small slices. There is a pause before each one is hashed, and between two writes.
+  it.each([
+    { pausesMax: 1000, pauses: 127, name: 'pause while they hash and send, if they are paced' },
+    { pausesMax: 10, pauses: 10, name: 'can change to full speed while they hash' },
+    { pausesMax: 80, pauses: 80, name: 'can change to full speed while they send' },
+  ])('$name', async ({ pausesMax, pauses }) => {
+    const { store, delays, requests } = await storeOn((request, response) => {
+      response.writeContinue()
+      receive(request, response)
+    })
+    await store.put('k', [LARGE], signal, () => delays.length < pausesMax)
+    expect(delays).toHaveLength(pauses)
+    expect(requests.map(({ headers }) => headers['x-amz-content-sha256'])).toEqual([createHash('sha256').update(LARGE).digest('hex')])
+  })
+
   it('send no body to a server that rejects the headers', async () => {
     const { store, requests } = await storeOn(s3Error(403, 'InvalidAccessKeyId'))
     await expect(store.put('k', [LARGE], signal)).rejects.toMatchObject(failure('MISCONFIGURED', 'access key id'))
