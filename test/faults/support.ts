@@ -5,7 +5,7 @@ import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { afterEach, expect, type TestContext } from 'vitest'
+import { afterEach, expect, onTestFinished, type TestContext } from 'vitest'
 import { connect, type ConnectOptions, type Tidemark } from '../../client/index.ts'
 import { freePort, NodeProcess } from '../support/node-process.ts'
 
@@ -33,7 +33,8 @@ export function usePlace(): Place {
     after,
     async directory() {
       const path = await mkdtemp(join(tmpdir(), 'tidemark-faults-'))
-      after(() => rm(path, { recursive: true, force: true }))
+      // This runs after `afterEach` and after the hooks that are registered later, which stop the nodes that write to the directory.
+      onTestFinished(() => rm(path, { recursive: true, force: true }))
       return path
     },
     async node(dataDir, extra = []) {
