@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { root } from '../../scripts/tools.ts'
 import { soak, type SoakOptions, type Suite } from '../soak/soak.ts'
 import { SUITES } from '../soak/suites.ts'
@@ -22,6 +22,7 @@ beforeEach(() => {
 
 afterEach(() => {
   interrupt.abort()
+  vi.unstubAllEnvs()
   rmSync(directory, { recursive: true, force: true })
 })
 
@@ -55,6 +56,12 @@ it('rotates through the suites with a new seed for each run, and reports a suite
   expect(new Set(output.match(/passed: \d+/g)).size).toBe(4)
   expect(output).toMatch(/^c +not run/m)
   expect(logs()).toEqual([])
+})
+
+it('gives each run its own directory for results', async () => {
+  vi.stubEnv('TIDEMARK_FIGURES', '/results')
+  const { output } = await run([suiteOf('a', 'echo $TIDEMARK_FIGURES')], 2)
+  expect(new Set(output.match(/passed: \/results\/\d+/g)).size).toBe(2)
 })
 
 it('continues after a failure, keeps its output, and prints how to repeat it', async () => {

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { root } from '../../scripts/tools.ts'
 
 /** The time that a stopped command has to unmount its disks and remove its network devices. */
@@ -19,7 +19,9 @@ export async function runCommand(command: string, directory: string, signal: Abo
   const log = join(directory, 'output.log')
   mkdirSync(directory, { recursive: true })
   writeFileSync(log, '')
-  const env = { ...process.env, TMPDIR: directory, NO_COLOR: '1', npm_config_loglevel: 'silent' }
+  // A suite replaces its earlier results, so each run gets its own directory for them.
+  const figures = process.env['TIDEMARK_FIGURES'] && join(process.env['TIDEMARK_FIGURES'], basename(directory))
+  const env = { ...process.env, TMPDIR: directory, TIDEMARK_FIGURES: figures, NO_COLOR: '1', npm_config_loglevel: 'silent' }
   const child = spawn(command, { cwd: root, env, shell: true, detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
   let status: CommandResult['status'] | undefined
   let killTimer: NodeJS.Timeout | undefined

@@ -51,6 +51,7 @@ export const SUITES: readonly Suite[] = [
   // In a shorter run, a workload may complete no operation, which is an anomaly.
   { ...chaos('chaos-all-features', 3, '--all-features'), whyUnavailable: () => (findWeed() === undefined ? S3_SERVER_MISSING : undefined) },
   chaos('chaos-machines', 1, '--cores 4'),
+  chaos('chaos-racks', 1, '--racks'),
   chaos('chaos-split', 1, '--roles split'),
   { ...chaos('chaos-namespaces', 1, '--network namespaces'), whyUnavailable: whyNoNamespaces },
 ]

@@ -1,5 +1,6 @@
 /** Runs the pipeline test. `npm run sim:pipelines -- --seeds 1000 --jobs 2` runs many seeds, and `--seed 7 --trace` prints one in full. */
 import { countOf, flagsOf, knownOf } from '../../../scripts/flags.ts'
+import { noteFigures } from '../../support/figures.ts'
 import { runInParallel, watchLateLoads } from '../seed-runner.ts'
 import { runJobs } from './jobs/run.ts'
 import { runPipeline } from './run.ts'
@@ -39,6 +40,10 @@ const parts =
     : [await runAll()]
 const totals = parts.reduce(addCounts)
 console.log(values.json ? JSON.stringify(totals) : summary(totals))
+if (!values.json) {
+  const seconds = Math.round((performance.now() - startedMs) / 1000)
+  noteFigures(values.workload === 'jobs' ? 'job-pipelines' : 'pipelines', { seeds: count, failed: totals['failed'] ?? 0, seconds })
+}
 process.exitCode = totals['failed'] === 0 ? 0 : 1
 
 async function runAll(): Promise<Counts> {
