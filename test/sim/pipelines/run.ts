@@ -2,6 +2,8 @@
 import { readdirSync } from 'node:fs'
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import '../../../broker/routes/routes.ts'
+import '../../../broker/schemas/decoder.ts'
+import '../../../broker/schemas/registry.ts'
 import '../../../broker/transport/grpc/route-services.ts'
 import '../../../client/table/table.ts'
 import '../../../protocol/gen/tidemark/v1/access.ts'
