@@ -1,4 +1,6 @@
 /** Runs fixed seeds of the model-based pipeline test, and checks that they compare enough to be meaningful. */
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { runPipeline } from './run.ts'
 import { addCounts, type Counts } from './verdict.ts'
@@ -33,4 +35,10 @@ it('random pipelines agree with the reference model, and enough comparisons are 
 
 it('a seed has the same trace each time', async () => {
   expect(await runPipeline(9)).toEqual(await runPipeline(9))
+})
+
+// Only a new process shows whether a run loads a module. This seed filters values with a schema prefix.
+it('the command preloads the modules that a run needs', () => {
+  const { status, stderr } = spawnSync(process.execPath, [join(import.meta.dirname, 'main.ts'), '--seed', '1'], { encoding: 'utf8' })
+  expect(status, stderr).toBe(0)
 })
