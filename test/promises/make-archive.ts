@@ -46,6 +46,7 @@ try {
   await admin.deleteRecords('orders', 0, 2n)
   await admin.groups.resetOffsets('billing', { offsets: [{ topic: 'orders', partition: 0, offset: 5n }] })
   await sleep(3000)
+  await admin.archive.createPoint()
   await node.stop('SIGKILL')
   packFixture(work, target)
 } finally {

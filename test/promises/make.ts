@@ -134,6 +134,8 @@ function keepFormats(): void {
     execFileSync(process.execPath, [`test/promises/make-${feature}.ts`, work], { cwd: checkout, stdio: 'inherit' })
     copyFileSync(join(work, 'one-node.tar.gz'), join(target as string, `format-${format}.tar.gz`))
   }
+  for (const feature of ['jobs', 'sqs', 'schemas', 'cores', 'positions'])
+    execFileSync(process.execPath, [`test/promises/make-${feature}.ts`, target as string], { cwd: checkout, stdio: 'inherit' })
 }
 
 const work = mkdtempSync(join(tmpdir(), 'tidemark-fixture-'))

@@ -45,8 +45,11 @@ export interface Stored<Contents> {
 /** The fixtures in a data format: the one in `firstFolder`, which was made when the format was introduced, and those of the releases. */
 export function fixturesOf(format: number, firstFolder: string): { readonly folder: string; readonly name: string }[] {
   const name = `format-${format}`
-  const releases = readdirSync(import.meta.dirname).filter((folder) => existsSync(join(import.meta.dirname, folder, `${name}.tar.gz`)))
-  return [{ folder: firstFolder, name: 'one-node' }, ...releases.map((folder) => ({ folder, name }))]
+  return [{ folder: firstFolder, name: 'one-node' }, ...foldersWith(name).map((folder) => ({ folder, name }))]
+}
+
+export function foldersWith(name: string): string[] {
+  return readdirSync(import.meta.dirname).filter((folder) => existsSync(join(import.meta.dirname, folder, `${name}.tar.gz`)))
 }
 
 /** Unpacks a fixture and goes back to a minute after it was stored: today retention and expiry would rightly take what it holds. */

@@ -1,4 +1,5 @@
 /** A transactional producer on the gRPC API over HTTP, which can leave a transaction open, and the contents of the `level-4` fixture. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 
 export const TOPIC = 'results'
@@ -24,13 +25,16 @@ export interface TransactionContents {
   readonly kafka: { readonly producerId: string; readonly epoch?: number }
 }
 
-/** Calls a method, such as `Log/Produce`. Throws the node's message if the call fails. */
+/** Calls a method, such as `Log/Produce`, and waits for a coordinator that is loading. Throws the node's message if the call fails. */
 export async function call<Response>(address: string, method: string, request: object): Promise<Response> {
   const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(request) }
   const response = await fetch(`http://${address}/tidemark.v1.${method}`, init)
   const body = await response.json()
-  if (!response.ok) throw new Error((body as { message: string }).message)
-  return body as Response
+  if (response.ok) return body as Response
+  const { message } = body as { message: string }
+  if (!message.startsWith('COORDINATOR_LOAD_IN_PROGRESS')) throw new Error(message)
+  await sleep(20)
+  return call(address, method, request)
 }
 
 export class RawProducer {
