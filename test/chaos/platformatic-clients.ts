@@ -56,18 +56,20 @@ export const PLATFORMATIC: KafkaClients = {
       heartbeatInterval: 500,
       rebalanceTimeout: 5000,
     })
+    let opened: { readonly offsetsToFetch: Map<string, bigint>; destroy(): void } | undefined
     const taken = new Set<number>()
     let joined = { generationId: -1, partitions: new Set<number>() }
     consumer.on('consumer:group:join', ({ generationId = -1, assignments = [] }) => {
       joined = { generationId, partitions: new Set(assignments.flatMap(({ partitions }) => partitions)) }
       taken.clear()
+      // The library rewinds only the partitions that have a committed offset, and would not fetch the discarded records of the others again.
+      opened?.offsetsToFetch.clear()
       history.write({ op: 'join', epoch: generationId })
     })
-    // Without an active membership, `close` leaves the stream open, and its next fetch throws a TypeError.
-    let opened: { destroy(): void } | undefined
     let isClosed = false
     const close = (): void => {
       isClosed = true
+      // Without an active membership, `close` leaves the stream open, and its next fetch throws a TypeError.
       opened?.destroy()
       void closeForGood(consumer).catch(() => {})
     }
