@@ -2,8 +2,10 @@
  * Describes and cancels jobs by id or by offset, on the coordinator of their queue. It translates ids to offsets, checks that the job at an
  * offset has the id's token, and follows a duplicate to the first job. `JobRequests` does the rest.
  */
+import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { tokenOf } from '../../../protocol/job-headers.ts'
 import { isTimedToken, parseJobId, timeOfToken } from '../../../protocol/job-ids.ts'
 import { missingResultError } from '../../../protocol/job-states.ts'
 import { logRangeOf } from '../../records/read-batches.ts'
@@ -22,7 +24,7 @@ import { hashOfToken, type JobPosition } from './claim-table.ts'
 import { hasDiverged, tokenHashesAt } from './lost-records.ts'
 import type { OptionDeps } from './option-services.ts'
 import { cancelToken, offsetFinder, unreadOffset } from './token-decisions.ts'
-import type { TokenSearch } from './token-search.ts'
+import { recordsAt, type TokenSearch } from './token-search.ts'
 
 export type ResolverDeps = { readonly router: Router<RemoteJobStatus> } & OptionDeps
 
@@ -121,7 +123,7 @@ export class JobResolver {
         }))
         continue
       }
-      const status = await this.#jobs.cancel({ ...place, offsets: [offset] }, token)
+      const status = await this.#jobs.cancel({ ...place, offsets: [offset] }, token ?? (await this.#untrackedToken(place, offset)))
       const { duplicateOf } = status
       if (duplicateOf !== undefined) {
         const [first] = await this.describe(place, { offsets: [offset], omitsResults: true }, this.#waitOf(place, 0))
@@ -131,6 +133,16 @@ export class JobResolver {
       if (status.state === 'cancelled') this.#onCancelled(place)
       return statusOf(target, status)
     }
+  }
+
+  /** Reads the token of a job that the queue does not track. Its outcome must have the token, or an id without an offset cannot find it. */
+  async #untrackedToken(place: QueuePlace, offset: number): Promise<string | undefined> {
+    const { view, queues } = this.#broker
+    if (view.image.featureLevel < levelOf('job-options')) return undefined
+    const isUntracked = await queues.coordinator.inspect(place.queueId, ({ state }) => offset >= unreadOffset(state) && !state.job(offset))
+    if (!isUntracked) return undefined
+    for await (const [record] of recordsAt(this.#broker, place, [offset])) if (record) return tokenOf(record.headers, place.source.name)
+    return undefined
   }
 
   /** A shortcut for a request by offset. Returns undefined if one of its jobs needs more than one lookup. */

@@ -50,6 +50,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(() => other.started).toEqual(['near', 'kept'])
   })
 
+  it('keeps the id of a job that is cancelled by its offset before the queue has read it', async () => {
+    const queue = await newQueue(shared(), 'ahead')
+    const id = await shared().tm.transaction((tx) => tx.add(queue, 'cancelled'))
+    expect(await queue.cancel({ partition: 0, offset: 0 })).toBe(true)
+    const worker = startWorker(queue)
+    await queue.result(await queue.add('next'))
+    expect(await queue.status(id)).toMatchObject({ state: 'cancelled' })
+    await queue.result(await queue.add('cleanup', { after: [id], ifDependencyFails: 'run' }))
+    expect(worker.started).toEqual(['next', 'cleanup'])
+  })
+
   it('finds each of many jobs with the same due time', async () => {
     const queue = await newQueue(shared(), 'burst', { partitions: 2 })
     const deliverAt = Date.now() + 1000
