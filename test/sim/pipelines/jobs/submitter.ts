@@ -86,7 +86,10 @@ export class Submitter {
     if (caught === ABORT || outcome === 'failed') for (const job of jobs) job.write = 'failed'
     if (caught === ABORT) return
     this.#cluster.trace.say('app', `cannot add ${jobs.map(({ name }) => name).join()}: ${reasonOf(caught)}`)
-    const isExpected = retriable || code === 'BACKLOG_FULL' || code.includes('TRANSACTION') || message.includes('the job would expire')
+    // An outage can outlast the timeout of a transaction.
+    const hasTimedOut = code === 'DELIVERY_TIMED_OUT' && message.includes('transaction') && outcome === 'indeterminate'
+    const isExpected =
+      retriable || hasTimedOut || code === 'BACKLOG_FULL' || code.includes('TRANSACTION') || message.includes('the job would expire')
     if (!isExpected) this.#verdict.fail('add-refused', `${jobs.at(-1)?.name}: ${code}: ${message}`)
   }
 
