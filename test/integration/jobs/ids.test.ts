@@ -26,7 +26,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await tm.close()
     const worker = startWorker(queue)
     await Promise.all(adding.map(async (id) => queue.result(await id)))
-    expect(worker.started).toEqual(times(300, String))
+    // If a write takes longer than the delay, the two kinds are interleaved.
+    const { immediate = [], delayed = [] } = Object.groupBy(worker.started, (value) => (Number(value) < 150 ? 'immediate' : 'delayed'))
+    expect([...immediate, ...delayed]).toEqual(times(300, String))
   })
 
   it('lets a handler replace the progress method of its job', async () => {
