@@ -7,6 +7,7 @@
  * not trigger time-based retention, so it is accepted only after it has persisted for a while.
  */
 import type { ClusterTime as ControllerTime } from '../../controller/requests.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock, Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 
@@ -101,6 +102,14 @@ export class ClusterTime implements SharedTime {
     if (atLeastMs - ownMs > DIFFERENCE_MAX_MS) return { kind: 'behind', differenceMs: atLeastMs - ownMs, ownMs, clusterMs: atLeastMs }
     if (atMostMs - atLeastMs <= DIFFERENCE_MAX_MS) return undefined
     return { kind: 'undecided', differenceMs: atMostMs - atLeastMs, ownMs, clusterMs: atLeastMs }
+  }
+
+  /** Throws a retriable error while no majority of the clocks agrees. A due time that is computed from the wrong one cannot be corrected. */
+  checkDecided(): void {
+    if (this.skew?.kind !== 'undecided') return
+    const message =
+      'cannot compute a due time, because the node clocks disagree; synchronize them with NTP, or start the nodes that are down'
+    throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', message, { outcome: 'failed' })
   }
 
   #compareLocalClock({ atMostMs }: ControllerTime, atMs: number): void {

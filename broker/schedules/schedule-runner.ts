@@ -28,7 +28,9 @@ import { encodeSchedule } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import { SCHEDULES_MAX } from './shard-limits.ts'
 
-export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'view'> & { readonly router: { readonly failoverMs: number } }
+export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'time' | 'view'> & {
+  readonly router: { readonly failoverMs: number }
+}
 
 export interface ScheduleStatus extends Pick<Schedule, 'name' | 'topic'> {
   /** The error that blocks the schedule's runs. Undefined while it is paused or has no future runs. */
@@ -116,6 +118,7 @@ export class ScheduleRunner {
     const current = this.#schedules.get(change.name)
     authorizeChange(access, change, current)
     checkTakeover(this.#broker, access, change, current)
+    if (change.kind !== 'pause' && change.kind !== 'delete') this.#broker.time.checkDecided()
     const step = afterChange(current, change, this.#host.nowMs(), nextRun, ownerFor(this.#broker, change, access))
     if (step === undefined) return current && describeSchedule(this.#broker, current)
     if (current === undefined && this.#schedules.size >= SCHEDULES_MAX)

@@ -136,10 +136,10 @@ export class Schedules {
     return [...new Map(this.shards().flatMap(({ blockedTopics }) => blockedTopics.map((status) => [status.topic, status]))).values()]
   }
 
-  /** This node's clock in milliseconds since 1970, clamped to the bounds of the cluster time. */
+  /** This node's clock in milliseconds since 1970, clamped to the bounds of the cluster time. Of two that disagree, the earlier. */
   nowMs(): number {
     const { time, runtime } = this.#broker
-    const ownMs = runtime.clock.now()
+    const ownMs = time.skew?.clusterMs ?? runtime.clock.now()
     return Math.min(Math.max(ownMs, time.atLeast() ?? ownMs), time.atMost()) + (this.#testClock?.offsetMs ?? 0)
   }
 

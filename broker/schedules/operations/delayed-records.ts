@@ -13,7 +13,7 @@ import { headersWhenMoved, withoutReservedHeaders } from '../reserved-headers.ts
 import type { Schedules } from '../schedules.ts'
 import type { WaitingRecord } from '../waiting-record.ts'
 
-export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'quotas' | 'view'> & {
+export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'quotas' | 'time' | 'view'> & {
   readonly lazySchedules: LazyCoordinator<Schedules>
 }
 
@@ -49,6 +49,7 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
   await broker.catchUp.ensurePartitions(request.topic, records)
   const topic = await topicOf(broker, request)
   const schedules = broker.lazySchedules.loaded
+  broker.time.checkDecided()
   const nowMs = schedules.nowMs()
   const timed = records.map(({ due, originalDelayMs, ...sent }) => {
     const record = { ...sent, headers: withoutReservedHeaders(sent.headers) }
