@@ -10,6 +10,7 @@ import {
   ftruncateSync,
   mkdirSync,
   openSync,
+  readFileSync,
   readdirSync,
   readSync,
   rmSync,
@@ -212,6 +213,9 @@ export function clockFile(directory: string, nodeId: number): string {
 /** Moves a node's clock forward or back by up to an hour, until the fault ends. */
 export function moveClock({ world, victim, chance }: Scene): Begun | undefined {
   if (!world.node(victim).isRunning) return undefined
+  // The delays of `--all-features` are on time only if a majority of the clocks is correct.
+  const isMoved = (nodeId: number): boolean => Number(readFileSync(clockFile(world.directory, nodeId), 'utf8')) !== 0
+  if (world.store !== undefined && world.nodeIds.some(isMoved)) return undefined
   const path = clockFile(world.directory, victim)
   const seconds = Math.round((chance() - 0.5) * 7200)
   writeFileSync(path, `${seconds < 0 ? '' : '+'}${seconds}\n`)

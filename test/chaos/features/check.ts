@@ -47,5 +47,7 @@ function checkAcl(history: readonly Entry[]): WorkloadResult {
 function checkError(entry: Entry): Anomaly[] {
   if (entry.op === 'die') return [{ kind: 'wrong-error', what: `${entry.process} ended with ${entry.error}` }]
   if (!('error' in entry) || entry.error === 'DELIVERY_TIMED_OUT' || ERRORS[entry.error as ErrorCode]?.retriable) return []
+  // S3 rejects the signatures of a node whose clock a fault has moved.
+  if ('why' in entry && entry.why?.includes('RequestTimeTooSkewed')) return []
   return [{ kind: 'wrong-error', what: `${entry.process} got ${entry.error}${'why' in entry ? `: ${entry.why}` : ''}` }]
 }
