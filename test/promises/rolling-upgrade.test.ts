@@ -230,6 +230,10 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
     }
     await expectNothingLost(upgrade)
     if (hasLevel6) await expectExactCopies(upgrade)
+  } catch (error) {
+    // This shows whether a worker is only behind, or its jobs are gone.
+    console.error(JSON.stringify(await root.admin.queues.describe({ topic: TOPIC }).catch(String)))
+    throw error
   } finally {
     await upgrade.load.stop()
   }
