@@ -248,15 +248,16 @@ function figuresOfLongRuns(): string {
     rowOfFuzzing('fuzzing, decoders', runsOf(/^fuzz-(?!whole-)/)),
     rowOfFuzzing('fuzzing, whole nodes, clients and partitions', runsOf(/^fuzz-whole-/)),
   ]
-  return ['| suite | checked | commit |', '|---|---|---|', ...rows, ...fuzzing].join('\n')
+  return ['| suite | checked | commit |', '|---|---|---|', ...rows, ...fuzzing.flat()].join('\n')
 }
 
-/** Summarizes many fuzz targets in one row: the totals, and the lowest execution count of any target. */
-function rowOfFuzzing(suite: string, targets: readonly (readonly PublishedFigures[])[]): string {
+/** Summarizes many fuzz targets in one row: the totals, and the lowest execution count of any target. No row without targets. */
+function rowOfFuzzing(suite: string, targets: readonly (readonly PublishedFigures[])[]): string[] {
+  if (targets.length === 0) return []
   const { executions = 0, found = 0 } = sumOfRuns(targets.flat())
   const least = Math.min(...targets.map((runs) => sumOfRuns(runs)['executions'] ?? 0))
   const checked = textOfFigures({ targets: targets.length, executions, found })
-  return `| ${suite} | ${checked}; at least ${least.toLocaleString('en')} executions per target | per target in \`docs/figures.json\` |`
+  return [`| ${suite} | ${checked}; at least ${least.toLocaleString('en')} executions per target | per target in \`docs/figures.json\` |`]
 }
 
 function sumOfRuns(runs: readonly PublishedFigures[]): Figures {
