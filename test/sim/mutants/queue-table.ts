@@ -77,7 +77,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     file: 'broker/queues/decide-round.ts',
     find: 'last !== undefined && last.id === round',
     replace: 'last !== undefined && last.id === round && round === undefined',
-    tests: ['test/sim/scenarios/queues.test.ts'],
+    tests: ['test/broker/queues/work.test.ts'],
   },
   {
     id: 'Q11',
