@@ -35,13 +35,17 @@ export function readFigures(directory: string): ReadonlyMap<string, Figures> {
   )
 }
 
+/** Every run covers the same kinds and targets, so their sum would overstate the coverage. */
+const NOT_SUMMED = new Set(['kinds', 'targets'])
+
 /** Sums the results of several parts. */
 export function sumOfFigures(parts: Iterable<ReadonlyMap<string, Figures>>): ReadonlyMap<string, Figures> {
   const sums = new Map<string, Record<string, number>>()
   for (const part of parts) {
     for (const [suite, figures] of part) {
       const sum = sums.get(suite) ?? {}
-      for (const [what, value] of Object.entries(figures)) sum[what] = (sum[what] ?? 0) + value
+      for (const [what, value] of Object.entries(figures))
+        sum[what] = NOT_SUMMED.has(what) ? Math.max(sum[what] ?? 0, value) : (sum[what] ?? 0) + value
       sums.set(suite, sum)
     }
   }
