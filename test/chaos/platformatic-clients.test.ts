@@ -19,7 +19,7 @@ it('reads a discarded record again after a rejoin, although its partition has no
     discarded.resolve(client)
   }
   received.subscribe(relabel)
-  onTestFinished(() => void received.unsubscribe(relabel))
+  onTestFinished(() => received.unsubscribe(relabel))
 
   const taken = Promise.withResolvers<object>()
   const stop = new AbortController()
