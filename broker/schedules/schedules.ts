@@ -136,11 +136,14 @@ export class Schedules {
     return [...new Map(this.shards().flatMap(({ blockedTopics }) => blockedTopics.map((status) => [status.topic, status]))).values()]
   }
 
-  /** This node's clock in milliseconds since 1970, clamped to the bounds of the cluster time. Of two that disagree, the earlier. */
+  /**
+   * The current time in milliseconds since 1970. It is this node's clock, clamped to the bounds of the cluster time. If no majority of the
+   * clocks agrees, it is the lower bound, so that a clock that is ahead does not cause early delivery.
+   */
   nowMs(): number {
     const { time, runtime } = this.#broker
-    const ownMs = time.skew?.clusterMs ?? runtime.clock.now()
-    return Math.min(Math.max(ownMs, time.atLeast() ?? ownMs), time.atMost()) + (this.#testClock?.offsetMs ?? 0)
+    const estimateMs = time.skew?.clusterMs ?? runtime.clock.now()
+    return Math.min(Math.max(estimateMs, time.atLeast() ?? estimateMs), time.atMost()) + (this.#testClock?.offsetMs ?? 0)
   }
 
   /**
