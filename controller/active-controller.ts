@@ -4,28 +4,36 @@
  * The response to a forwarded request is delayed until this node's image includes the change, so that a client that creates a topic
  * immediately finds it on this node.
  */
+import { formatAddress } from '../protocol/addresses.ts'
 import { isConnectFailure } from '../protocol/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import type { Controller } from './controller.ts'
 import type { MetadataView } from './metadata-view.ts'
-import type { PeerAddress, PeerChannels } from './peer-channels.ts'
+import type { PeerAddress, PeerChannels, UnaryResult } from './peer-channels.ts'
 import { CODECS, methodOf, type WireRequestOf, type WireResponseOf } from './request-codec.ts'
 import type { ControllerCall, RequestOf, ResponseOf } from './requests.ts'
 
 /** Timeout for client and admin requests. */
 const CALL_TIMEOUT_MS = 10_000
 
-/** Timeout for a node's own requests, such as heartbeats. It is short so that a hung call does not delay the next one. */
+/** Timeout for a node's own requests. It is short so that a hung call does not delay the next one. */
 const NODE_CALL_TIMEOUT_MS = 1500
-const NODE_CALLS: ReadonlySet<ControllerCall> = new Set<ControllerCall>([
+
+/** A node's requests that never wait for a commit. */
+const NODE_READS: ReadonlySet<ControllerCall> = new Set<ControllerCall>(['heartbeat', 'readMetadataVersion'])
+
+/**
+ * A node's requests that wait for a commit, and are retried until they succeed. Their timeout doubles whenever it expires. With a fixed one,
+ * a slow controller would commit every attempt after the node has abandoned it.
+ */
+const NODE_WRITES: ReadonlySet<ControllerCall> = new Set<ControllerCall>([
   'registerNode',
-  'heartbeat',
   'alterPartitions',
   'distrustReplicas',
   'allocateProducerIds',
-  'readMetadataVersion',
 ])
+const NODE_WRITE_TIMEOUT_MAX_MS = 60_000
 
 /** Maximum time that a response waits for the local image to catch up. */
 const CATCH_UP_TIMEOUT_MS = 5000
@@ -62,6 +70,8 @@ export interface SendOptions {
 export class ActiveController {
   readonly #parts: ActiveControllerParts
   #nextContact = 0
+  /** The timeout of `NODE_WRITES` for the controller that received the last one. */
+  #writeTimeout = { address: '', ms: NODE_CALL_TIMEOUT_MS }
 
   constructor(parts: ActiveControllerParts) {
     this.#parts = parts
@@ -103,7 +113,6 @@ export class ActiveController {
     { signal, isFollowing = true }: SendOptions,
   ): Promise<WireResponseOf<Call>> {
     const channels = await this.#parts.channels()
-    const timeoutMs = NODE_CALLS.has(call) ? NODE_CALL_TIMEOUT_MS : CALL_TIMEOUT_MS
     let address = this.#parts.leader()
     let last = new TidemarkError('NOT_CONTROLLER', 'no active controller is known', { outcome: 'failed', retryAfterMs: 100 })
     let isWrongCluster = true
@@ -115,11 +124,7 @@ export class ActiveController {
       }
       if (address === undefined) break
       try {
-        const { response, version } = await channels.call(address, methodOf(call), request, {
-          timeoutMs,
-          isForwarded: true,
-          ...(signal && { signal }),
-        })
+        const { response, version } = await this.#call(channels, address, call, request, signal)
         // Keep a contact that works. With strict rotation, the second of two dependent requests could reach the same unusable node on
         // every retry.
         this.#nextContact = contactIndex ?? this.#nextContact
@@ -136,6 +141,26 @@ export class ActiveController {
     }
     if (last.code === 'INCONSISTENT_CLUSTER_ID' && isWrongCluster) throw last
     throw last.code === 'NOT_CONTROLLER' ? last : controllerUnreachable(last)
+  }
+
+  async #call<Call extends ControllerCall>(
+    channels: PeerChannels,
+    peer: PeerAddress,
+    call: Call,
+    request: WireRequestOf<Call>,
+    signal: AbortSignal | undefined,
+  ): Promise<UnaryResult<WireResponseOf<Call>>> {
+    const send = (timeoutMs: number) => channels.call(peer, methodOf(call), request, { timeoutMs, isForwarded: true, ...(signal && { signal }) })
+    if (!NODE_WRITES.has(call)) return send(NODE_READS.has(call) ? NODE_CALL_TIMEOUT_MS : CALL_TIMEOUT_MS)
+    const { clock } = this.#parts.runtime
+    const address = formatAddress(peer.host, peer.port)
+    const sentAtMs = clock.monotonic()
+    try {
+      return await send(this.#writeTimeout.address === address ? this.#writeTimeout.ms : NODE_CALL_TIMEOUT_MS)
+    } finally {
+      const ms = Math.min(NODE_WRITE_TIMEOUT_MAX_MS, Math.max(NODE_CALL_TIMEOUT_MS, 2 * (clock.monotonic() - sentAtMs)))
+      this.#writeTimeout = { address, ms }
+    }
   }
 
   #contactAt(index: number): PeerAddress | undefined {

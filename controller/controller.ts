@@ -2,18 +2,19 @@
  * The controller's request handling: a thin I/O layer around the pure decision functions in `metadata/`.
  *
  * Requests are decided one at a time (`request-queue.ts`). Each waits until the previous request's records are committed and applied, so it
- * sees the effect of every earlier decision. Client requests that are waiting at the same time are committed as one batch
- * (`request-batcher.ts`).
+ * sees the effect of every earlier decision. Requests that are waiting at the same time are committed as one batch (`request-batcher.ts`),
+ * and a heartbeat that changes nothing bypasses the queue.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { encodeUuid } from '../protocol/ids.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import { allocateSchemaId } from './metadata/schema-ids.ts'
-import { RequestBatcher } from './request-batcher.ts'
+import { RequestBatcher, type RequestBatcherParts } from './request-batcher.ts'
 import { Balancer } from './balancer.ts'
 import { FirstReleaseNodes } from './first-release-nodes.ts'
 import { FollowerTimes } from './follower-times.ts'
+import { HeartbeatDecisions } from './heartbeat-decisions.ts'
 import { LogReports } from './log-reports.ts'
 import { alterAccess } from './metadata/access.ts'
 import { alterNodes } from './metadata/alter-nodes.ts'
@@ -26,7 +27,8 @@ import { electLeaders } from './metadata/elections.ts'
 import { raiseFeatureLevel } from './metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
 import { electByComparison, type ReportedLogsOf, removeDamaged } from './metadata/log-comparison.ts'
-import { fenceNodes } from './metadata/node-states.ts'
+import { isAvailable } from './metadata/lookup.ts'
+import { fenceNodes, heartbeatChange } from './metadata/node-states.ts'
 import { allocateProducerIds, heartbeat, isCurrentIncarnation, assignClusterId, registerNode } from './metadata/nodes.ts'
 import { commitArchives } from './metadata/archives.ts'
 import { restoreMetadata } from './metadata/restore.ts'
@@ -40,10 +42,13 @@ import { NodeClocks } from './node-clocks.ts'
 import { NodeSessions } from './node-sessions.ts'
 import { describeObservers, withRegistered } from './quorum-changes.ts'
 import type * as requests from './requests.ts'
-import { RequestQueue } from './request-queue.ts'
+import { RequestQueue, type RequestSource } from './request-queue.ts'
 
 /** The balancer's interval, as a fraction of the session timeout. */
 const BALANCE_INTERVAL_RATIO = 0.1
+
+/** How long a heartbeat's response waits for the change that the heartbeat causes. It must be well below the node's request timeout. */
+const HEARTBEAT_WAIT_MAX_MS = 500
 
 export interface ControllerParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
@@ -62,7 +67,8 @@ export class Controller implements requests.ControllerCalls {
   readonly #parts: ControllerParts
   readonly #unfollow: readonly Unfollow[]
   readonly #queue = new RequestQueue()
-  readonly #batcher: RequestBatcher
+  readonly #batchers: Readonly<Record<RequestSource, RequestBatcher>>
+  readonly #heartbeats: HeartbeatDecisions
   /** The current or most recent quorum leader, or -1 if unknown. */
   #leaderId = -1
   /** The leader before `#leaderId`, or -1 if unknown. Reset once this node becomes active. */
@@ -83,11 +89,14 @@ export class Controller implements requests.ControllerCalls {
     this.#log = log
     this.#parts = parts
     this.view = view
-    this.#batcher = new RequestBatcher({
+    const batching: RequestBatcherParts = {
       image: () => this.image,
       readBarrier: () => log.readBarrier(),
       commit: async (records) => void (await log.propose({ records: [...records] })),
-    })
+    }
+    this.#batchers = { nodes: new RequestBatcher(batching), clients: new RequestBatcher(batching) }
+    const heartbeatWaitMs = Math.min(HEARTBEAT_WAIT_MAX_MS, parts.sessionTimeoutMs / 8)
+    this.#heartbeats = new HeartbeatDecisions(parts.runtime.timers, heartbeatWaitMs, (request) => this.#decideHeartbeat(request))
     this.#sessions = new NodeSessions(parts.runtime.clock, parts.sessionTimeoutMs)
     this.#clocks = new NodeClocks(parts.runtime.clock)
     this.#logReports = new LogReports(parts.runtime.clock, parts.recoveryWaitMs)
@@ -166,9 +175,9 @@ export class Controller implements requests.ControllerCalls {
     return this.#decideForClient((image) => alterRoute(image, request), signal)
   }
 
-  commitArchives(request: requests.CommitArchivesRequest): Promise<requests.CommitArchivesResponse> {
+  commitArchives(request: requests.CommitArchivesRequest, signal?: AbortSignal): Promise<requests.CommitArchivesResponse> {
     // These requests can wait, so they must not delay heartbeats and ISR changes.
-    return this.#decideForClient((image) => commitArchives(image, request))
+    return this.#decideForClient((image) => commitArchives(image, request), signal)
   }
 
   restoreMetadata(request: requests.RequestOf<'restoreMetadata'>, signal?: AbortSignal): Promise<requests.Empty> {
@@ -183,8 +192,10 @@ export class Controller implements requests.ControllerCalls {
     return this.#decideForClient((image) => allocateSchemaId(image, atLeast), signal)
   }
 
-  registerNode(request: requests.RegisterNodeRequest): Promise<requests.RegisterNodeResponse> {
+  registerNode(request: requests.RegisterNodeRequest, signal?: AbortSignal): Promise<requests.RegisterNodeResponse> {
+    // A registration is not batched, because its node epoch is the version of its batch.
     return this.#decide((image) => {
+      if (signal?.aborted) throw new TidemarkError('CANCELLED', undefined, { outcome: 'failed' })
       const decision = registerNode(image, request, (nodeId) => this.#sessions.isAlive(nodeId))
       this.#sessions.renew(request.nodeId, decision.response.nodeEpoch, 0)
       return decision
@@ -192,22 +203,27 @@ export class Controller implements requests.ControllerCalls {
   }
 
   async heartbeat(request: requests.HeartbeatRequest): Promise<requests.HeartbeatResponse> {
-    const { nodeId, nodeEpoch, metadataVersion, wantShutdown } = request
-    // Renew the session on arrival, because it could expire while the request is queued.
-    if (this.leadership.isActive && isCurrentIncarnation(this.image, request)) {
+    const { nodeId, nodeEpoch, metadataVersion, wantShutdown, logs = [] } = request
+    this.#checkActive()
+    const known = this.image.nodes.get(nodeId)
+    if (known === undefined || !isCurrentIncarnation(this.image, request)) await this.#decideHeartbeat(request)
+    else {
       this.#sessions.renew(nodeId, nodeEpoch, metadataVersion)
       this.#observerTimes.recordContact(nodeId, metadataVersion, this.image.version)
       this.#clocks.recordClock(nodeId, request.clockMs)
       this.#firstReleaseNodes.observe(request)
+      if (logs.length > 0 || this.#heartbeats.isDeciding(nodeId) || heartbeatChange(known, request) !== undefined)
+        await this.#heartbeats.submit(request)
     }
-    // The heartbeat still waits in the request queue. Its response may confirm that the node's metadata is up to date, which would be wrong
-    // while an earlier decision about the node is being committed.
-    await this.#decideHeartbeat(request)
+    // The response renews the node's metadata lease, although a batch may be committed that this image lacks. That lasts no longer than a
+    // deposed controller keeps responding, because a controller sends no Raft heartbeats while it writes. `staleLeaderMaxMs` covers both.
+    this.#checkActive()
     const node = this.image.nodes.get(nodeId)
     // The node may stop only once all other nodes have applied its shutdown record. Until then they may still treat it as a partition
     // leader.
     const shutdownVersion = this.#shutdownVersions.get(nodeId) ?? this.image.version
-    const mayShutDown = wantShutdown && this.#sessions.othersReached(this.image, nodeId, shutdownVersion)
+    const isHandedOver = node === undefined || !isAvailable(node)
+    const mayShutDown = wantShutdown && isHandedOver && this.#sessions.othersReached(this.image, nodeId, shutdownVersion)
     return {
       fenced: node?.fenced ?? true,
       mayShutDown,
@@ -224,12 +240,12 @@ export class Controller implements requests.ControllerCalls {
     })
   }
 
-  alterPartitions(request: requests.AlterPartitionsRequest): Promise<requests.AlterPartitionsResponse> {
-    return this.#decide((image) => alterPartitions(image, request))
+  alterPartitions(request: requests.AlterPartitionsRequest, signal?: AbortSignal): Promise<requests.AlterPartitionsResponse> {
+    return this.#decideInBatch('nodes', (image) => alterPartitions(image, request), signal)
   }
 
-  distrustReplicas(request: requests.DistrustReplicasRequest): Promise<requests.DistrustReplicasResponse> {
-    return this.#decide((image) => distrustReplicas(image, request))
+  distrustReplicas(request: requests.DistrustReplicasRequest, signal?: AbortSignal): Promise<requests.DistrustReplicasResponse> {
+    return this.#decideInBatch('nodes', (image) => distrustReplicas(image, request), signal)
   }
 
   async describeQuorum(_request: requests.Empty): Promise<requests.DescribeQuorumResponse> {
@@ -253,8 +269,8 @@ export class Controller implements requests.ControllerCalls {
     }
   }
 
-  allocateProducerIds(request: requests.NodeIncarnation): Promise<requests.ProducerIdBlock> {
-    return this.#decide((image) => allocateProducerIds(image, request))
+  allocateProducerIds(request: requests.NodeIncarnation, signal?: AbortSignal): Promise<requests.ProducerIdBlock> {
+    return this.#decideInBatch('nodes', (image) => allocateProducerIds(image, request), signal)
   }
 
   async readMetadataVersion(_request: requests.Empty): Promise<{ readonly metadataVersion: number }> {
@@ -335,19 +351,28 @@ export class Controller implements requests.ControllerCalls {
     }
   }
 
-  /**
-   * Queues a client request, to be decided and committed in one batch with other waiting client requests. `signal` is aborted when the
-   * client cancels the request.
-   */
-  async #decideForClient<Response>(decide: (image: MetadataImage) => Decision<Response>, signal?: AbortSignal): Promise<Response> {
-    this.#checkActive()
-    this.#queue.checkCapacity('clients')
-    const run = this.#batcher.add((image) => {
+  #decideForClient<Response>(decide: (image: MetadataImage) => Decision<Response>, signal?: AbortSignal): Promise<Response> {
+    const decideReadable = (image: MetadataImage): Decision<Response> => {
       const decision = decide(image)
       this.#firstReleaseNodes.checkReadable(image, decision.records)
       return decision
+    }
+    return this.#decideInBatch('clients', decideReadable, signal)
+  }
+
+  /** Queues a request, to be committed in one batch with other waiting requests of its source. It is skipped if `signal` is aborted by then. */
+  async #decideInBatch<Response>(
+    source: RequestSource,
+    decide: (image: MetadataImage) => Decision<Response>,
+    signal: AbortSignal | undefined,
+  ): Promise<Response> {
+    this.#checkActive()
+    this.#queue.checkCapacity(source)
+    const run = this.#batchers[source].add((image) => {
+      this.#checkActive()
+      return decide(image)
     }, signal)
-    return this.#queue.enqueue('clients', run)
+    return this.#queue.enqueue(source, run)
   }
 
   async #decide<Response>(decide: (image: MetadataImage) => Decision<Response>): Promise<Response> {

@@ -1,5 +1,5 @@
 /**
- * Group commit for client requests: requests that are waiting at the same time are decided together, in one turn of the controller's
+ * Group commit: requests that are waiting at the same time are decided together, in one turn of the controller's
  * request queue, and written as one batch.
  *
  * Each request sees the changes of those before it. A rejected request does not affect the others, but all of them fail if the batch is not
@@ -50,7 +50,7 @@ export class RequestBatcher {
    */
   add<Response>(decide: (image: MetadataImage) => Decision<Response>, signal: AbortSignal | undefined): () => Promise<Response> {
     const request = { decide, signal, result: createDeferred<unknown>(), sinceTurn: this.#turnCount }
-    // Avoid an unhandled rejection. The function returned below passes the error to the client later.
+    // Avoid an unhandled rejection. The function returned below passes the error to the sender later.
     request.result.promise.catch(() => {})
     this.#pending.push(request)
     return async () => {
@@ -71,7 +71,7 @@ export class RequestBatcher {
     for (const request of waiting) {
       const { decide, signal, result } = request
       try {
-        // Skip a request that its client has cancelled.
+        // Skip a request that its sender has cancelled.
         if (signal?.aborted) throw new TidemarkError('CANCELLED', undefined, { outcome: 'failed' })
         const { records: own, response } = decide(draft)
         if (records.length > 0 && records.length + own.length > SHARED_RECORDS_MAX) break

@@ -49,12 +49,12 @@ export function methodOf<Call extends ControllerCall>(call: Call): MethodDefinit
 export function toWireHandler<Call extends ControllerCall>(
   call: Call,
   controller: () => ControllerCalls,
-): (request: WireRequestOf<Call>) => Promise<WireResponseOf<Call>> {
+): (request: WireRequestOf<Call>, signal: AbortSignal) => Promise<WireResponseOf<Call>> {
   const { decodeRequest, encodeResponse }: Codec<Call> = CODECS[call]
-  return async (request) => {
+  return async (request, signal) => {
     const local = controller()
-    const method = local[call] as (request: RequestOf<Call>) => Promise<ResponseOf<Call>>
-    return encodeResponse(await method.call(local, decodeRequest(request)))
+    const method = local[call] as (request: RequestOf<Call>, signal: AbortSignal) => Promise<ResponseOf<Call>>
+    return encodeResponse(await method.call(local, decodeRequest(request), signal))
   }
 }
 

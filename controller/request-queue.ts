@@ -2,7 +2,7 @@
  * The active controller's request queue. It runs one request at a time, and prioritizes node requests and periodic tasks over client
  * requests.
  *
- * Without that priority, a burst of client requests could delay heartbeats until nodes appear dead.
+ * Without that priority, a burst of client requests could delay failovers and ISR changes.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { createDeferred } from '../runtime/deferred.ts'

@@ -13,19 +13,19 @@ export type { LogReport }
 
 export interface ControllerCalls {
   /** Registers a starting node and returns its new node epoch. */
-  registerNode(request: RegisterNodeRequest): Promise<RegisterNodeResponse>
+  registerNode(request: RegisterNodeRequest, signal?: AbortSignal): Promise<RegisterNodeResponse>
   /** Renews a node's session. A node is fenced if it sends no heartbeat within the session timeout. */
   heartbeat(request: HeartbeatRequest): Promise<HeartbeatResponse>
   /** Changes the ISRs of partitions, at their leader's request. */
-  alterPartitions(request: AlterPartitionsRequest): Promise<AlterPartitionsResponse>
+  alterPartitions(request: AlterPartitionsRequest, signal?: AbortSignal): Promise<AlterPartitionsResponse>
   /**
    * Removes corrupt or incomplete replicas from the ISR and the eligible leader replicas (ELR) until they have caught up with the leader.
    */
-  distrustReplicas(request: DistrustReplicasRequest): Promise<DistrustReplicasResponse>
+  distrustReplicas(request: DistrustReplicasRequest, signal?: AbortSignal): Promise<DistrustReplicasResponse>
   /** Changes the archive states of partitions, at their leader's request. */
-  commitArchives(request: CommitArchivesRequest): Promise<CommitArchivesResponse>
+  commitArchives(request: CommitArchivesRequest, signal?: AbortSignal): Promise<CommitArchivesResponse>
   /** Allocates a block of unused producer ids. */
-  allocateProducerIds(request: NodeIncarnation): Promise<ProducerIdBlock>
+  allocateProducerIds(request: NodeIncarnation, signal?: AbortSignal): Promise<ProducerIdBlock>
   /** Returns a metadata version that includes every change committed before the call. */
   readMetadataVersion(request: Empty): Promise<{ readonly metadataVersion: number }>
 

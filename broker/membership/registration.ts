@@ -15,8 +15,12 @@ import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { ClusterTime } from './cluster-time.ts'
 import { MetadataLease } from './metadata-lease.ts'
 
-/** Heartbeat interval while the node waits to be unfenced or for permission to shut down. */
+/**
+ * Heartbeat interval while the node waits to be unfenced or for permission to shut down. It grows to a fraction of the time that the node
+ * has waited, so that a long wait adds no load to the controller.
+ */
 const FAST_HEARTBEAT_INTERVAL_MS = 20
+const WAITED_FRACTION = 0.05
 
 /** While no controller responds during a shutdown, the node checks at this interval whether a quorum can still exist. */
 const QUORUM_CHECK_INTERVAL_MS = 1000
@@ -56,6 +60,8 @@ export class Registration {
   /** Time of the last controller response (monotonic). */
   #lastResponseAtMs = 0
   #wantShutdown = false
+  /** When the node began to wait for the controller, as `FAST_HEARTBEAT_INTERVAL_MS` describes (monotonic). */
+  #urgentSinceMs: number | undefined
   #isDuplicateLogged = false
   #retryCause: TidemarkError | undefined
   #timer: Timer | undefined
@@ -150,6 +156,7 @@ export class Registration {
   async shutDown(timeoutMs: number, mayHaveQuorum: () => Promise<boolean>): Promise<boolean> {
     if (this.#nodeEpoch === 0 || this.#isClosed) return true
     this.#wantShutdown = true
+    this.#urgentSinceMs = undefined
     this.#isRejected = false
     const { clock, timers } = this.#parts.runtime
     const abandoned = new AbortController()
@@ -214,7 +221,10 @@ export class Registration {
   #scheduleHeartbeat(): void {
     const { heartbeatIntervalMs, runtime } = this.#parts
     const isUrgent = this.#isFenced || (this.#wantShutdown && !this.#mayShutDown)
-    const intervalMs = isUrgent ? Math.min(FAST_HEARTBEAT_INTERVAL_MS, heartbeatIntervalMs) : heartbeatIntervalMs
+    const nowMs = runtime.clock.monotonic()
+    this.#urgentSinceMs = isUrgent ? (this.#urgentSinceMs ?? nowMs) : undefined
+    const fastMs = Math.max(FAST_HEARTBEAT_INTERVAL_MS, (nowMs - (this.#urgentSinceMs ?? nowMs)) * WAITED_FRACTION)
+    const intervalMs = isUrgent ? Math.min(fastMs, heartbeatIntervalMs) : heartbeatIntervalMs
     this.#timer?.cancel()
     this.#timer = runtime.timers.after(this.#isHeartbeatDue ? 0 : intervalMs, () => this.#heartbeatNow())
   }

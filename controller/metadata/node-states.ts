@@ -70,14 +70,21 @@ export function endPreviousIncarnation(image: MetadataImage, before: NodeMetadat
   })
 }
 
-/** Returns the records for the state change, if any, that a heartbeat causes. */
-export function heartbeatRecords(image: MetadataImage, node: NodeMetadata, request: HeartbeatRequest): MetadataRecord[] {
-  const { wantFence, wantShutdown, metadataVersion, nodeEpoch, nodeId } = request
-  if (wantFence) return node.fenced ? [] : fenceNodes(image, [nodeId])
-  if (wantShutdown) return node.fenced || node.shuttingDown ? [] : startControlledShutdown(image, node)
+/** The state change that a heartbeat causes, if any. `serve` unfences the node, or updates its disk-full state. */
+export function heartbeatChange(node: NodeMetadata, request: HeartbeatRequest): 'fence' | 'shut-down' | 'serve' | undefined {
+  const { wantFence, wantShutdown, metadataVersion, nodeEpoch } = request
+  if (wantFence) return node.fenced ? undefined : 'fence'
+  if (wantShutdown) return node.fenced || node.shuttingDown ? undefined : 'shut-down'
   const diskMissingBytes = roundMissingBytes(node.diskMissingBytes, request.diskMissingBytes)
   const isChanged = node.fenced ? metadataVersion >= nodeEpoch : node.shuttingDown || node.diskMissingBytes !== diskMissingBytes
-  return isChanged ? unfenceNode(image, node, diskMissingBytes) : []
+  return isChanged ? 'serve' : undefined
+}
+
+export function heartbeatRecords(image: MetadataImage, node: NodeMetadata, request: HeartbeatRequest): MetadataRecord[] {
+  const change = heartbeatChange(node, request)
+  if (change === 'fence') return fenceNodes(image, [node.nodeId])
+  if (change === 'shut-down') return startControlledShutdown(image, node)
+  return change === 'serve' ? unfenceNode(image, node, roundMissingBytes(node.diskMissingBytes, request.diskMissingBytes)) : []
 }
 
 const MiB = 2 ** 20

@@ -1,6 +1,6 @@
 /** The `Controller` service, which other nodes call on a controller. */
 import { fetchMetadata } from '../../../controller/metadata-feed.ts'
-import { toWireHandler } from '../../../controller/request-codec.ts'
+import { toWireHandler, type WireRequestOf } from '../../../controller/request-codec.ts'
 import type { ControllerCall } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ControllerServer } from '../../../protocol/gen/tidemark/v1/controller.ts'
@@ -14,11 +14,10 @@ export function createControllerService({ controllerNode, probeNode }: ClusterMe
       throw new TidemarkError('UNAVAILABLE', 'the node is not a controller, or its controller has not started yet', { retryAfterMs: 100 })
     return found
   }
-  const handle = <Call extends ControllerCall>(call: Call, version?: () => number) =>
-    unary(
-      toWireHandler(call, () => existing().controller),
-      version,
-    )
+  const handle = <Call extends ControllerCall>(call: Call, version?: () => number) => {
+    const handler = toWireHandler(call, () => existing().controller)
+    return unary((request: WireRequestOf<Call>, serverCall) => handler(request, signalOf(serverCall)), version)
+  }
   const version = (): number => existing().controller.image.version
   return {
     registerNode: handle('registerNode'),
