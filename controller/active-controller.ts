@@ -150,7 +150,8 @@ export class ActiveController {
     request: WireRequestOf<Call>,
     signal: AbortSignal | undefined,
   ): Promise<UnaryResult<WireResponseOf<Call>>> {
-    const send = (timeoutMs: number) => channels.call(peer, methodOf(call), request, { timeoutMs, isForwarded: true, ...(signal && { signal }) })
+    const send = (timeoutMs: number) =>
+      channels.call(peer, methodOf(call), request, { timeoutMs, isForwarded: true, ...(signal && { signal }) })
     if (!NODE_WRITES.has(call)) return send(NODE_READS.has(call) ? NODE_CALL_TIMEOUT_MS : CALL_TIMEOUT_MS)
     const { clock } = this.#parts.runtime
     const address = formatAddress(peer.host, peer.port)

@@ -1,6 +1,6 @@
 /**
- * Runs the active controller's periodic tasks: fencing nodes with expired sessions, preferred leader election, draining nodes, filling
- * new nodes (reassigning replicas to them until they hold their share), and spreading replicas across racks.
+ * Runs the active controller's periodic tasks: fencing nodes with expired sessions, bypassing degraded nodes, preferred leader election,
+ * draining nodes, filling new nodes (reassigning replicas to them until they hold their share), and spreading replicas across racks.
  *
  * `metadata/balancing.ts` computes each step from the image. The balancer holds the remaining state: which nodes are being filled, and
  * whether any work is left.
@@ -10,6 +10,7 @@ import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Log } from '../runtime/runtime.ts'
 import { machineOf } from './machines.ts'
 import { drainReplicas, fillNodes, preferLeaders } from './metadata/balancing.ts'
+import { bypassDegraded } from './metadata/degradation.ts'
 import type { MetadataDelta, MetadataImage } from './metadata/image.ts'
 import { cancelMovesOnFullDisks } from './metadata/local-moves.ts'
 import { endFillThrottle, fenceNodes, hasFillThrottle } from './metadata/node-states.ts'
@@ -87,7 +88,7 @@ export class Balancer {
     if (stopped.length > 0) this.#log.info('nodes.fenced', { nodeIds: stopped, reason: 'shut down' })
     let isSettled = true
     let firstImage: MetadataImage | undefined
-    for (const next of [preferLeaders, drainReplicas, (image: MetadataImage) => this.#fill(image)]) {
+    for (const next of [bypassDegraded, preferLeaders, drainReplicas, (image: MetadataImage) => this.#fill(image)]) {
       await decide((image) => {
         firstImage ??= image
         if (image === this.#settled) return []

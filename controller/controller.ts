@@ -12,6 +12,7 @@ import type { Runtime, Timer } from '../runtime/runtime.ts'
 import { allocateSchemaId } from './metadata/schema-ids.ts'
 import { RequestBatcher, type RequestBatcherParts } from './request-batcher.ts'
 import { Balancer } from './balancer.ts'
+import { Demotions } from './demotions.ts'
 import { FirstReleaseNodes } from './first-release-nodes.ts'
 import { FollowerTimes } from './follower-times.ts'
 import { HeartbeatDecisions } from './heartbeat-decisions.ts'
@@ -39,6 +40,7 @@ import { type CreateContext, createTopics, deleteTopics, growTopics } from './me
 import type { Leadership, MetadataLog, Unfollow } from './metadata-log.ts'
 import { MetadataView } from './metadata-view.ts'
 import { NodeClocks } from './node-clocks.ts'
+import { NodeConditions } from './node-conditions.ts'
 import { NodeSessions } from './node-sessions.ts'
 import { describeObservers, withRegistered } from './quorum-changes.ts'
 import type * as requests from './requests.ts'
@@ -74,6 +76,9 @@ export class Controller implements requests.ControllerCalls {
   /** The leader before `#leaderId`, or -1 if unknown. Reset once this node becomes active. */
   #formerLeaderId = -1
   readonly #sessions: NodeSessions
+  readonly #conditions: NodeConditions
+  readonly #demotions: Demotions
+  #isReviewingDemotions = false
   readonly #clocks: NodeClocks
   readonly #logReports: LogReports
   readonly #observerTimes: FollowerTimes
@@ -98,6 +103,8 @@ export class Controller implements requests.ControllerCalls {
     const heartbeatWaitMs = Math.min(HEARTBEAT_WAIT_MAX_MS, parts.sessionTimeoutMs / 8)
     this.#heartbeats = new HeartbeatDecisions(parts.runtime.timers, heartbeatWaitMs, (request) => this.#decideHeartbeat(request))
     this.#sessions = new NodeSessions(parts.runtime.clock, parts.sessionTimeoutMs)
+    this.#conditions = new NodeConditions(parts.runtime.clock, parts.sessionTimeoutMs)
+    this.#demotions = new Demotions(parts.runtime, this.#conditions)
     this.#clocks = new NodeClocks(parts.runtime.clock)
     this.#logReports = new LogReports(parts.runtime.clock, parts.recoveryWaitMs)
     this.#observerTimes = new FollowerTimes(parts.runtime.clock)
@@ -119,11 +126,13 @@ export class Controller implements requests.ControllerCalls {
       view.subscribe((image, delta) => {
         this.#trackShutdowns(image, delta.changedNodes)
         this.#balancer.follow(image, delta)
+        this.#demotions.follow(delta, this.leadership.isActive)
       }),
     ]
     this.#balanceTimer = parts.runtime.timers.every(parts.sessionTimeoutMs * BALANCE_INTERVAL_RATIO, () => {
       this.#logReports.prune(this.image)
       if (!this.leadership.isActive || this.#closing !== undefined) return
+      void this.#reviewDemotions()
       void this.#balancer.run((step) => this.#decide((image) => ({ records: step(image), response: undefined })))
     })
   }
@@ -212,8 +221,10 @@ export class Controller implements requests.ControllerCalls {
       this.#observerTimes.recordContact(nodeId, metadataVersion, this.image.version)
       this.#clocks.recordClock(nodeId, request.clockMs)
       this.#firstReleaseNodes.observe(request)
-      if (logs.length > 0 || this.#heartbeats.isDeciding(nodeId) || heartbeatChange(known, request) !== undefined)
-        await this.#heartbeats.submit(request)
+      this.#conditions.recordHeartbeat(this.image, known, request)
+      const effective = this.#conditions.isCutOff(known) ? { ...request, wantFence: true } : request
+      if (logs.length > 0 || this.#heartbeats.isDeciding(nodeId) || heartbeatChange(known, effective) !== undefined)
+        await this.#heartbeats.submit(effective)
     }
     // The response renews the node's metadata lease, although a batch may be committed that this image lacks. That lasts no longer than a
     // deposed controller keeps responding, because a controller sends no Raft heartbeats while it writes. `staleLeaderMaxMs` covers both.
@@ -230,6 +241,13 @@ export class Controller implements requests.ControllerCalls {
       metadataVersion: this.image.version,
       time: this.#clocks.time(this.image),
     }
+  }
+
+  /** Records whether a node responds to its peers. One that does not is demoted at once. */
+  recordReachable(node: NodeMetadata, isReachable: boolean): void {
+    if (!this.leadership.isActive) return
+    this.#conditions.recordReachable(node, isReachable)
+    if (!isReachable && node.degradation === undefined) void this.#reviewDemotions()
   }
 
   /** Fences a node whose process has exited. Resolves to false if the node is already fenced, or has registered again since `nodeEpoch`. */
@@ -316,12 +334,23 @@ export class Controller implements requests.ControllerCalls {
     this.#parts.runtime.log.info('controller.activated', { epoch: this.leadership.epoch, formerId: this.#formerLeaderId })
     this.#sessions.restart(this.image, this.#formerLeaderId)
     this.#formerLeaderId = -1
+    this.#conditions.clear()
     this.#clocks.restart()
     this.#logReports.clear()
     this.#observerTimes.clear()
     this.#balancer.restart(this.image)
     // If this node loses leadership first, the next active controller assigns the cluster id.
     this.bootstrap().catch(() => {})
+  }
+
+  async #reviewDemotions(): Promise<void> {
+    if (this.#isReviewingDemotions) return
+    this.#isReviewingDemotions = true
+    // After a failure, which is usually the loss of leadership, the next review decides again.
+    await this.#decide((image) => ({ records: this.#demotions.next(image), response: undefined })).catch((error: unknown) =>
+      this.#parts.runtime.log.debug('demotions.not-reviewed', { error }),
+    )
+    this.#isReviewingDemotions = false
   }
 
   /** The steps can change the same partition, so each is committed before the next is decided. */

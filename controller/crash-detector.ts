@@ -2,7 +2,7 @@
  * Detects that a node's process has exited, without waiting for its session to expire.
  *
  * Every controller keeps an idle connection to every other unfenced node. When a process exits, its operating system resets that connection
- * and refuses the next one. A slow, paused or disconnected node does neither, and is left to the timeouts.
+ * and refuses the next one. A slow, paused or disconnected node does neither, and is left to `stall-detector.ts`.
  *
  * A firewall or proxy can also refuse connections, so the active controller fences a node only if:
  *
@@ -18,18 +18,16 @@ import { ControllerService } from '../protocol/gen/tidemark/v1/controller.ts'
 import { sleep } from '../protocol/retry.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import type { Controller } from './controller.ts'
-import { machinesIn, onePerMachine } from './machines.ts'
 import type { NodeMetadata } from './metadata/image.ts'
 import type { Unfollow } from './metadata-log.ts'
 import type { PeerChannels } from './peer-channels.ts'
 import type { RaftLog } from './raft-log.ts'
+import { selectWitnesses } from './witnesses.ts'
 
 /** The backoff between connection attempts. It doubles, and is reset by a connection that stays open for the maximum. */
 const RECONNECT_FIRST_MS = 5
 const RECONNECT_MAX_MS = 1000
 
-/** Maximum number of witnesses that are asked. One confirmation is enough. */
-const WITNESSES_MAX = 3
 const WITNESS_TIMEOUT_MS = 1500
 
 /** After a wrong verdict, only the session timeout applies to that incarnation for this long. */
@@ -143,12 +141,10 @@ export class CrashDetector {
   async #findWitness({ nodeId, nodeEpoch }: NodeMetadata): Promise<number | undefined> {
     const channels = await this.#parts.channels()
     const request = { clusterId: this.#parts.controller.image.clusterId, nodeId, nodeEpoch }
-    const witnesses = [...this.#peers.values()].filter((peer) => peer.node.nodeId !== nodeId && peer.watch !== undefined && !peer.isSuspect)
-    // A node on this machine reaches other machines over the same link as this controller.
-    const machineOf = machinesIn(this.#parts.controller.image)
-    const isLocal = (id: number): boolean => machineOf(id) === machineOf(this.#parts.nodeId)
-    const independent = onePerMachine(witnesses.map(({ node }) => node).filter((node) => isLocal(nodeId) || !isLocal(node.nodeId)))
-    const confirmations = independent.slice(0, WITNESSES_MAX).map(async (node) => {
+    const witnesses = [...this.#peers.values()].filter((peer) => peer.watch !== undefined && !peer.isSuspect)
+    const candidates = witnesses.map(({ node }) => node)
+    const ids = { controllerId: this.#parts.nodeId, suspectId: nodeId }
+    const confirmations = selectWitnesses(this.#parts.controller.image, ids, candidates).map(async (node) => {
       const { response } = await channels.call(node, ControllerService.probeNode, request, { timeoutMs: WITNESS_TIMEOUT_MS })
       if (!response.refused) throw new TidemarkError('UNAVAILABLE', `node ${node.nodeId} cannot confirm that node ${nodeId} has crashed`)
       return node.nodeId

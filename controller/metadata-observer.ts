@@ -11,6 +11,8 @@ import type { QuorumVoter } from './requests.ts'
 
 const POLL_MS = 5000
 const POLL_TIMEOUT_MS = POLL_MS + 3000
+/** A working controller delivers a committed change within this time. */
+const DELIVERY_MS = 250
 /** The backoff after a failed poll doubles up to `RETRY_MS`. It starts low, because a failover reaches this node through the next poll. */
 const RETRY_FIRST_MS = 10
 const RETRY_MS = 200
@@ -36,7 +38,10 @@ export class MetadataObserver {
   #contactIndex = 0
   #failuresInARow = 0
   #isClosed = false
-  readonly #abort = new AbortController()
+  /** Aborts the poll in flight. */
+  #abort = new AbortController()
+  /** False from an abandoned poll until the next one has ended, so that a snapshot that takes long to download still arrives. */
+  #mayAbandon = true
   #wake: Deferred<void> | undefined
   #backoffTimer: Timer | undefined
   readonly #loop: Promise<void>
@@ -64,6 +69,25 @@ export class MetadataObserver {
   get #contacts(): readonly PeerAddress[] {
     const all = [...this.#voters.filter(({ host }) => host !== ''), ...this.#parts.contacts]
     return [...new Map(all.map((contact) => [formatAddress(contact.host, contact.port), contact])).values()]
+  }
+
+  /**
+   * Called after each heartbeat, with the active controller's metadata version or with undefined if that controller did not respond. Polls
+   * another controller if the current one may have stalled, because it would otherwise keep this node's metadata stale until the poll times
+   * out.
+   */
+  async expect(version: number | undefined): Promise<void> {
+    const { view } = this.#parts
+    const poll = this.#abort
+    if (version !== undefined && view.image.version < version) await view.waitForVersion(version - 1, { timeoutMs: DELIVERY_MS })
+    const polled = this.#voters.find(({ host, port }) => host === this.#polled?.host && port === this.#polled.port)
+    const isSuspect = version === undefined ? polled?.nodeId === this.#controllerId : view.image.version < version
+    if (isSuspect && this.#mayAbandon) poll.abort()
+  }
+
+  get #polled(): PeerAddress | undefined {
+    const contacts = this.#contacts
+    return contacts[this.#contactIndex % Math.max(1, contacts.length)]
   }
 
   async close(): Promise<void> {
@@ -109,13 +133,16 @@ export class MetadataObserver {
   async #poll(): Promise<FetchMetadataResponse> {
     const { nodeId, view, clusterId } = this.#parts
     const channels = await this.#parts.channels()
-    const contacts = this.#contacts
-    const address = contacts[this.#contactIndex % Math.max(1, contacts.length)]
+    const address = this.#polled
     if (address === undefined) throw new TidemarkError('UNAVAILABLE', 'no controller is known')
     const request = { clusterId: view.image.clusterId || clusterId, nodeId, fromOffset: view.image.version, maxWaitMs: POLL_MS }
-    return (
-      await channels.call(address, ControllerService.fetchMetadata, request, { timeoutMs: POLL_TIMEOUT_MS, signal: this.#abort.signal })
-    ).response
+    if (!this.#isClosed) this.#abort = new AbortController()
+    const { signal } = this.#abort
+    try {
+      return (await channels.call(address, ControllerService.fetchMetadata, request, { timeoutMs: POLL_TIMEOUT_MS, signal })).response
+    } finally {
+      this.#mayAbandon = !signal.aborted
+    }
   }
 
   #applyResponse({ error, clusterId, controllerId, snapshot, batches, voters }: FetchMetadataResponse): void {

@@ -38,6 +38,8 @@ export class PeerChannels {
   readonly #clock: Clock
   readonly #dial: Dial
   readonly #clients = new Map<string, GrpcClient>()
+  /** Aborts the probes and pings in flight. */
+  readonly #roundTrips = new Set<AbortController>()
   #isClosed = false
 
   constructor(clock: Clock, dial: Dial = dialGrpc) {
@@ -100,35 +102,49 @@ export class PeerChannels {
    * the node ended the call normally.
    */
   holdConnection(address: PeerAddress, signal: AbortSignal): Promise<TidemarkError | undefined> {
-    return this.#emptyStream(address, signal, () => {})
+    return this.#withNewClient(address, (client) => this.#emptyStream(client, signal, () => {}))
   }
 
   /** Tests whether a node serves a new connection. The result is `silent` if the attempt has neither succeeded nor failed in time. */
-  async probe(address: PeerAddress, timers: Timers, timeoutMs: number): Promise<ProbeResult> {
+  probe(address: PeerAddress, timers: Timers, timeoutMs: number): Promise<ProbeResult> {
+    return this.#withNewClient(address, (client) => this.#roundTrip(client, timers, timeoutMs))
+  }
+
+  /** Like `probe`, but uses the shared connection, which takes one round trip. */
+  async ping(address: PeerAddress, timers: Timers, timeoutMs: number): Promise<ProbeResult> {
+    return this.#roundTrip(this.client(address), timers, timeoutMs)
+  }
+
+  /** The shared client is not suitable for testing connections: in reconnect backoff, it reports the result of an earlier attempt. */
+  async #withNewClient<Result>({ host, port }: PeerAddress, use: (client: GrpcClient) => Promise<Result>): Promise<Result> {
+    if (this.#isClosed) throw new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
+    const client = this.#dial(formatAddress(host, port), OPTIONS, this.#clock)
+    return use(client).finally(() => client.close())
+  }
+
+  async #roundTrip(client: GrpcClient, timers: Timers, timeoutMs: number): Promise<ProbeResult> {
     const timeout = new AbortController()
     const timer = timers.after(timeoutMs, () => timeout.abort())
-    const error = await this.#emptyStream(address, timeout.signal, (stream) => stream.end()).finally(() => timer.cancel())
+    this.#roundTrips.add(timeout)
+    const error = await this.#emptyStream(client, timeout.signal, (stream) => stream.end()).finally(() => {
+      timer.cancel()
+      this.#roundTrips.delete(timeout)
+    })
     if (error === undefined) return 'served'
     if (timeout.signal.aborted) return 'silent'
     return isRefused(error) ? 'refused' : 'failed'
   }
 
-  /**
-   * Opens a `Quorum.Send` stream without messages, which nodes of every role and version accept. The stream gets its own gRPC client,
-   * because a shared one in reconnect backoff would report the result of an earlier connection attempt.
-   */
+  /** Opens a `Quorum.Send` stream without messages, which nodes of every role and version accept. */
   #emptyStream(
-    { host, port }: PeerAddress,
+    client: GrpcClient,
     signal: AbortSignal,
     opened: (stream: grpc.ClientWritableStream<QuorumMessage>) => void,
   ): Promise<TidemarkError | undefined> {
-    if (this.#isClosed) return Promise.reject(new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' }))
     const { path, requestSerialize, responseDeserialize } = QuorumService.send
-    const client = this.#dial(formatAddress(host, port), OPTIONS, this.#clock)
     return new Promise((resolve) => {
       const stream = client.makeClientStreamRequest(path, requestSerialize, responseDeserialize, (error) => {
         signal.removeEventListener('abort', abort)
-        client.close()
         resolve(error === null ? undefined : this.errorOf(error))
       })
       const abort = (): void => stream.cancel()
@@ -147,6 +163,7 @@ export class PeerChannels {
 
   close(): void {
     this.#isClosed = true
+    for (const roundTrip of this.#roundTrips) roundTrip.abort()
     for (const client of this.#clients.values()) client.close()
     this.#clients.clear()
   }

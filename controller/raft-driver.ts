@@ -58,6 +58,8 @@ const SNAPSHOT_RETRY_AFTER = 10
 const NON_STORAGE_ERRORS: ReadonlySet<ErrorCode> = new Set(['DATA_DIR_INVALID', 'DATA_DIR_OUTDATED', 'QUORUM_REPLACED'])
 
 const LEADER_MESSAGES: ReadonlySet<MessageType> = new Set(['append', 'heartbeat', 'snapshot'])
+/** Messages that show a working link between a leader and a follower. A voter that receives nothing still sends pre-votes. */
+const CONTACT_TYPES: ReadonlySet<MessageType> = new Set([...LEADER_MESSAGES, 'appendResponse', 'heartbeatResponse'])
 const RESPONSE_TYPES: ReadonlySet<MessageType> = new Set(['voteResponse', 'preVoteResponse', 'appendResponse', 'heartbeatResponse'])
 
 export interface RaftDriverOptions {
@@ -123,6 +125,7 @@ export class RaftDriver implements QuorumReceiver {
   readonly #restartVotes: RestartVotes
   #events: RaftDriverEvents = { applied() {}, advanced() {}, driverFailed() {} }
   #ticks: Timer | undefined
+  #contacts = new Set<number>()
   #appliedIndex = 0
   #appliedTerm = 0
   /** Size of the entries applied since the last snapshot. */
@@ -233,7 +236,15 @@ export class RaftDriver implements QuorumReceiver {
       )
     else if (conflict !== undefined) this.#fail(conflict)
     else for (const admitted of this.#restartVotes.admit(message, sender, status)) this.input(() => this.raw.step(admitted))
+    if (CONTACT_TYPES.has(message.type)) this.#contacts.add(message.from)
     this.#noteContact(message.from)
+  }
+
+  /** Returns the controllers that have sent replication messages since the previous call. */
+  takeContacts(): ReadonlySet<number> {
+    const contacts = this.#contacts
+    this.#contacts = new Set()
+    return contacts
   }
 
   unreachable(nodeId: number): void {
@@ -248,7 +259,7 @@ export class RaftDriver implements QuorumReceiver {
     this.#earlyElection.connectionLost(nodeId, 'reset')
   }
 
-  /** Reports that a node that used to accept connections now refuses them. */
+  /** Reports that a node that used to accept connections now refuses them, or has stalled. */
   peerRefused(nodeId: number): void {
     this.#earlyElection.connectionLost(nodeId, 'refused')
   }

@@ -166,7 +166,12 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     timeout.cancel()
   }
 
-  /** Reports that a node refuses connections. If it is the leader, an election starts without waiting for the election timeout. */
+  /** See `RaftDriver.takeContacts`. */
+  takeContacts(): ReadonlySet<number> {
+    return this.#driver.takeContacts()
+  }
+
+  /** Reports that a node refuses connections or has stalled. If it is the leader, an election starts at once. */
   peerRefused(nodeId: number): void {
     this.#driver.peerRefused(nodeId)
   }

@@ -137,6 +137,8 @@ export interface HeartbeatRequest extends NodeIncarnation {
   readonly clockMs?: number | undefined
   /** The node's replicas of partitions without a leader, and its damaged eligible leader replicas. */
   readonly logs?: readonly LogReport[]
+  /** The mean fsync time since the previous heartbeat, or the age of a write that hangs. Undefined if the disk was idle. */
+  readonly syncMs?: number | undefined
 }
 
 export interface HeartbeatResponse {

@@ -14,6 +14,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import { formatSize } from '../protocol/units.ts'
 import { isError, thrownMessage } from '../runtime/identity.ts'
 import { type Files, isOutOfFiles, type Runtime } from '../runtime/runtime.ts'
+import { DiskLatency } from './disk-latency.ts'
 
 /** Interval between free space checks while the directory is full or being written. */
 const CHECK_EVERY_MS = 1000
@@ -50,15 +51,13 @@ export class DirectoryHealth {
   #reportFullUntilMs = Number.NEGATIVE_INFINITY
   #nextCheckMs = 0
   #isChecking = false
-  /** Cumulative fsync statistics, for metrics. */
-  syncCount = 0
-  syncTotalMs = 0
-  syncMaxMs = 0
+  readonly latency: DiskLatency
 
   constructor(path: string, runtime: Runtime, minFreeBytes: number, onFailure: (error: TidemarkError) => void) {
     this.#path = path
     this.#runtime = runtime
     this.#files = runtime.files
+    this.latency = new DiskLatency(runtime.clock)
     this.#minFreeBytes = minFreeBytes
     this.#resumeBytes = minFreeBytes + Math.max(RESUME_BYTES_MIN, Math.ceil(minFreeBytes / 2))
     this.#onFailure = onFailure
@@ -142,12 +141,6 @@ export class DirectoryHealth {
       await new Promise<void>((resolve) => void this.#runtime.timers.after(OPEN_RETRY_MS, resolve))
       await this.syncDirectory(directory)
     }
-  }
-
-  recordSync(ms: number): void {
-    this.syncCount++
-    this.syncTotalMs += ms
-    this.syncMaxMs = Math.max(this.syncMaxMs, ms)
   }
 
   /** Starts a free space check in the background if one is due. The previous result applies until it completes. */

@@ -103,7 +103,7 @@ export class JournalFile {
           await handle.truncate(endBytes + stepBytes)
           this.#fileBytes = endBytes + stepBytes
         }
-        await handle.write(buffers, this.#sizeBytes)
+        await health.latency.write(handle.write(buffers, this.#sizeBytes))
       } catch (error) {
         await this.#writeFailed(error)
         for (const entry of entries) entry.failed(error)
@@ -130,7 +130,7 @@ export class JournalFile {
   }
 
   async #syncLoop(): Promise<void> {
-    const { runtime, health, handle } = this.#parts
+    const { health, handle } = this.#parts
     // A log's entries must become durable in order, and its earlier ones may be in the previous file.
     if (this.#previous !== undefined) await this.#previous
     this.#previous = undefined
@@ -139,10 +139,8 @@ export class JournalFile {
       const entries = this.#unsynced
       this.#unsynced = []
       const sizeBytes = this.#sizeBytes
-      const startedMs = runtime.clock.monotonic()
-      await handle.datasync().catch((error: unknown) => health.fail(`${handle.path}: fdatasync failed`, error))
+      await health.latency.sync(handle.datasync()).catch((error: unknown) => health.fail(`${handle.path}: fdatasync failed`, error))
       this.#syncedBytes = sizeBytes
-      health.recordSync(runtime.clock.monotonic() - startedMs)
       for (const entry of entries) {
         if (health.failure === undefined) entry.synced()
         else entry.failed(health.failure)

@@ -77,10 +77,8 @@ export class SegmentWriter {
     }
     this.#lease ??= { segment, lease: await segment.leaseLog() }
     if (this.#isStopped) return
-    await this.#lease.lease.handle.write(
-      batches.map(({ buffer }) => buffer),
-      segment.sizeBytes,
-    )
+    const buffers = batches.map(({ buffer }) => buffer)
+    await this.#parts.health.latency.write(this.#lease.lease.handle.write(buffers, segment.sizeBytes))
   }
 
   /** Adds written batches to the segment's size and indexes, and starts an fsync if one is due. */
@@ -156,14 +154,12 @@ export class SegmentWriter {
   }
 
   async #sync(lease: FileLease): Promise<void> {
-    const { runtime, health } = this.#parts
+    const { health } = this.#parts
     try {
       do {
         const target = this.#storedOffset
         const bytes = this.#unsyncedBytes
-        const startedMs = runtime.clock.monotonic()
-        await lease.handle.datasync()
-        health.recordSync(runtime.clock.monotonic() - startedMs)
+        await health.latency.sync(lease.handle.datasync())
         if (this.#isStopped) break
         this.#syncedOffset = target
         this.#unsyncedBytes -= bytes

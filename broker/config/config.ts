@@ -44,6 +44,8 @@ export interface LoadedConfig {
   readonly entries: readonly ConfigSourceEntry[]
 }
 
+const STALL_TIMEOUT_MIN_MS = 1000
+
 /** Returns the environment variable for a setting: `limits.fetch_bytes` → `TIDEMARK_LIMITS_FETCH_BYTES`. */
 export function environmentName(key: string): string {
   return `TIDEMARK_${key.replaceAll('.', '_').toUpperCase()}`
@@ -76,7 +78,12 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
   })
   checkTls(values, entries)
   const ambiguousDurations = entries.flatMap(({ key, value, type }) => (type === 'duration' ? (durationAmbiguity(value, key) ?? []) : []))
-  const config = configOf(values, { ambiguousDurations, machine: Object.freeze(sources.machine ?? { nodeCount: 1 }) })
+  const hasSessionTimeout = entries.some(({ key, source }) => key === 'session_timeout' && source !== 'default')
+  const stallTimeoutMs = stallTimeoutOf(
+    hasSessionTimeout ? Number(values['session_timeout']) : undefined,
+    Number(values['election_timeout']),
+  )
+  const config = configOf(values, { ambiguousDurations, stallTimeoutMs, machine: Object.freeze(sources.machine ?? { nodeCount: 1 }) })
   const open = config.listen.find(({ host }) => !isLoopback(host))
   const isSecured = config.tls?.isRequired === true && (config.tls.clientAuth === 'need' || config.auth.mode === 'required')
   if (open !== undefined && !config.insecure && !isSecured)
@@ -86,6 +93,11 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
   checkReachable(config)
   checkArchive(config)
   return { config, entries }
+}
+
+/** An operator who sets `session_timeout` has stated how long a pause is tolerated. Otherwise a node gets as long as the active controller. */
+function stallTimeoutOf(explicitSessionTimeoutMs: number | undefined, electionTimeoutMs: number): number {
+  return explicitSessionTimeoutMs ?? Math.max(STALL_TIMEOUT_MIN_MS, electionTimeoutMs)
 }
 
 /** Rejects incomplete TLS settings, which would give less protection than they suggest. */
@@ -187,6 +199,7 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
   const { config } = loadNodeConfig({})
   return Object.freeze({
     ...config,
+    stallTimeoutMs: stallTimeoutOf(overrides.sessionTimeoutMs, overrides.electionTimeoutMs ?? config.electionTimeoutMs),
     ...overrides,
     limits: Object.freeze({ ...config.limits, ...overrides.limits }),
     groups: Object.freeze({ ...config.groups, ...overrides.groups }),
@@ -197,7 +210,10 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
 }
 
 /** Builds the frozen `NodeConfig` from parsed values. `NODE_SETTINGS` names the target field of each setting. */
-function configOf(values: Record<string, unknown>, derived: Pick<NodeConfig, 'ambiguousDurations' | 'machine'>): NodeConfig {
+function configOf(
+  values: Record<string, unknown>,
+  derived: Pick<NodeConfig, 'ambiguousDurations' | 'stallTimeoutMs' | 'machine'>,
+): NodeConfig {
   const get = <T>(key: string): T => values[key] as T
   const config: Record<string, unknown> = { tls: tlsOf(get), ...derived }
   const sections: Record<Section, Record<string, unknown>> = {

@@ -186,6 +186,8 @@ export interface NodeConfig {
   readonly voters: readonly VoterAddress[]
   readonly join: readonly ListenAddress[]
   readonly sessionTimeoutMs: number
+  /** A node that responds to none of its peers for this long is demoted. Derived from the session and election timeouts. */
+  readonly stallTimeoutMs: number
   readonly heartbeatIntervalMs: number
   readonly electionTimeoutMs: number
   readonly electionHeartbeatIntervalMs: number

@@ -12,7 +12,7 @@ export type Section = 'auth' | 'groups' | 'queues' | 'transactions' | 'archive' 
 /** The path of a field in `NodeConfig`. The fields that `config.ts` builds from several settings are excluded. */
 type Field = Exclude<
   keyof NodeConfig | { [S in Section]: `${S}.${keyof NodeConfig[S] & string}` }[Section],
-  Section | 'tls' | 'auth.oidc' | 'ambiguousDurations' | 'machine'
+  Section | 'tls' | 'auth.oidc' | 'ambiguousDurations' | 'stallTimeoutMs' | 'machine'
 >
 
 export interface NodeSetting {
@@ -302,7 +302,7 @@ const ROWS = {
     field: 'sessionTimeoutMs',
     type: duration(100, 3_600_000),
     defaultText: '6s',
-    text: 'Time without a heartbeat after which a node is fenced and its partitions fail over. A node whose process has exited is usually fenced at once.',
+    text: 'Time without a heartbeat after which a node is fenced and its partitions fail over. A node whose process has exited is usually fenced at once. Unless this is set, a node that stops responding is demoted after about a second.',
   },
   heartbeat_interval: {
     field: 'heartbeatIntervalMs',

@@ -7,8 +7,7 @@ import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.t
 import type { QuorumSender } from '../../controller/quorum-transport.ts'
 import { openRaftLog, type RaftLog } from '../../controller/raft-log.ts'
 import type { RaftStore } from '../../controller/raft-store.ts'
-import type { NodeIncarnation } from '../../controller/requests.ts'
-import type { ProbeNodeResponse, VoterDescription } from '../../protocol/gen/tidemark/v1/controller.ts'
+import type { ProbeNodeRequest, ProbeNodeResponse, VoterDescription } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 
@@ -22,7 +21,7 @@ export interface ClusterMember {
   /** Returns undefined if this node is not a controller, or its controller has not started yet. */
   readonly controllerNode: () => ControllerNode | undefined
   /** Tests whether another node accepts a connection. */
-  readonly probeNode: (node: NodeIncarnation) => Promise<ProbeNodeResponse>
+  readonly probeNode: (request: ProbeNodeRequest) => Promise<ProbeNodeResponse>
 }
 
 export interface ControllerNodeParts {

@@ -45,6 +45,10 @@ export interface RegistrationParts {
   readonly wantFence: () => boolean
   /** Bytes that must be freed before the node accepts records again. Undefined if there is enough space. */
   readonly diskMissingBytes: () => number | undefined
+  /** See `HeartbeatRequest.syncMs`. */
+  readonly takeSyncMs: () => number | undefined
+  /** Called after each heartbeat with the controller's metadata version, or with undefined if the request timed out. */
+  readonly onHeartbeat: (metadataVersion: number | undefined) => void
   /** Describes the logs that the controller needs to compare. */
   readonly logReports: () => readonly LogReport[]
   /** Updated with the cluster time from each heartbeat response. */
@@ -230,7 +234,7 @@ export class Registration {
   }
 
   async #sendHeartbeat(): Promise<void> {
-    const { controller, view, node, runtime, wantFence, diskMissingBytes, logReports } = this.#parts
+    const { controller, view, node, runtime, wantFence, diskMissingBytes, logReports, takeSyncMs, onHeartbeat } = this.#parts
     const { image } = view
     this.#isHeartbeatDue = false
     const sentAtMs = runtime.clock.monotonic()
@@ -243,15 +247,18 @@ export class Registration {
         wantFence: wantFence(),
         wantShutdown: this.#wantShutdown,
         diskMissingBytes: diskMissingBytes(),
+        syncMs: takeSyncMs(),
         clockMs: Math.max(0, runtime.clock.now()),
         logs: wantFence() ? [] : logReports(),
       }
       const response = await controller.send('heartbeat', request, { signal: this.#cancelHeartbeat.signal })
       this.#onHeartbeatResponse(response)
       this.#lease.onHeartbeat(sentAtMs, response)
+      onHeartbeat(response.metadataVersion)
     } catch (error) {
       const failure = TidemarkError.from(error)
       if (failure.code === 'FENCED_NODE_EPOCH' && !this.#isClosed) this.#failed.resolve(failure)
+      if (failure.code === 'REQUEST_TIMED_OUT') onHeartbeat(undefined)
       this.#isRejected = !isTransient(failure)
       runtime.log.debug('heartbeat.lost', { error: failure })
       this.#notify()

@@ -19,11 +19,17 @@ import { MetadataObserver } from '../../controller/metadata-observer.ts'
 import { MetadataView } from '../../controller/metadata-view.ts'
 import type { PeerAddress, PeerChannels, ProbeResult } from '../../controller/peer-channels.ts'
 import type { RaftStore } from '../../controller/raft-store.ts'
-import type { LogReport, NodeIncarnation } from '../../controller/requests.ts'
+import type { LogReport } from '../../controller/requests.ts'
+import { StallDetector } from '../../controller/stall-detector.ts'
 import type { DataDirIdentity } from '../../log/directory-owner.ts'
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { ControllerService, type ProbeNodeResponse, type VoterDescription } from '../../protocol/gen/tidemark/v1/controller.ts'
+import {
+  ControllerService,
+  type ProbeNodeRequest,
+  type ProbeNodeResponse,
+  type VoterDescription,
+} from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { Dial } from '../../protocol/grpc-dial.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
 import { sleep } from '../../protocol/retry.ts'
@@ -83,7 +89,7 @@ export class NodeLifecycle {
   readonly #options: LifecycleOptions
   readonly #failed: Deferred<Error> = createDeferred<Error>()
   #controllerNode: ControllerNode | undefined
-  #crashDetector: CrashDetector | undefined
+  #detectors: readonly (CrashDetector | StallDetector)[] = []
   #observer: MetadataObserver | undefined
   #registration: Registration | undefined
   #otherCluster: OtherCluster | undefined
@@ -232,6 +238,7 @@ export class NodeLifecycle {
     readonly cleanShutdownEpoch: number
     readonly wantFence: () => boolean
     readonly diskMissingBytes: () => number | undefined
+    readonly takeSyncMs: () => number | undefined
     readonly logReports: () => readonly LogReport[]
   }): Promise<void> {
     const { nodeId, rack, machine, roles, join, heartbeatIntervalMs, sessionTimeoutMs } = this.#config
@@ -245,6 +252,8 @@ export class NodeLifecycle {
       sessionTimeoutMs,
       wantFence: node.wantFence,
       diskMissingBytes: node.diskMissingBytes,
+      takeSyncMs: node.takeSyncMs,
+      onHeartbeat: (version) => void this.#observer?.expect(version).catch(() => {}),
       logReports: node.logReports,
       time: this.#options.time,
       node: {
@@ -287,9 +296,10 @@ export class NodeLifecycle {
 
   /** Resolves once the node may lead partitions. */
   async enter(): Promise<void> {
-    const { nodeId, advertiseWaitMs: timeoutMs } = this.#config
+    const { nodeId, stallTimeoutMs, advertiseWaitMs: timeoutMs } = this.#config
     const parts = { runtime: this.#runtime, nodeId, channels: () => this.loadChannels() }
-    if (this.#controllerNode !== undefined) this.#crashDetector = new CrashDetector({ ...this.#controllerNode, ...parts })
+    const detection = this.#controllerNode && { ...this.#controllerNode, ...parts, stallTimeoutMs }
+    if (detection !== undefined) this.#detectors = [new CrashDetector(detection), new StallDetector(detection)]
     await this.#orFailure(whenReachable({ ...parts, view: this.view, timeoutMs, signal: this.#stopSignal }))
     this.#registration?.start()
     await this.#orFailure(this.#registration?.whenUnfenced())
@@ -314,22 +324,27 @@ export class NodeLifecycle {
     })
   }
 
-  /** Tests whether another node accepts a connection. Only a registered address is ever dialled. */
-  async probeNode({ clusterId, nodeId, nodeEpoch }: NodeIncarnation): Promise<ProbeNodeResponse> {
+  /** Tests whether another node accepts a connection or responds to a ping. Only a registered address is ever dialled. */
+  async probeNode({ clusterId, nodeId, nodeEpoch, pingTimeoutMs }: ProbeNodeRequest): Promise<ProbeNodeResponse> {
     // A node epoch is the metadata version of the registration.
     await this.view.waitForVersion(nodeEpoch - 1, { timeoutMs: REGISTRATION_WAIT_MS })
     const { image } = this.view
     const node = image.nodes.get(nodeId)
     if (clusterId !== image.clusterId || node?.nodeEpoch !== nodeEpoch) return { refused: false, unreachable: false }
-    const result = await this.#probe(node)
-    return { refused: result === 'refused', unreachable: result !== 'served' }
+    const { clock, timers } = this.#runtime
+    const channels = await this.loadChannels()
+    const startedMs = clock.monotonic()
+    const result = await (pingTimeoutMs === undefined ? this.#probe(node) : channels.ping(node, timers, pingTimeoutMs))
+    // If the timeout fired late, this node was paused itself and may have left the response unread.
+    const wasPaused = pingTimeoutMs !== undefined && clock.monotonic() - startedMs > 1.5 * pingTimeoutMs
+    return { refused: result === 'refused', unreachable: result !== 'served' && !wasPaused, reached: result === 'served' }
   }
 
   async close(): Promise<void> {
     this.#closing.abort()
     this.view.close()
     this.#otherCluster?.close()
-    this.#crashDetector?.close()
+    for (const detector of this.#detectors) detector.close()
     await this.#registration?.close()
     await this.#observer?.close()
     await this.#controllerNode?.controller.close()

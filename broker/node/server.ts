@@ -362,10 +362,11 @@ class Node implements RunningNode {
     const { owner } = dataDir
     const wantFence = (): boolean => dataDir.failure !== undefined
     const diskMissingBytes = (): number | undefined => dataDir.health.missingBytes
+    const takeSyncMs = (): number | undefined => dataDir.health.latency.takeSampleMs()
     const logReports = (): LogReport[] => this.#replication?.reporter.reports() ?? []
     try {
       const { cleanShutdownEpoch } = owner
-      await cluster.join({ listening: this.#addresses, cleanShutdownEpoch, wantFence, diskMissingBytes, logReports })
+      await cluster.join({ listening: this.#addresses, cleanShutdownEpoch, wantFence, diskMissingBytes, takeSyncMs, logReports })
     } catch (error) {
       if (TidemarkError.is(error) && error.code === 'DATA_DIR_OUTDATED') {
         await owner.renew()
@@ -446,8 +447,8 @@ class Node implements RunningNode {
       portStats: () => this.#listening?.stats ?? NO_CONNECTIONS,
       certificate: () => this.#tls?.status,
       storageStats: () => ({
-        syncCount: dataDir.health.syncCount,
-        syncTotalMs: dataDir.health.syncTotalMs,
+        syncCount: dataDir.health.latency.syncCount,
+        syncTotalMs: dataDir.health.latency.syncTotalMs,
         tailCacheBytes: dataDir.tailCacheBytes,
         openFileCount: dataDir.openFileCount,
       }),

@@ -33,6 +33,7 @@ export interface PartitionHost {
   isEligible(nodeId: number, nodeEpoch: number): boolean
   /** False if the node's disk is full. */
   hasRoom(nodeId: number): boolean
+  isDegraded(nodeId: number): boolean
   machineOf(nodeId: number): number
   /** The address at which clients reach a node. */
   addressOf(nodeId: number): { readonly host: string; readonly port: number } | undefined

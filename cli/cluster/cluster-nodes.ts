@@ -61,7 +61,7 @@ function nodes(options: GlobalOptions): Promise<void> {
           node: nodeId,
           address: `${host}:${port}`,
           // Include `alive` only in machine-readable output. In a table, the `state` column already shows it.
-          ...(options.output !== 'table' && { alive: node.alive }),
+          ...(options.output !== 'table' && { alive: node.alive, degraded: node.degraded }),
           state: stateOf(node, options.output, replicas),
           controller: nodeId === cluster.controllerId,
           [options.output === 'table' ? 'leaders' : 'leads']: partitions.filter(({ leader }) => leader === nodeId).length,
@@ -79,14 +79,20 @@ function nodes(options: GlobalOptions): Promise<void> {
 
 /** A short label for the node's state. `replicas` is its replica count, if known. Scripts depend on the labels in JSON and YAML. */
 export function stateOf(
-  { alive, shuttingDown, draining, diskMissingBytes }: Pick<NodeInfo, 'alive' | 'shuttingDown' | 'draining' | 'diskMissingBytes'>,
+  {
+    alive,
+    shuttingDown,
+    draining,
+    diskMissingBytes,
+    degraded,
+  }: Pick<NodeInfo, 'alive' | 'shuttingDown' | 'draining' | 'diskMissingBytes' | 'degraded'>,
   output: OutputFormat,
   replicas?: number,
 ): string {
   if (!alive) return `${downLabel(output)}${draining ? ', draining' : ''}`
   if (shuttingDown) return 'stopping'
   if (draining) return replicas === 0 ? 'drained' : 'draining'
-  if (diskMissingBytes === undefined) return 'alive'
+  if (diskMissingBytes === undefined) return degraded !== undefined && output === 'table' ? 'degraded' : 'alive'
   return `disk full, ${output === 'table' ? 'needs' : 'lacks'} ${formatSize(diskMissingBytes)}`
 }
 

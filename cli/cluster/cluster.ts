@@ -119,7 +119,10 @@ async function placementWarnings(
 
 function clusterReasons(cluster: ClusterDescription, { output }: GlobalOptions): string[] {
   const down = cluster.nodes.filter((node) => !node.alive).map((node) => `node ${node.nodeId} is ${downLabel(output)}`)
-  return cluster.controllerId < 0 ? ['there is no active controller', ...down] : down
+  const degraded = cluster.nodes.flatMap(({ nodeId, degraded }) =>
+    degraded === undefined ? [] : `node ${nodeId} is degraded: ${degraded}`,
+  )
+  return [...(cluster.controllerId < 0 ? ['there is no active controller'] : []), ...down, ...degraded]
 }
 
 function leaderlessReasons({ name, partitions }: TopicDescription, { nodes }: ClusterDescription): string[] {
@@ -137,6 +140,11 @@ function replicaReasons({ name, partitions }: TopicDescription): string[] {
     .map(({ partition, isr, replicas }) => `${name}-${partition} has ${isr.length} of ${replicas.length} replicas in sync`)
 }
 
+/** False for the problems that `replicaReasons` and `clusterReasons` report from the metadata. */
+function isNotReportedYet({ code }: { readonly code: string }): boolean {
+  return code !== 'UNDER_REPLICATED' && code !== 'NODE_DEGRADED'
+}
+
 /** Collects the problems that each node reports on `/healthz`. */
 async function nodeReasons(cluster: ClusterDescription, options: GlobalOptions, warnings: string[]): Promise<string[]> {
   const results = await Promise.all(
@@ -144,14 +152,12 @@ async function nodeReasons(cluster: ClusterDescription, options: GlobalOptions, 
       const address = formatAddress(host, port)
       try {
         const { status, reasons, warnings: own = [] } = await fetchHealth(address, options, CHECK_TIMEOUT_MS)
-        warnings.push(...own.map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`))
+        warnings.push(...own.filter(isNotReportedYet).map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`))
         if (reasons === undefined)
           return status === 'healthy'
             ? []
             : [`node ${nodeId} is unhealthy; viewing the reasons requires the describe permission on the cluster`]
-        // `replicaReasons` already reports under-replicated partitions.
-        const otherReasons = reasons.filter(({ code }) => code !== 'UNDER_REPLICATED')
-        return otherReasons.map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`)
+        return reasons.filter(isNotReportedYet).map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`)
       } catch (error) {
         const advice = alive && firstNodeId !== undefined ? `; --cores needs port ${port} in firewall rules and port mappings too` : ''
         return [`node ${nodeId} (${address}) does not respond${failureSuffix(error)}${advice}`]

@@ -4,7 +4,7 @@ import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemar
 import type { AlterPartition, AlterPartitionResult, AlterPartitionsRequest, AlterPartitionsResponse } from '../requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import { type MetadataImage, type PartitionMetadata, partitionRecord, type TopicMetadata } from './image.ts'
-import { topicById } from './lookup.ts'
+import { requiredIsrSize, topicById } from './lookup.ts'
 import { checkCluster, requireCurrentIncarnation } from './nodes.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
 
@@ -70,12 +70,15 @@ function checkMembers(image: MetadataImage, { isr, partition }: AlterPartition, 
   const ids = isr.map(({ nodeId }) => nodeId)
   const isValid = new Set(ids).size === ids.length && ids.includes(current.leader) && ids.every((id) => current.replicas.includes(id))
   if (!isValid) throw new TidemarkError('INVALID_REQUEST', `${ids.join(', ')} is not a valid ISR for ${where}`)
-  const { mayLead } = nodeStates(image)
+  const { mayLead, isDegraded, machineOf } = nodeStates(image)
+  const canCommit = current.isr.length >= requiredIsrSize(topic.config, current.replicas, current.isr, machineOf)
   for (const { nodeId, nodeEpoch } of isr) {
     if (current.isr.includes(nodeId)) continue
     const node = image.nodes.get(nodeId)
     if (!mayLead(nodeId) || node === undefined)
       throw new TidemarkError('INELIGIBLE_REPLICA', `node ${nodeId} is fenced or shutting down and cannot join the ISR of ${where}`)
+    if (isDegraded(nodeId) && canCommit)
+      throw new TidemarkError('INELIGIBLE_REPLICA', `node ${nodeId} is degraded, and the ISR of ${where} is large enough without it`)
     if (node.nodeEpoch !== nodeEpoch)
       throw new TidemarkError(
         'INELIGIBLE_REPLICA',

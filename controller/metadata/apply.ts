@@ -228,7 +228,7 @@ class ImageDraft {
   #setNodeState({ nodeId, nodeEpoch, changedVersion = 0, ...state }: NodeStateRecord, version: number): void {
     const before = this.#nodesNow().get(nodeId)
     invariant(before?.nodeEpoch === nodeEpoch, `node ${nodeId} is registered with the node epoch ${nodeEpoch}`)
-    const { fenced, shuttingDown, draining, diskMissingBytes, moveThrottle } = state
+    const { fenced, shuttingDown, draining, diskMissingBytes, moveThrottle, degradation } = state
     this.#setNode({
       ...before,
       fenced,
@@ -236,6 +236,7 @@ class ImageDraft {
       draining,
       diskMissingBytes,
       moveThrottle,
+      degradation,
       changedVersion: Math.max(changedVersion, version),
     })
   }

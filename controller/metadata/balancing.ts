@@ -14,7 +14,7 @@ import { wantsPreferred } from './elections.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 import { LocalMoveSlots } from './local-moves.ts'
 import { brokersOf, isReassigning, targetReplicas, undrainedBrokers } from './lookup.ts'
-import { changePartition, type NodeStates, nodeStates } from './partition-change.ts'
+import { changePartition, isFitToLead, type NodeStates, nodeStates } from './partition-change.ts'
 import { reassignmentTo } from './reassign.ts'
 import { ReplicaLoads, type Share } from './replica-loads.ts'
 
@@ -89,8 +89,8 @@ export function fillNodes(image: MetadataImage, filling: Iterable<number>): { re
   }
   const candidates = [...filling]
   const filled = candidates.filter((nodeId) => !mayHold(nodeId))
-  // Nodes that are down or have a full disk are retried later.
-  const available = candidates.filter((nodeId) => mayHold(nodeId) && nodes.mayLead(nodeId) && nodes.hasRoom(nodeId))
+  // Nodes that are down, are degraded or have a full disk are retried later.
+  const available = candidates.filter((nodeId) => mayHold(nodeId) && isFitToLead(nodeId, nodes))
   if (available.length === 0) return { records: [], filled }
   const plan: Plan = {
     nodes,

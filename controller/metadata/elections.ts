@@ -6,7 +6,7 @@ import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, PartitionMetadata, TopicMetadata } from './image.ts'
 import { chooseLeader, type ReportedLogsOf } from './log-comparison.ts'
 import { anyTopic, checkUnchanged, existingPartition } from './lookup.ts'
-import { changePartition, type Election, type NodeStates, nodeStates } from './partition-change.ts'
+import { changePartition, type Election, isFitToLead, type NodeStates, nodeStates } from './partition-change.ts'
 
 interface Candidate {
   readonly name: string
@@ -54,8 +54,8 @@ export function electLeaders(
 }
 
 /** Whether the preferred replica is eligible to lead but is not the leader. */
-export function wantsPreferred({ replicas: [preferred], isr, leader }: PartitionMetadata, { mayLead, hasRoom }: NodeStates): boolean {
-  return preferred !== undefined && leader !== preferred && isr.includes(preferred) && mayLead(preferred) && hasRoom(preferred)
+export function wantsPreferred({ replicas: [preferred], isr, leader }: PartitionMetadata, nodes: NodeStates): boolean {
+  return preferred !== undefined && leader !== preferred && isr.includes(preferred) && isFitToLead(preferred, nodes)
 }
 
 function partitionsNeedingElection(topic: TopicMetadata, election: Election, nodes: NodeStates): Candidate[] {
@@ -91,7 +91,7 @@ function electLeader(
     throw new TidemarkError(
       'ELIGIBLE_LEADERS_NOT_AVAILABLE',
       election === 'preferred'
-        ? `node ${replicas[0]} is not in sync for ${where}, is shutting down, or has a full disk`
+        ? `node ${replicas[0]} is not in sync for ${where}, is shutting down, is degraded, or has a full disk`
         : `none of the nodes with a replica of ${where} (${replicas.join(', ')}) is alive`,
     )
   return { record, state }

@@ -55,6 +55,7 @@ const FEATURES = {
   machines: { level: 7, title: 'the additional nodes of --cores' },
   sqs: { level: 7, title: 'the SQS API and its queue settings' },
   schemas: { level: 7, title: 'the schema registry' },
+  'degraded-nodes': { level: 8, title: 'the demotion of degraded nodes' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -7,6 +7,7 @@
 import type {
   ArchiveState,
   DeadLetterState,
+  Degradation,
   PartitionRecord,
   StoredRoute,
   StoredSubscription,
@@ -50,6 +51,8 @@ export interface NodeMetadata {
   readonly diskMissingBytes: number | undefined
   /** Throttle for reassignments that drain the node or give it its share of replicas, in bytes per second. Undefined means unlimited. */
   readonly moveThrottle?: number | undefined
+  /** Set while the node is degraded. See `degradation.ts`. */
+  readonly degradation?: Degradation | undefined
   /** The metadata version of the node's last change. */
   readonly changedVersion: number
 }

@@ -70,9 +70,9 @@ export function existingNode(image: MetadataImage, nodeId: number): NodeMetadata
   return node
 }
 
-/** Brokers that can receive new replicas: unfenced, not draining or shutting down, and with free disk space. */
+/** Brokers that can receive new replicas: unfenced, not degraded, draining or shutting down, and with free disk space. */
 export function brokersOf(image: MetadataImage): NodeMetadata[] {
-  return undrainedBrokers(image).filter((node) => isAvailable(node) && hasRoom(node))
+  return undrainedBrokers(image).filter((node) => isAvailable(node) && hasRoom(node) && node.degradation === undefined)
 }
 
 /** Every node with the broker role, whatever its state. */

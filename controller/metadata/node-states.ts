@@ -133,9 +133,14 @@ export function hasFillThrottle({ draining, moveThrottle }: NodeMetadata): boole
   return !draining && moveThrottle !== undefined
 }
 
-function stateRecord({ nodeId, nodeEpoch, draining, moveThrottle }: NodeMetadata, state: LeadingState): MetadataRecord {
+export function stateRecord({ nodeId, nodeEpoch, draining, moveThrottle, degradation }: NodeMetadata, state: LeadingState): MetadataRecord {
   const { fenced, shuttingDown, diskMissingBytes } = state
-  return { record: { $case: 'nodeState', value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, moveThrottle } } }
+  return {
+    record: {
+      $case: 'nodeState',
+      value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, moveThrottle, degradation },
+    },
+  }
 }
 
 function without(ids: readonly number[], excluded: readonly number[]): number[] {

@@ -8,8 +8,8 @@
  *    disk may have been damaged since, so the replicas' logs are compared first (`log-comparison.ts`);
  * 3. no leader.
  *
- * A replica with a full disk leads only if no other can, which keeps the partition readable. A replica that may lack records leads only
- * after an unclean election requested by an operator.
+ * A replica with a full disk or on a degraded node leads only if no other can, which keeps the partition readable. A replica that may lack
+ * records leads only after an unclean election requested by an operator.
  *
  * ```
  * any change:                               partition epoch + 1
@@ -74,6 +74,7 @@ export interface NodeStates {
   readonly mayLead: (nodeId: number) => boolean
   /** Whether the node's disk has free space. */
   readonly hasRoom: (nodeId: number) => boolean
+  readonly isDegraded: (nodeId: number) => boolean
   /** Whether the node's version reports its logs for a comparison. */
   readonly reportsLogs: (nodeId: number) => boolean
   readonly machineOf: MachineOf
@@ -92,9 +93,15 @@ export function nodeStates(image: MetadataImage, changes: ReadonlyMap<number, Le
       return state !== undefined && !state.fenced && !state.shuttingDown
     },
     hasRoom: (nodeId) => stateOf(nodeId)?.diskMissingBytes === undefined,
+    isDegraded: (nodeId) => image.nodes.get(nodeId)?.degradation !== undefined,
     reportsLogs: (nodeId) => featureLevelOf(image.nodes.get(nodeId) ?? { version: '' }) >= levelOf('log-reports'),
     machineOf: machinesIn(image),
   }
+}
+
+/** Whether the node may lead, and has neither a full disk nor is degraded. */
+export function isFitToLead(nodeId: number, { mayLead, hasRoom, isDegraded }: NodeStates): boolean {
+  return mayLead(nodeId) && hasRoom(nodeId) && !isDegraded(nodeId)
 }
 
 /** Returns the record for a change, or undefined if nothing changes. */
@@ -108,6 +115,7 @@ export function changePartition(
   const draft = new PartitionDraft(topic, before, update, nodes.machineOf)
   draft.removeShuttingDown(nodes)
   draft.finishReassignment(nodes)
+  draft.removeDegraded(nodes)
   draft.updateElr()
   draft.elect(update.election ?? 'keep', nodes, update.chosen)
   const value = draft.record(topic.topicId, partition, update)
@@ -147,6 +155,14 @@ class PartitionDraft {
     if (this.#isr.some(mayLead)) this.#isr = this.#isr.filter(mayLead)
   }
 
+  /** Removes degraded nodes from the ISR, as long as the other members can commit records without them. */
+  removeDegraded({ isDegraded, hasRoom }: NodeStates): void {
+    for (const degraded of this.#isr.filter(isDegraded)) {
+      const others = this.#isr.filter((id) => id !== degraded)
+      if (this.#canCommit(others.filter(hasRoom))) this.#isr = others
+    }
+  }
+
   /** Completes a reassignment in one step once all added replicas are in sync, provided that the ISR stays at or above the minimum. */
   finishReassignment({ mayLead }: NodeStates): void {
     if (this.#adding.length === 0 && this.#removing.length === 0) return
@@ -173,17 +189,18 @@ class PartitionDraft {
     this.#elr = this.#replicas.filter((id) => complete.has(id) && !this.#isr.includes(id) && !this.#distrusted.includes(id))
   }
 
-  elect(election: Election, { isAlive, mayLead, hasRoom, reportsLogs }: NodeStates, chosen: number | undefined): void {
+  elect(election: Election, nodes: NodeStates, chosen: number | undefined): void {
+    const { isAlive, mayLead, hasRoom, reportsLogs } = nodes
     const inSync = (id: number): boolean => this.#isr.includes(id)
     const [preferred] = this.#replicas
-    if (election === 'preferred' && preferred !== undefined && inSync(preferred) && mayLead(preferred) && hasRoom(preferred)) {
+    if (election === 'preferred' && preferred !== undefined && inSync(preferred) && isFitToLead(preferred, nodes)) {
       this.#leader = preferred
       return
     }
     const current = this.#before.leader
     const firstOf = (ids: readonly number[]): number | undefined => {
       const able = ids.filter(mayLead)
-      return able.find(hasRoom) ?? able[0]
+      return able.find((id) => isFitToLead(id, nodes)) ?? able.find(hasRoom) ?? able[0]
     }
     const next = firstOf([current, ...this.#replicas].filter(inSync))
     if (next !== undefined) {
@@ -239,8 +256,8 @@ class PartitionDraft {
     this.#elr = this.#canCommit() ? [] : this.#elr.filter((id) => id !== nodeId)
   }
 
-  #canCommit(): boolean {
-    return this.#isr.length >= requiredIsrSize(this.#topic.config, this.#replicas, this.#isr, this.#machineOf)
+  #canCommit(isr: readonly number[] = this.#isr): boolean {
+    return isr.length >= requiredIsrSize(this.#topic.config, this.#replicas, isr, this.#machineOf)
   }
 }
 

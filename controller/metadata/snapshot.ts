@@ -71,6 +71,7 @@ function nodeRecords({
   draining,
   diskMissingBytes,
   moveThrottle,
+  degradation,
   changedVersion,
   ...registration
 }: NodeMetadata): MetadataRecord[] {
@@ -85,7 +86,7 @@ function nodeRecords({
     {
       record: {
         $case: 'nodeState',
-        value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, moveThrottle, changedVersion },
+        value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, moveThrottle, degradation, changedVersion },
       },
     },
   ]

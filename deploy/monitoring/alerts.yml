@@ -17,15 +17,24 @@ groups:
           summary: "Prometheus cannot scrape node {{ $labels.instance }}."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#node-down"
 
-      # Under-replication also makes a node unhealthy, but has its own alert with a longer delay.
+      # Under-replication and degradation also make a node unhealthy, but have their own alerts.
       - alert: TidemarkNodeUnhealthy
-        expr: tidemark_node_problem{code!="UNDER_REPLICATED"} == 1
+        expr: tidemark_node_problem{code!~"UNDER_REPLICATED|NODE_DEGRADED"} == 1
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "Node {{ $labels.instance }} reports {{ $labels.code }}."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#node-unhealthy"
+
+      - alert: TidemarkNodeDegraded
+        expr: max by (cluster, node, cause) (tidemark_cluster_degraded_node) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} is degraded ({{ $labels.cause }}), and the other nodes do its work."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#degraded-node"
 
       - alert: TidemarkPartitionsOffline
         expr: max by (cluster) (tidemark_cluster_offline_partitions) > 0

@@ -360,6 +360,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.NodeDescription.disk_missing_bytes": "Approximate bytes to free before the node accepts records again. Unset unless the disk is full.",
  "tidemark.v1.NodeDescription.feature_level": "The highest feature level that the node supports. Unset in responses of older nodes.",
  "tidemark.v1.NodeDescription.first_node_id": "For an additional node of `serve --cores`, the first node of its machine. Unset for other nodes.",
+ "tidemark.v1.NodeDescription.degraded": "Why the node is degraded, so that other nodes lead its partitions. Unset if it is not.",
  "tidemark.v1.DescribeTopicsRequest": "Selects topics and optionally waits for a metadata change.",
  "tidemark.v1.DescribeTopicsRequest.topics": "The topics to describe. If empty and `all` is false, no topics are returned.",
  "tidemark.v1.DescribeTopicsRequest.all": "Describe all topics and ignore `topics`.",

@@ -120,7 +120,7 @@ async function benchAppend(batches: readonly Buffer[], bytes: number, durability
     const { dir, log } = await openLog(path, { durability })
     const result = await measure(bytes, async () => {
       await appendAll(log, batches, durability)
-      return dir.health.syncCount
+      return dir.health.latency.syncCount
     })
     await dir.close()
     return result

@@ -3,7 +3,14 @@ import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { chooseLeader } from '../../controller/metadata/log-comparison.ts'
 import type { LogReport } from '../../controller/requests.ts'
 
-const ALL_UP = { isAlive: () => true, mayLead: () => true, hasRoom: () => true, reportsLogs: () => true, machineOf: (id: number) => id }
+const ALL_UP = {
+  isAlive: () => true,
+  mayLead: () => true,
+  hasRoom: () => true,
+  isDegraded: () => false,
+  reportsLogs: () => true,
+  machineOf: (id: number) => id,
+}
 
 /** A log with the given end offset for each leader epoch. */
 function logOf(ends: Record<number, number>, startOffset = 0): LogReport {

@@ -49,6 +49,7 @@ function change(
     isAlive: (id) => !fenced.includes(id),
     mayLead: (id) => !fenced.includes(id) && !retiring.includes(id),
     hasRoom: (id) => !full.includes(id),
+    isDegraded: () => false,
     reportsLogs: () => false,
     machineOf: (id: number) => id,
   })

@@ -1,5 +1,6 @@
 /** Computes the node's readiness, health problems and warnings. */
 import { machinesIn } from '../../../controller/machines.ts'
+import type { NodeMetadata } from '../../../controller/metadata/image.ts'
 import { requiredIsrSize } from '../../../controller/metadata/lookup.ts'
 import { formatTimeSpan, isoOf } from '../../../protocol/times.ts'
 import type { Access } from '../../access/access.ts'
@@ -44,17 +45,26 @@ export interface NodeHealth {
   readonly warnings: readonly HealthReason[]
 }
 
-/** Whether the node accepts requests. Inspects no partitions, so it is cheap enough for frequent probes. */
+/**
+ * Whether a load balancer should send requests to the node. An isolated node is not ready, because it cannot learn that it has been fenced.
+ * Inspects no partitions, so it is cheap enough for frequent probes.
+ */
 export function isNodeReady(broker: HealthDeps): boolean {
-  return broker.state === 'serving' && !broker.status.isFenced()
+  return broker.state === 'serving' && !broker.status.isFenced() && !isIsolated(broker)
+}
+
+function isIsolated({ status, config }: HealthDeps): boolean {
+  return status.controllerSilenceMs() >= config.sessionTimeoutMs
 }
 
 export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHealth {
   const isReady = isNodeReady(broker)
   const machine = machineHealth(broker)
+  const { nodes } = broker.view.image
   const reasons = [
     ...stateReasons(broker),
     ...controllerReasons(broker),
+    ...degradedFindings([nodes.get(broker.config.nodeId)]),
     ...quorumReasons(broker),
     ...claimReasons(broker),
     ...storageReasons(broker),
@@ -72,7 +82,13 @@ export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHe
     version: broker.status.version,
     partitionCount: broker.partitions.count,
     reasons,
-    warnings: [...clockWarnings(broker), ...certificateWarnings(broker), ...salvageWarnings(broker), ...machine.warnings],
+    warnings: [
+      ...degradedFindings(nodes.values()),
+      ...clockWarnings(broker),
+      ...certificateWarnings(broker),
+      ...salvageWarnings(broker),
+      ...machine.warnings,
+    ],
   }
 }
 
@@ -83,7 +99,7 @@ function stateReasons(broker: HealthDeps): HealthReason[] {
         {
           code: 'FENCED',
           message:
-            'this node is fenced: the active controller has received no heartbeat within the session timeout, or has not admitted the node yet',
+            'this node is fenced: the active controller has received no heartbeat within the session timeout, cannot reach the node, or has not admitted it yet',
         },
       ]
     : []
@@ -94,8 +110,8 @@ function stateReasons(broker: HealthDeps): HealthReason[] {
  * leaders cannot be elected.
  */
 function controllerReasons(broker: HealthDeps): HealthReason[] {
+  if (broker.state !== 'serving' || !isIsolated(broker)) return []
   const silenceMs = broker.status.controllerSilenceMs()
-  if (broker.state !== 'serving' || silenceMs < broker.config.sessionTimeoutMs) return []
   const message = `no controller has responded to this node for ${Math.round(silenceMs / 1000)} s: a majority of them may be down or unreachable`
   return [{ code: 'NO_CONTROLLER', message }]
 }
@@ -114,6 +130,12 @@ function quorumReasons(broker: HealthDeps): HealthReason[] {
 function claimReasons(broker: HealthDeps): HealthReason[] {
   const message = broker.status.foreignClaim()
   return message === undefined ? [] : [{ code: 'TWO_CLUSTERS', message }]
+}
+
+/** A degraded node is unhealthy. Every node also lists it in its warnings, because the degraded one may be unable to report itself. */
+function degradedFindings(nodes: Iterable<NodeMetadata | undefined>): HealthReason[] {
+  const messages = [...nodes].flatMap((node) => (node?.degradation ? `node ${node.nodeId} is degraded: ${node.degradation.evidence}` : []))
+  return listedWarnings('NODE_DEGRADED', messages, (message) => message, 'nodes are degraded')
 }
 
 /**

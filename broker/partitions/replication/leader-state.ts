@@ -67,6 +67,7 @@ export interface ReplicaRules {
   isEligible(nodeId: number, nodeEpoch: number): boolean
   /** False if the node's disk is full. */
   hasRoom(nodeId: number): boolean
+  isDegraded(nodeId: number): boolean
 }
 
 /**
@@ -93,6 +94,8 @@ export class LeaderState {
   /** Eligible leader replicas: they left the ISR with all committed records, and can be elected. */
   #elr: readonly number[] = []
   #partitionEpoch = -1
+  /** The minimum ISR size as of the last call of `committable`, which precedes every proposal. */
+  #minIsr = 1
   /** The proposal in flight, if any. */
   #proposal: IsrProposal | undefined
   readonly #progress = new Map<number, Progress>()
@@ -210,6 +213,7 @@ export class LeaderState {
 
   /** The new high watermark, given the leader's durable offset `ownOffset`. Undefined while the ISR is smaller than `minIsr`. */
   committable(ownOffset: number, minIsr: number, countsFlushed: boolean): number | undefined {
+    this.#minIsr = minIsr
     if (this.#isr.length < minIsr) return undefined
     let offset = ownOffset
     for (const nodeId of this.#replicas) {
@@ -277,7 +281,9 @@ export class LeaderState {
     return this.#rules.clock.monotonic() - progress.caughtUpAtMs <= Math.min(JOIN_WAIT_MAX_MS, this.#rules.replicaLagMaxMs)
   }
 
+  /** A replica on a degraded node joins only an ISR that cannot commit records without it. */
   #mayJoin(nodeId: number, { nodeEpoch, logStartOffset }: Progress): boolean {
+    if (this.#rules.isDegraded(nodeId) && this.#isr.length >= this.#minIsr) return false
     return logStartOffset <= this.logStartOffsetMax && this.#rules.isEligible(nodeId, nodeEpoch)
   }
 

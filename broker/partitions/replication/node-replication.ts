@@ -94,6 +94,10 @@ export class NodeReplication implements RegistryHost {
     return this.#parts.view.image.nodes.get(nodeId)?.diskMissingBytes === undefined
   }
 
+  isDegraded(nodeId: number): boolean {
+    return this.#parts.view.image.nodes.get(nodeId)?.degradation !== undefined
+  }
+
   addressOf(nodeId: number): { readonly host: string; readonly port: number } | undefined {
     const node = this.#parts.view.image.nodes.get(nodeId)
     // If the node has several addresses, the right one for this client is not known here. The client looks it up in the metadata.

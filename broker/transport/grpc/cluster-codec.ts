@@ -72,6 +72,7 @@ function encodeNode(node: NodeMetadata): NodeDescription {
     directoryId: node.directoryId,
     nodeEpoch: node.nodeEpoch,
     diskMissingBytes: node.diskMissingBytes,
+    degraded: node.degradation?.evidence,
   }
 }
 

@@ -1,6 +1,6 @@
 /** The `Controller` service, which other nodes call on a controller. */
 import { fetchMetadata } from '../../../controller/metadata-feed.ts'
-import { toWireHandler, type WireRequestOf } from '../../../controller/request-codec.ts'
+import { toWireHandler, type WireRequestOf, type WireResponseOf } from '../../../controller/request-codec.ts'
 import type { ControllerCall } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ControllerServer } from '../../../protocol/gen/tidemark/v1/controller.ts'
@@ -16,7 +16,7 @@ export function createControllerService({ controllerNode, probeNode }: ClusterMe
   }
   const handle = <Call extends ControllerCall>(call: Call, version?: () => number) => {
     const handler = toWireHandler(call, () => existing().controller)
-    return unary((request: WireRequestOf<Call>, serverCall) => handler(request, signalOf(serverCall)), version)
+    return unary<WireRequestOf<Call>, WireResponseOf<Call>>((request, serverCall) => handler(request, signalOf(serverCall)), version)
   }
   const version = (): number => existing().controller.image.version
   return {

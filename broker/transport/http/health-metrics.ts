@@ -21,6 +21,7 @@ export async function renderHealthMetrics(context: RequestContext, broker: Broke
     ...gauge('tidemark_node_healthy', '1 if the node is serving and healthy, otherwise 0', Number(isHealthy)),
     ...codeLines('tidemark_node_problem', '1 for each code in the reasons of /healthz', reasons),
     ...codeLines('tidemark_node_warning', '1 for each code in the warnings of /healthz', allWarnings),
+    ...degradedLines(broker),
     ...taskLines(broker),
     ...limitLines(broker),
   ]
@@ -30,6 +31,14 @@ export async function renderHealthMetrics(context: RequestContext, broker: Broke
 function codeLines(name: string, help: string, reasons: readonly HealthReason[]): string[] {
   const codes = [...new Set(reasons.map(({ code }) => code))]
   return familyLines<string>([{ name, help, read: () => 1 }], codes, (code) => ({ code }))
+}
+
+function degradedLines({ view }: Broker): string[] {
+  const nodes = [...view.image.nodes.values()].flatMap(({ nodeId, degradation }) =>
+    degradation === undefined ? [] : { node: String(nodeId), cause: degradation.cause },
+  )
+  const family = { name: 'tidemark_cluster_degraded_node', help: '1 for each degraded node of the cluster', read: () => 1 }
+  return familyLines<Record<string, string>>([family], nodes, (labels) => labels)
 }
 
 function taskLines({ failingTasks }: Broker): string[] {

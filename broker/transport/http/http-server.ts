@@ -99,7 +99,12 @@ async function serveHealthPage(broker: Broker | undefined, exchange: Exchange): 
       return
     case '/readyz': {
       const isReady = broker !== undefined && isNodeReady(broker)
-      reply(exchange, isReady ? 200 : 503, 'text/plain', isReady ? 'ok\n' : `${broker?.state ?? 'starting'}\n`)
+      reply(
+        exchange,
+        isReady ? 200 : 503,
+        'text/plain',
+        isReady ? 'ok\n' : `${broker?.state === 'serving' ? 'fenced or isolated' : (broker?.state ?? 'starting')}\n`,
+      )
       return
     }
     case '/healthz': {

@@ -55,6 +55,7 @@ const live: Use = async (link) => {
     cleanShutdownEpoch: 0,
     wantFence: () => false,
     diskMissingBytes: () => undefined,
+    takeSyncMs: () => undefined,
     logReports: () => [],
   })
   await link.enter()

@@ -108,6 +108,7 @@ class Follower {
         machineOf: (nodeId) => nodeId,
         isEligible: () => true,
         hasRoom: () => true,
+        isDegraded: () => false,
         addressOf: () => undefined,
         waiting() {},
         proposeIsr() {},

@@ -104,6 +104,10 @@ class Host {
     return true
   }
 
+  isDegraded(): boolean {
+    return false
+  }
+
   addressOf(): undefined {
     return undefined
   }

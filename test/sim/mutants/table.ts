@@ -186,8 +186,8 @@ export const MUTANTS: readonly Mutant[] = [
     id: 'M22',
     what: 'a failed fsync is retried',
     file: 'log/segment-writer.ts',
-    find: '        await lease.handle.datasync()\n        health.recordSync',
-    replace: '        await lease.handle.datasync().catch(() => lease.handle.datasync())\n        health.recordSync',
+    find: 'health.latency.sync(lease.handle.datasync())',
+    replace: 'health.latency.sync(lease.handle.datasync().catch(() => lease.handle.datasync()))',
     tests: ['test/log/faults.test.ts'],
   },
   {

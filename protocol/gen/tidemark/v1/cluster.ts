@@ -138,7 +138,11 @@ export interface NodeDescription {
     | number
     | undefined;
   /** For an additional node of `serve --cores`, the first node of its machine. Unset for other nodes. */
-  firstNodeId?: number | undefined;
+  firstNodeId?:
+    | number
+    | undefined;
+  /** Why the node is degraded, so that other nodes lead its partitions. Unset if it is not. */
+  degraded?: string | undefined;
 }
 
 /** Selects topics and optionally waits for a metadata change. */
@@ -790,6 +794,7 @@ function createBaseNodeDescription(): NodeDescription {
     diskMissingBytes: undefined,
     featureLevel: undefined,
     firstNodeId: undefined,
+    degraded: undefined,
   };
 }
 
@@ -836,6 +841,9 @@ export const NodeDescription: MessageFns<NodeDescription> = {
     }
     if (message.firstNodeId !== undefined) {
       writer.uint32(112).int32(message.firstNodeId);
+    }
+    if (message.degraded !== undefined) {
+      writer.uint32(122).string(message.degraded);
     }
     return writer;
   },
@@ -965,6 +973,14 @@ export const NodeDescription: MessageFns<NodeDescription> = {
             message.firstNodeId = reader.int32();
             continue;
           }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.degraded = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -996,6 +1012,7 @@ export const NodeDescription: MessageFns<NodeDescription> = {
     message.diskMissingBytes = object.diskMissingBytes ?? undefined;
     message.featureLevel = object.featureLevel ?? undefined;
     message.firstNodeId = object.firstNodeId ?? undefined;
+    message.degraded = object.degraded ?? undefined;
     return message;
   },
 };

@@ -26,6 +26,8 @@ export interface ProbeNodeRequest {
   clusterId: string;
   nodeId: number;
   nodeEpoch: number;
+  /** If set, the callee pings the node over its existing connection with this timeout, instead of opening a new connection. */
+  pingTimeoutMs?: number | undefined;
 }
 
 /** The result of the connection attempt. */
@@ -34,6 +36,8 @@ export interface ProbeNodeResponse {
   refused: boolean;
   /** True if the attempt failed for any reason, or timed out. False if the callee does not know this incarnation. */
   unreachable: boolean;
+  /** True if the node responded. Older versions do not set it. */
+  reached?: boolean | undefined;
 }
 
 /** The required feature level. Nothing changes if the cluster already has this level or a higher one. */
@@ -140,6 +144,8 @@ export interface NodeHeartbeatRequest {
     | undefined;
   /** The node's replicas of partitions without a leader, and its damaged eligible leader replicas. Sent from feature level 7 on. */
   logs: LogReport[];
+  /** The mean fsync time of the node's logs since its previous heartbeat, or the age of a write that hangs. Unset if the disk was idle. */
+  syncMs?: number | undefined;
 }
 
 /** The state of one replica's log. The controller compares these before it elects a leader outside the ISR. */
@@ -459,7 +465,7 @@ export interface VoterDescription {
 }
 
 function createBaseProbeNodeRequest(): ProbeNodeRequest {
-  return { clusterId: "", nodeId: 0, nodeEpoch: 0 };
+  return { clusterId: "", nodeId: 0, nodeEpoch: 0, pingTimeoutMs: undefined };
 }
 
 export const ProbeNodeRequest: MessageFns<ProbeNodeRequest> = {
@@ -472,6 +478,9 @@ export const ProbeNodeRequest: MessageFns<ProbeNodeRequest> = {
     }
     if (message.nodeEpoch !== 0) {
       writer.uint32(24).uint64(message.nodeEpoch);
+    }
+    if (message.pingTimeoutMs !== undefined) {
+      writer.uint32(32).uint32(message.pingTimeoutMs);
     }
     return writer;
   },
@@ -513,6 +522,14 @@ export const ProbeNodeRequest: MessageFns<ProbeNodeRequest> = {
             message.nodeEpoch = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.pingTimeoutMs = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -533,12 +550,13 @@ export const ProbeNodeRequest: MessageFns<ProbeNodeRequest> = {
     message.clusterId = object.clusterId ?? "";
     message.nodeId = object.nodeId ?? 0;
     message.nodeEpoch = object.nodeEpoch ?? 0;
+    message.pingTimeoutMs = object.pingTimeoutMs ?? undefined;
     return message;
   },
 };
 
 function createBaseProbeNodeResponse(): ProbeNodeResponse {
-  return { refused: false, unreachable: false };
+  return { refused: false, unreachable: false, reached: undefined };
 }
 
 export const ProbeNodeResponse: MessageFns<ProbeNodeResponse> = {
@@ -548,6 +566,9 @@ export const ProbeNodeResponse: MessageFns<ProbeNodeResponse> = {
     }
     if (message.unreachable !== false) {
       writer.uint32(16).bool(message.unreachable);
+    }
+    if (message.reached !== undefined) {
+      writer.uint32(24).bool(message.reached);
     }
     return writer;
   },
@@ -581,6 +602,14 @@ export const ProbeNodeResponse: MessageFns<ProbeNodeResponse> = {
             message.unreachable = reader.bool();
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.reached = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -600,6 +629,7 @@ export const ProbeNodeResponse: MessageFns<ProbeNodeResponse> = {
     const message = createBaseProbeNodeResponse();
     message.refused = object.refused ?? false;
     message.unreachable = object.unreachable ?? false;
+    message.reached = object.reached ?? undefined;
     return message;
   },
 };
@@ -1241,6 +1271,7 @@ function createBaseNodeHeartbeatRequest(): NodeHeartbeatRequest {
     diskMissingBytes: undefined,
     clockMs: undefined,
     logs: [],
+    syncMs: undefined,
   };
 }
 
@@ -1272,6 +1303,9 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
     }
     for (const v of message.logs) {
       LogReport.encode(v!, writer.uint32(74).fork()).join();
+    }
+    if (message.syncMs !== undefined) {
+      writer.uint32(80).uint32(message.syncMs);
     }
     return writer;
   },
@@ -1361,6 +1395,14 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
             message.logs.push(LogReport.decode(reader, reader.uint32()));
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.syncMs = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1387,6 +1429,7 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
     message.diskMissingBytes = object.diskMissingBytes ?? undefined;
     message.clockMs = object.clockMs ?? undefined;
     message.logs = object.logs?.map((e) => LogReport.fromPartial(e)) || [];
+    message.syncMs = object.syncMs ?? undefined;
     return message;
   },
 };
@@ -4334,8 +4377,8 @@ export const ControllerService = {
     responseDeserialize: (value: Buffer): FetchMetadataResponse => FetchMetadataResponse.decode(value),
   },
   /**
-   * Makes the callee connect to a node's registered address. The active controller uses the result to confirm that the node has crashed,
-   * and a starting node to check that its host name is reachable.
+   * Makes the callee connect to a node's registered address. The active controller uses the result to confirm that the node has crashed
+   * or stalled, and a starting node to check that its host name is reachable.
    */
   probeNode: {
     path: "/tidemark.v1.Controller/ProbeNode" as const,
@@ -4378,8 +4421,8 @@ export interface ControllerServer extends UntypedServiceImplementation {
   /** Reads the committed metadata log from an offset. Long polls at the end of the log. */
   fetchMetadata: handleUnaryCall<FetchMetadataRequest, FetchMetadataResponse>;
   /**
-   * Makes the callee connect to a node's registered address. The active controller uses the result to confirm that the node has crashed,
-   * and a starting node to check that its host name is reachable.
+   * Makes the callee connect to a node's registered address. The active controller uses the result to confirm that the node has crashed
+   * or stalled, and a starting node to check that its host name is reachable.
    */
   probeNode: handleUnaryCall<ProbeNodeRequest, ProbeNodeResponse>;
 }

@@ -139,7 +139,19 @@ export interface NodeStateRecord {
    * Throttle for the reassignments that move replicas off or onto the node, in bytes per second. Unset means unlimited. Persists across
    * node restarts.
    */
-  moveThrottle?: number | undefined;
+  moveThrottle?:
+    | number
+    | undefined;
+  /** Set while the node is degraded. It then leads a partition, or is in its ISR, only if no healthy replica can take its place. */
+  degradation: Degradation | undefined;
+}
+
+/** Why a running node was demoted. */
+export interface Degradation {
+  /** unreachable, stale-metadata or slow-disk. */
+  cause: string;
+  /** What the controller observed, for operators. */
+  evidence: string;
 }
 
 /** Removes a node from the cluster. */
@@ -1479,6 +1491,7 @@ function createBaseNodeStateRecord(): NodeStateRecord {
     diskMissingBytes: undefined,
     changedVersion: undefined,
     moveThrottle: undefined,
+    degradation: undefined,
   };
 }
 
@@ -1507,6 +1520,9 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
     }
     if (message.moveThrottle !== undefined) {
       writer.uint32(64).uint64(message.moveThrottle);
+    }
+    if (message.degradation !== undefined) {
+      Degradation.encode(message.degradation, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -1588,6 +1604,14 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
             message.moveThrottle = longToNumber(reader.uint64());
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.degradation = Degradation.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1613,6 +1637,76 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
     message.diskMissingBytes = object.diskMissingBytes ?? undefined;
     message.changedVersion = object.changedVersion ?? undefined;
     message.moveThrottle = object.moveThrottle ?? undefined;
+    message.degradation = (object.degradation !== undefined && object.degradation !== null)
+      ? Degradation.fromPartial(object.degradation)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseDegradation(): Degradation {
+  return { cause: "", evidence: "" };
+}
+
+export const Degradation: MessageFns<Degradation> = {
+  encode(message: Degradation, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.cause !== "") {
+      writer.uint32(10).string(message.cause);
+    }
+    if (message.evidence !== "") {
+      writer.uint32(18).string(message.evidence);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Degradation {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDegradation();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.cause = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.evidence = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<Degradation>, I>>(base?: I): Degradation {
+    return Degradation.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<Degradation>, I>>(object: I): Degradation {
+    const message = createBaseDegradation();
+    message.cause = object.cause ?? "";
+    message.evidence = object.evidence ?? "";
     return message;
   },
 };

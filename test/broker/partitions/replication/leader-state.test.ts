@@ -41,6 +41,7 @@ class Rig {
       replicaLagMaxMs: LAG_MAX_MS,
       isEligible: (nodeId, nodeEpoch) => this.runs.get(nodeId) === nodeEpoch,
       hasRoom: (nodeId) => !this.full.has(nodeId),
+      isDegraded: () => false,
     })
   }
 

@@ -1,0 +1,82 @@
+/**
+ * Decides when a node is demoted and readmitted. A node is demoted as soon as `NodeConditions` has evidence against it, and readmitted after
+ * a probation period without any. The period doubles with each relapse, so that a node that fails intermittently does not flap.
+ */
+import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
+import type { Runtime } from '../runtime/runtime.ts'
+import { demote, mayDemote, readmit } from './metadata/degradation.ts'
+import { allNodesSupport } from './metadata/feature-levels.ts'
+import type { MetadataDelta, MetadataImage, NodeMetadata } from './metadata/image.ts'
+import { isAvailable } from './metadata/lookup.ts'
+import type { NodeConditions } from './node-conditions.ts'
+
+/** The first probation period. A pause is usually a single event, whereas a throttled disk often recovers only briefly. */
+export const PROBATION_MS = 3000
+export const SLOW_DISK_PROBATION_MS = 30_000
+export const DOUBLINGS_MAX = 5
+
+/** Relapses are forgotten when a node has not been degraded for this long. */
+const RELAPSE_WINDOW_MS = 30 * 60_000
+
+interface History {
+  readonly nodeEpoch: number
+  readonly relapses: number
+  /** Undefined while the node is degraded. */
+  readonly readmittedAtMs: number | undefined
+}
+
+export class Demotions {
+  readonly #runtime: Pick<Runtime, 'clock' | 'log'>
+  readonly #conditions: NodeConditions
+  readonly #histories = new Map<number, History>()
+
+  constructor(runtime: Pick<Runtime, 'clock' | 'log'>, conditions: NodeConditions) {
+    this.#runtime = runtime
+    this.#conditions = conditions
+  }
+
+  /** Called after each metadata change. Standby controllers count relapses too, so that a failover does not shorten a probation. */
+  follow({ changedNodes, removedNodes }: Pick<MetadataDelta, 'changedNodes' | 'removedNodes'>, isActive: boolean): void {
+    const { clock, log } = this.#runtime
+    for (const nodeId of removedNodes) this.#histories.delete(nodeId)
+    for (const { nodeId, nodeEpoch, degradation } of changedNodes) {
+      if (this.#histories.get(nodeId)?.nodeEpoch !== nodeEpoch) this.#histories.delete(nodeId)
+      const before = this.#histories.get(nodeId)
+      const wasDegraded = before !== undefined && before.readmittedAtMs === undefined
+      if (degradation === undefined && wasDegraded) {
+        this.#histories.set(nodeId, { ...before, readmittedAtMs: clock.monotonic() })
+        if (isActive) log.info('node.readmitted', { nodeId })
+      } else if (degradation !== undefined && !wasDegraded) {
+        const isRelapse = before?.readmittedAtMs !== undefined && clock.monotonic() - before.readmittedAtMs < RELAPSE_WINDOW_MS
+        const relapses = isRelapse ? before.relapses + 1 : 0
+        this.#histories.set(nodeId, { nodeEpoch, relapses, readmittedAtMs: undefined })
+        if (isActive) log.warn('node.degraded', { nodeId, ...degradation, probationMs: probationMs(degradation.cause, relapses) })
+      }
+    }
+  }
+
+  /** Returns the records that readmit some nodes or demote one. They are empty once nothing is left to change. */
+  next(image: MetadataImage): MetadataRecord[] {
+    const nodes = [...image.nodes.values()]
+    const degraded = nodes.filter(({ degradation }) => degradation !== undefined)
+    // An older leader would keep waiting for a degraded replica, and an older controller would never readmit it.
+    if (!allNodesSupport(image, 'degraded-nodes')) return degraded.map(readmit)
+    const recovered = degraded.filter((node) => !node.fenced && this.#conditions.evidenceOf(node) === undefined)
+    for (const node of nodes) {
+      const evidence = node.degradation === undefined && isAvailable(node) ? this.#conditions.evidenceOf(node) : undefined
+      if (evidence === undefined) continue
+      if (mayDemote(image, node)) return demote(image, node, evidence)
+      // A node on probation is more useful than one that does not respond at all.
+      if (evidence.cause === 'unreachable' && recovered.length > 0) return recovered.map(readmit)
+    }
+    return recovered.filter((node) => this.#hasServedProbation(node)).map(readmit)
+  }
+
+  #hasServedProbation(node: NodeMetadata): boolean {
+    return this.#conditions.healthyForMs(node) >= probationMs(node.degradation?.cause, this.#histories.get(node.nodeId)?.relapses ?? 0)
+  }
+}
+
+function probationMs(cause: string | undefined, relapses: number): number {
+  return (cause === 'slow-disk' ? SLOW_DISK_PROBATION_MS : PROBATION_MS) * 2 ** Math.min(relapses, DOUBLINGS_MAX)
+}

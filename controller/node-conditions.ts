@@ -1,0 +1,128 @@
+/**
+ * The active controller's evidence that a running node cannot serve. Kept in memory only, and performs no I/O.
+ *
+ * | cause            | evidence                                                                                      |
+ * |------------------|-----------------------------------------------------------------------------------------------|
+ * | `unreachable`    | the node responds neither to this controller nor to its witnesses (`stall-detector.ts`)       |
+ * | `stale-metadata` | the node needs longer than the session timeout to apply a metadata change                     |
+ * | `slow-disk`      | the node's fsyncs take several times as long as those of the other machines, for some seconds |
+ */
+import type { Degradation } from '../protocol/gen/tidemark/v1/metadata.ts'
+import type { Clock } from '../runtime/runtime.ts'
+import { machineOf } from './machines.ts'
+import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
+import type { HeartbeatRequest } from './requests.ts'
+
+/** A disk is slow if its fsyncs take at least this long, and this many times as long as the median of the other machines. */
+export const SLOW_SYNC_MIN_MS = 100
+export const SLOW_SYNC_FACTOR = 4
+
+/** A node is demoted after this many consecutive slow samples that span at least this time, so that a burst of writes is tolerated. */
+const SLOW_SAMPLES_MIN = 3
+export const SLOW_FOR_MS = 5000
+
+interface Condition {
+  readonly nodeEpoch: number
+  unreachableSinceMs: number | undefined
+  /** The metadata version that the node has to reach next, and when the controller had it. */
+  target: { readonly version: number; readonly atMs: number }
+  /** Whether the node was late for this target or the previous one. */
+  isStale: boolean
+  syncMs: number | undefined
+  /** The current run of slow samples. `othersMs` is the median that the last one was compared with. */
+  slow: { readonly sinceMs: number; readonly lastMs: number; readonly count: number; readonly othersMs: number } | undefined
+  /** When any evidence was last observed, or else when the observation began. */
+  suspectedAtMs: number
+}
+
+export class NodeConditions {
+  readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #sessionTimeoutMs: number
+  readonly #conditions = new Map<number, Condition>()
+
+  constructor(clock: Pick<Clock, 'monotonic'>, sessionTimeoutMs: number) {
+    this.#clock = clock
+    this.#sessionTimeoutMs = sessionTimeoutMs
+  }
+
+  clear(): void {
+    this.#conditions.clear()
+  }
+
+  recordReachable(node: NodeMetadata, isReachable: boolean): void {
+    const condition = this.#of(node)
+    const nowMs = this.#clock.monotonic()
+    if (condition.unreachableSinceMs !== undefined) condition.suspectedAtMs = nowMs
+    condition.unreachableSinceMs = isReachable ? undefined : (condition.unreachableSinceMs ?? nowMs)
+  }
+
+  recordHeartbeat(image: MetadataImage, node: NodeMetadata, { metadataVersion, syncMs }: HeartbeatRequest): void {
+    const condition = this.#of(node)
+    const nowMs = this.#clock.monotonic()
+    // Lateness is established only by a heartbeat that lacks the target, because a pause between heartbeats proves nothing.
+    const isReached = metadataVersion >= condition.target.version
+    const isOverdue = nowMs - condition.target.atMs > this.#sessionTimeoutMs
+    condition.isStale = isReached ? isOverdue && condition.isStale : isOverdue || condition.isStale
+    if (isReached) condition.target = { version: image.version, atMs: nowMs }
+    if (syncMs !== undefined) this.#recordSync(image, node, syncMs)
+    if (condition.isStale) condition.suspectedAtMs = nowMs
+  }
+
+  /** The reason to demote the node, if there is one. */
+  evidenceOf(node: NodeMetadata): Degradation | undefined {
+    const { unreachableSinceMs, isStale, slow, syncMs, suspectedAtMs } = this.#of(node)
+    if (unreachableSinceMs !== undefined) return { cause: 'unreachable', evidence: 'it does not respond to the other nodes' }
+    if (isStale) return { cause: 'stale-metadata', evidence: 'it applies metadata changes later than session_timeout allows' }
+    if (slow === undefined || slow.count < SLOW_SAMPLES_MIN || slow.lastMs - slow.sinceMs < SLOW_FOR_MS) return undefined
+    // A disk that has become idle yields no more samples.
+    if (this.#clock.monotonic() - suspectedAtMs > SLOW_FOR_MS) return undefined
+    const evidence = `its disk is slow: an fsync takes ${syncMs} ms, compared with ${slow.othersMs} ms on the other nodes`
+    return { cause: 'slow-disk', evidence }
+  }
+
+  /** How long the node has shown no sign of a problem. */
+  healthyForMs(node: NodeMetadata): number {
+    return this.evidenceOf(node) === undefined ? this.#clock.monotonic() - this.#of(node).suspectedAtMs : 0
+  }
+
+  /** Whether the node must be fenced although its heartbeats arrive. */
+  isCutOff(node: NodeMetadata): boolean {
+    if (node.degradation === undefined) return false
+    const { isStale, unreachableSinceMs = Number.POSITIVE_INFINITY } = this.#of(node)
+    return isStale || this.#clock.monotonic() - unreachableSinceMs >= (node.fenced ? 0 : this.#sessionTimeoutMs)
+  }
+
+  #recordSync(image: MetadataImage, node: NodeMetadata, syncMs: number): void {
+    const condition = this.#of(node)
+    const nowMs = this.#clock.monotonic()
+    const others = [...image.nodes.values()]
+      .filter((other) => !other.fenced && other.degradation === undefined && machineOf(other) !== machineOf(node))
+      .flatMap((other) => this.#of(other).syncMs ?? [])
+      .sort((a, b) => a - b)
+    const othersMs = others[others.length >> 1]
+    const isSlow = othersMs !== undefined && syncMs >= Math.max(SLOW_SYNC_MIN_MS, SLOW_SYNC_FACTOR * othersMs)
+    const { sinceMs = nowMs, count = 0 } = condition.slow ?? {}
+    condition.syncMs = syncMs
+    condition.slow = isSlow ? { sinceMs, lastMs: nowMs, count: count + 1, othersMs } : undefined
+    if (isSlow) condition.suspectedAtMs = nowMs
+  }
+
+  /** A node that an earlier controller has cut off stays so until it has responded and has applied its own fencing. */
+  #of({ nodeId, nodeEpoch, fenced, degradation, changedVersion }: NodeMetadata): Condition {
+    const known = this.#conditions.get(nodeId)
+    if (known?.nodeEpoch === nodeEpoch) return known
+    const nowMs = this.#clock.monotonic()
+    const wasCutOff = fenced && degradation !== undefined
+    const condition = {
+      nodeEpoch,
+      unreachableSinceMs: wasCutOff || degradation?.cause === 'unreachable' ? nowMs : undefined,
+      target: { version: wasCutOff ? changedVersion : 0, atMs: wasCutOff ? Number.NEGATIVE_INFINITY : nowMs },
+      isStale: false,
+      syncMs: undefined,
+      slow: undefined,
+      suspectedAtMs: nowMs,
+    }
+    this.#conditions.set(nodeId, condition)
+    return condition
+  }
+}
