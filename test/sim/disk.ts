@@ -36,6 +36,8 @@ export class SimDisk {
   readonly #saving = new Set<() => Promise<void>>()
   /** Factor by which the latency of disk operations is multiplied. The slow disk fault raises it. */
   slowness = 1
+  /** Additional latency of each fsync of a file (`datasync`), and of each write to the quorum store (`save`). */
+  extraMs: Readonly<Partial<Record<string, number>>> = {}
   /** Called when a disk operation with simulated latency completes, so that the simulation can add it to its trace. */
   onOperation: (operation: string) => void = () => {}
 
@@ -101,7 +103,7 @@ export class SimDisk {
     const process = this.#process
     if (slowMs === undefined || process === undefined) return Promise.resolve()
     return new Promise((resolve) => {
-      process.time.after(this.slowness * slowMs * this.#chance(), () => {
+      process.time.after(this.slowness * slowMs * this.#chance() + (this.extraMs[operation] ?? 0), () => {
         this.onOperation(operation)
         process.run(resolve)
       })

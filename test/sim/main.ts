@@ -37,6 +37,8 @@ const { values } = flagsOf({
     combined: { type: 'boolean', default: false },
     /** Makes consumers read from the replica in their rack. */
     racks: { type: 'boolean', default: false },
+    /** Runs one fault that lasts for the whole run, and checks progress and health during it. Of the flags above, only `fault-ms` applies. */
+    lasting: { type: 'boolean', default: false },
     /** Stops at the first seed that fails. */
     'first-failure': { type: 'boolean', default: false },
     /** Prints the summary as one line of JSON. */
@@ -74,11 +76,13 @@ const runFlags = [
   ...(values.archive ? ['--archive'] : []),
   ...(values.combined ? ['--combined'] : []),
   ...(values.racks ? ['--racks'] : []),
+  ...(values.lasting ? ['--lasting'] : []),
 ]
 
 // Faults cause many errors, and capturing their stack traces is slow. `--trace` keeps the stack traces.
 if (!values.trace) Error.stackTraceLimit = 0
 
+const run = values.lasting ? (await import('./lasting/run.ts')).runLastingFault : runSeed
 const missingPreloads = watchLateLoads('test/sim/node.ts')
 
 const startedMs = performance.now()
@@ -88,7 +92,7 @@ console.log(values.json ? JSON.stringify(totals) : summary(totals))
 if (!values.json) {
   const { seedCount, combinedCount, restoredCount, failedCount, virtualSeconds, events, faults, acknowledged, read } = totals
   const counted = { events, faults, 'records acknowledged': acknowledged, 'records read': read }
-  const kind = values.shipped ? '-shipped' : calm === undefined ? '' : '-calm'
+  const kind = values.lasting ? '-lasting' : values.shipped ? '-shipped' : calm === undefined ? '' : '-calm'
   noteFigures(`simulation${kind}`, {
     seeds: seedCount,
     'combined seeds': combinedCount,
@@ -128,7 +132,7 @@ async function runAll(): Promise<Totals> {
     if (problem === undefined) continue
     sum.failedCount++
     console.error(`seed ${seed} failed: ${problem.name === 'Broken' ? problem.message : problem.stack}`)
-    if (!values.trace) console.error(result.recent.map((line) => `  ${line}`).join('\n'))
+    if (!values.trace && result.recent.length > 0) console.error(result.recent.map((line) => `  ${line}`).join('\n'))
     console.error(`again, with everything that happens: npm run sim -- ${['--seed', seed, ...runFlags, '--trace'].join(' ')}`)
     if (values['first-failure']) break
   }
@@ -136,7 +140,7 @@ async function runAll(): Promise<Totals> {
 }
 
 function runOne(seed: number): Promise<RunResult> {
-  return runSeed({
+  return run({
     seed,
     ...(faultMs !== undefined && { faultMs }),
     ...(calm !== undefined && { calm }),

@@ -9,6 +9,7 @@
  * - A killed process resets its connections, if the links let the reset through. A paused process neither accepts nor responds.
  * - Any connection may be reset at any time.
  * - A link can refuse the connections that one side opens, like a firewall rule. To that side, the other looks like a killed process.
+ * - A link can drop the packets of the connections that one side opens. Connections in the other direction still work.
  */
 import { between, type Chance } from '../support/random.ts'
 import type { SimProcess } from './process.ts'
@@ -68,6 +69,8 @@ export class SimNetwork {
   readonly #cut = new Set<string>()
   /** Refusing links, as `client>server`. */
   readonly #refusing = new Set<string>()
+  /** Dropping links, as `client>server`. */
+  readonly #dropping = new Set<string>()
   readonly #holds = new Set<{ readonly picks: (message: CallMessage) => boolean; readonly held: (() => void)[] }>()
   /** Called for every delivered frame, for the trace. */
   onFrame: (from: string, to: string, bytes: number) => void = () => {}
@@ -100,6 +103,20 @@ export class SimNetwork {
     this.#cut.add(`${from}>${to}`)
   }
 
+  /** Drops the packets of all present and future connections from host `client` to host `server`, until the network heals. */
+  drop(client: string, server: string): void {
+    this.#dropping.add(`${client}>${server}`)
+  }
+
+  isDropping(client: string, server: string): boolean {
+    return this.#dropping.size > 0 && this.#dropping.has(`${client}>${server}`)
+  }
+
+  /** Whether a connection from `client` to `server` loses its packets in at least one direction. */
+  isBlocked(client: string, server: string): boolean {
+    return this.isCut(client, server) || this.isCut(server, client) || this.isDropping(client, server)
+  }
+
   isRefusing(client: string, server: string): boolean {
     return this.#refusing.has(`${client}>${server}`)
   }
@@ -114,6 +131,7 @@ export class SimNetwork {
   heal(): void {
     this.#cut.clear()
     this.#refusing.clear()
+    this.#dropping.clear()
     for (const connection of [...this.#connections]) connection.healed()
   }
 
@@ -258,7 +276,7 @@ export class Connection {
 
   #arrived(direction: Direction): void {
     const [from, to] = this.#ends(direction)
-    if (this.#heldCount[direction] > 0 || this.#network.isCut(from.host, to.host)) {
+    if (this.#heldCount[direction] > 0 || this.#isCut(from.host, to.host)) {
       this.#heldCount[direction]++
       this.#stalledSinceMs[direction] ??= this.#network.time.nowMs
       return
@@ -272,6 +290,10 @@ export class Connection {
     // The receiving end is closed, so it responds with a reset.
     else if (direction === 'toServer') this.#loseClientEndLater()
     else this.#loseServerEndLater()
+  }
+
+  #isCut(from: string, to: string): boolean {
+    return this.#network.isCut(from, to) || this.#network.isDropping(this.client.host, this.listener.process.host)
   }
 
   /** Whether the receiving end for this direction is open. */
@@ -299,7 +321,7 @@ export class Connection {
       // A ping to a closed end causes a reset.
       if (!this.#isServerEndOpen) this.#loseClientEndLater()
       else if (!this.#isClientEndOpen) this.#loseServerEndLater()
-      const isCut = this.#network.isCut(client.host, server.host) || this.#network.isCut(server.host, client.host)
+      const isCut = this.#network.isBlocked(client.host, server.host)
       silentMs = isCut || client.isPaused || server.isPaused ? silentMs + WATCH_EVERY_MS : 0
       if (silentMs > this.#keepaliveMs) client.run(() => this.#loseClientEnd('keepalive timeout'))
       if (silentMs > this.listener.keepaliveMs) server.run(() => this.#loseServerEnd())
@@ -335,7 +357,7 @@ export class Connection {
     const { time } = this.#network
     time.after(this.#network.delay(), () => {
       // A cut link drops the reset. The peer then detects the closed connection only by keepalive.
-      if (!this.#network.isCut(from, to.host)) to.run(lose)
+      if (!this.#isCut(from, to.host)) to.run(lose)
     })
   }
 

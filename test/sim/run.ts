@@ -94,17 +94,19 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
   } catch (error) {
     failure = error instanceof Error ? error : new Error(String(error))
   }
+  const isCombined = hasTransactions && hasQueue && hasArchive
+  return { ...measure(cluster, history), isCombined, isRestored, faultCount: faults.count, failure }
+}
+
+/** The part of a result that every kind of run has. */
+export function measure(cluster: SimCluster, history: History): Omit<RunResult, 'isCombined' | 'isRestored' | 'faultCount' | 'failure'> {
   return {
-    seed,
-    isCombined: hasTransactions && hasQueue && hasArchive,
-    isRestored,
+    seed: cluster.seed,
     traceHash: cluster.trace.hash,
     virtualMs: Math.round(cluster.time.elapsedMs),
     eventCount: cluster.time.eventCount,
-    faultCount: faults.count,
     acknowledgedCount: history.acknowledgedCount,
     readCount: history.readCount,
-    failure,
     recent: cluster.trace.recent,
   }
 }
