@@ -61,9 +61,10 @@ export class Demotions {
     const degraded = nodes.filter(({ degradation }) => degradation !== undefined)
     // An older leader would keep waiting for a degraded replica, and an older controller would never readmit it.
     if (!allNodesSupport(image, 'degraded-nodes')) return degraded.map(readmit)
-    const recovered = degraded.filter((node) => !node.fenced && this.#conditions.evidenceOf(node) === undefined)
+    const suspects = this.#conditions.evidence(image)
+    const recovered = degraded.filter(({ nodeId, fenced }) => !fenced && !suspects.has(nodeId))
     for (const node of nodes) {
-      const evidence = node.degradation === undefined && isAvailable(node) ? this.#conditions.evidenceOf(node) : undefined
+      const evidence = node.degradation === undefined && isAvailable(node) ? suspects.get(node.nodeId) : undefined
       if (evidence === undefined) continue
       if (mayDemote(image, node)) return demote(image, node, evidence)
       // A node on probation is more useful than one that does not respond at all.

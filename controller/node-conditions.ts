@@ -4,6 +4,7 @@
  * | cause            | evidence                                                                                      |
  * |------------------|-----------------------------------------------------------------------------------------------|
  * | `unreachable`    | the node responds neither to this controller nor to its witnesses (`stall-detector.ts`)       |
+ * | `broken-link`    | another broker cannot reach the node, or the reverse (`broker/membership/link-monitor.ts`)    |
  * | `stale-metadata` | the node needs longer than the session timeout to apply a metadata change                     |
  * | `slow-disk`      | the node's fsyncs take several times as long as those of the other machines, for some seconds |
  */
@@ -11,7 +12,8 @@ import type { Degradation } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Clock } from '../runtime/runtime.ts'
 import { machineOf } from './machines.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
-import type { HeartbeatRequest } from './requests.ts'
+import { isAvailable } from './metadata/lookup.ts'
+import type { HeartbeatRequest, ReplicaState } from './requests.ts'
 
 /** A disk is slow if its fsyncs take at least this long, and this many times as long as the median of the other machines. */
 export const SLOW_SYNC_MIN_MS = 100
@@ -28,6 +30,8 @@ interface Condition {
   target: { readonly version: number; readonly atMs: number }
   /** Whether the node was late for this target or the previous one. */
   isStale: boolean
+  /** The brokers that the node cannot reach, as of its last heartbeat. */
+  unreachable: readonly ReplicaState[]
   syncMs: number | undefined
   /** The current run of slow samples. `othersMs` is the median that the last one was compared with. */
   slow: { readonly sinceMs: number; readonly lastMs: number; readonly count: number; readonly othersMs: number } | undefined
@@ -56,7 +60,7 @@ export class NodeConditions {
     condition.unreachableSinceMs = isReachable ? undefined : (condition.unreachableSinceMs ?? nowMs)
   }
 
-  recordHeartbeat(image: MetadataImage, node: NodeMetadata, { metadataVersion, syncMs }: HeartbeatRequest): void {
+  recordHeartbeat(image: MetadataImage, node: NodeMetadata, { metadataVersion, syncMs, unreachable = [] }: HeartbeatRequest): void {
     const condition = this.#of(node)
     const nowMs = this.#clock.monotonic()
     // Lateness is established only by a heartbeat that lacks the target, because a pause between heartbeats proves nothing.
@@ -65,11 +69,24 @@ export class NodeConditions {
     condition.isStale = isReached ? isOverdue && condition.isStale : isOverdue || condition.isStale
     if (isReached) condition.target = { version: image.version, atMs: nowMs }
     if (syncMs !== undefined) this.#recordSync(image, node, syncMs)
+    condition.unreachable = unreachable
     if (condition.isStale) condition.suspectedAtMs = nowMs
+    if (unreachable.length > 0) for (const { blamed } of this.#brokenLinks(image)) this.#of(blamed).suspectedAtMs = nowMs
   }
 
-  /** The reason to demote the node, if there is one. */
-  evidenceOf(node: NodeMetadata): Degradation | undefined {
+  /** The reasons to demote nodes, by node id. */
+  evidence(image: MetadataImage): Map<number, Degradation> {
+    const evidence = new Map<number, Degradation>()
+    for (const { from, to, blamed } of this.#brokenLinks(image))
+      evidence.set(blamed.nodeId, { cause: 'broken-link', evidence: `node ${from.nodeId} cannot reach node ${to.nodeId}` })
+    for (const node of image.nodes.values()) {
+      const own = this.#evidenceOf(node)
+      if (own !== undefined) evidence.set(node.nodeId, own)
+    }
+    return evidence
+  }
+
+  #evidenceOf(node: NodeMetadata): Degradation | undefined {
     const { unreachableSinceMs, isStale, slow, syncMs, suspectedAtMs } = this.#of(node)
     if (unreachableSinceMs !== undefined) return { cause: 'unreachable', evidence: 'it does not respond to the other nodes' }
     if (isStale) return { cause: 'stale-metadata', evidence: 'it applies metadata changes later than session_timeout allows' }
@@ -80,9 +97,9 @@ export class NodeConditions {
     return { cause: 'slow-disk', evidence }
   }
 
-  /** How long the node has shown no sign of a problem. */
+  /** The time since the node last showed a sign of a problem. */
   healthyForMs(node: NodeMetadata): number {
-    return this.evidenceOf(node) === undefined ? this.#clock.monotonic() - this.#of(node).suspectedAtMs : 0
+    return this.#clock.monotonic() - this.#of(node).suspectedAtMs
   }
 
   /** Whether the node must be fenced although its heartbeats arrive. */
@@ -90,6 +107,25 @@ export class NodeConditions {
     if (node.degradation === undefined) return false
     const { isStale, unreachableSinceMs = Number.POSITIVE_INFINITY } = this.#of(node)
     return isStale || this.#clock.monotonic() - unreachableSinceMs >= (node.fenced ? 0 : this.#sessionTimeoutMs)
+  }
+
+  /**
+   * The reported links, each with the end that has to be demoted: one that is degraded already, or else the one with more broken links. In
+   * a tie it is the target, because nobody needs to reach a node that leads nothing.
+   */
+  #brokenLinks({ nodes }: MetadataImage): { from: NodeMetadata; to: NodeMetadata; blamed: NodeMetadata }[] {
+    const links = [...nodes.values()].flatMap((from) =>
+      this.#of(from).unreachable.flatMap(({ nodeId, nodeEpoch }) => {
+        const to = nodes.get(nodeId)
+        return to?.nodeEpoch === nodeEpoch && isAvailable(from) && (isAvailable(to) || to.degradation !== undefined) ? { from, to } : []
+      }),
+    )
+    const counts = Map.groupBy(
+      links.flatMap(({ from, to }) => [from, to]),
+      (end) => end,
+    )
+    const weightOf = (end: NodeMetadata): number => (end.degradation ? Number.POSITIVE_INFINITY : (counts.get(end)?.length ?? 0))
+    return links.map(({ from, to }) => ({ from, to, blamed: weightOf(from) > weightOf(to) ? from : to }))
   }
 
   #recordSync(image: MetadataImage, node: NodeMetadata, syncMs: number): void {
@@ -118,6 +154,7 @@ export class NodeConditions {
       unreachableSinceMs: wasCutOff || degradation?.cause === 'unreachable' ? nowMs : undefined,
       target: { version: wasCutOff ? changedVersion : 0, atMs: wasCutOff ? Number.NEGATIVE_INFINITY : nowMs },
       isStale: false,
+      unreachable: [],
       syncMs: undefined,
       slow: undefined,
       suspectedAtMs: nowMs,

@@ -76,7 +76,10 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
   alterAccess: WITH_ERROR_FIELD,
   alterPush: WITH_ERROR_FIELD,
   registerNode: WITH_ERROR_FIELD,
-  heartbeat: { ...WITH_ERROR_FIELD, encodeRequest: ({ logs = [], ...request }) => ({ ...request, logs: same(logs) }) },
+  heartbeat: {
+    ...WITH_ERROR_FIELD,
+    encodeRequest: ({ logs = [], unreachable = [], ...request }) => ({ ...request, logs: same(logs), unreachable: same(unreachable) }),
+  },
   alterPartitions: {
     ...PASS_THROUGH,
     encodeResponse: ({ partitions }) => ({ error: undefined, partitions: partitions.map(encodeEntry) }),

@@ -139,6 +139,8 @@ export interface HeartbeatRequest extends NodeIncarnation {
   readonly logs?: readonly LogReport[]
   /** The mean fsync time since the previous heartbeat, or the age of a write that hangs. Undefined if the disk was idle. */
   readonly syncMs?: number | undefined
+  /** The brokers that have not responded to this broker for some seconds. */
+  readonly unreachable?: readonly ReplicaState[]
 }
 
 export interface HeartbeatResponse {

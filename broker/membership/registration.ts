@@ -8,7 +8,7 @@
  */
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { HeartbeatResponse, LogReport, RegisterNodeRequest } from '../../controller/requests.ts'
+import type { HeartbeatResponse, LogReport, RegisterNodeRequest, ReplicaState } from '../../controller/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
@@ -47,6 +47,7 @@ export interface RegistrationParts {
   readonly diskMissingBytes: () => number | undefined
   /** See `HeartbeatRequest.syncMs`. */
   readonly takeSyncMs: () => number | undefined
+  readonly unreachable: () => readonly ReplicaState[]
   /** Called after each heartbeat with the controller's metadata version, or with undefined if the request timed out. */
   readonly onHeartbeat: (metadataVersion: number | undefined) => void
   /** Describes the logs that the controller needs to compare. */
@@ -248,6 +249,7 @@ export class Registration {
         wantShutdown: this.#wantShutdown,
         diskMissingBytes: diskMissingBytes(),
         syncMs: takeSyncMs(),
+        unreachable: this.#parts.unreachable(),
         clockMs: Math.max(0, runtime.clock.now()),
         logs: wantFence() ? [] : logReports(),
       }

@@ -42,6 +42,7 @@ import { isWildcard } from '../config/setting-values.ts'
 import type { ClusterTime } from '../membership/cluster-time.ts'
 import { type ControllerNode, openControllerNode } from '../membership/controller-node.ts'
 import { handOver } from '../membership/handover.ts'
+import { LinkMonitor } from '../membership/link-monitor.ts'
 import { leaveQuorum } from '../membership/lost-state.ts'
 import { type ClaimedDirectory, OtherCluster } from '../membership/other-cluster.ts'
 import { PROBE_TIMEOUT_MS, REGISTRATION_WAIT_MS, whenReachable } from '../membership/reachability.ts'
@@ -90,6 +91,7 @@ export class NodeLifecycle {
   readonly #failed: Deferred<Error> = createDeferred<Error>()
   #controllerNode: ControllerNode | undefined
   #detectors: readonly (CrashDetector | StallDetector)[] = []
+  #links: LinkMonitor | undefined
   #observer: MetadataObserver | undefined
   #registration: Registration | undefined
   #otherCluster: OtherCluster | undefined
@@ -253,6 +255,8 @@ export class NodeLifecycle {
       wantFence: node.wantFence,
       diskMissingBytes: node.diskMissingBytes,
       takeSyncMs: node.takeSyncMs,
+      // A heartbeat that arrives proves that the link to the active controller works again.
+      unreachable: () => this.#links?.unreachable.filter((peer) => peer.nodeId !== this.controllerId) ?? [],
       onHeartbeat: (version) => void this.#observer?.expect(version).catch(() => {}),
       logReports: node.logReports,
       time: this.#options.time,
@@ -301,6 +305,8 @@ export class NodeLifecycle {
     const detection = this.#controllerNode && { ...this.#controllerNode, ...parts, stallTimeoutMs }
     if (detection !== undefined) this.#detectors = [new CrashDetector(detection), new StallDetector(detection)]
     await this.#orFailure(whenReachable({ ...parts, view: this.view, timeoutMs, signal: this.#stopSignal }))
+    if (this.#config.roles.includes('broker'))
+      this.#links = new LinkMonitor({ ...parts, stallTimeoutMs, view: this.view, reportDue: () => this.heartbeatSoon() })
     this.#registration?.start()
     await this.#orFailure(this.#registration?.whenUnfenced())
   }
@@ -345,6 +351,7 @@ export class NodeLifecycle {
     this.view.close()
     this.#otherCluster?.close()
     for (const detector of this.#detectors) detector.close()
+    this.#links?.close()
     await this.#registration?.close()
     await this.#observer?.close()
     await this.#controllerNode?.controller.close()

@@ -24,6 +24,8 @@ export interface LastingFault {
   readonly warning?: 'NODE_DEGRADED' | 'CLOCK_OFF'
   /** The fault is on the link to the peer, so health may name either end, and neither end has to serve HTTP requests. */
   readonly isOnLink?: true
+  /** The fault may block the heartbeats of a suspect. If it is fenced, the warning is not required. */
+  readonly mayLoseSession?: true
   /** The victim must serve HTTP requests like any other node. */
   readonly keepsServing?: true
   /** The victim must fail `/readyz`. */
@@ -100,12 +102,14 @@ export const LASTING_FAULTS: readonly LastingFault[] = [
     name: 'one-way cut',
     begin: ({ cluster, victim, peer }) => cluster.network.drop(victim.host, peer.host),
     warning: 'NODE_DEGRADED',
+    mayLoseSession: true,
     isOnLink: true,
   },
   {
     name: 'single-link cut',
     begin: ({ cluster, victim, peer }) => cluster.split([victim.host], [peer.host]),
     warning: 'NODE_DEGRADED',
+    mayLoseSession: true,
     isOnLink: true,
   },
   { name: 'frozen', begin: ({ victim }) => victim.life?.process.pause(), warning: 'NODE_DEGRADED', limitsMs: { write: 2500, job: 4000 } },
@@ -118,6 +122,8 @@ export const LASTING_FAULTS: readonly LastingFault[] = [
       for (const host of othersOf(cluster, victim)) cluster.network.drop(victim.host, host)
     },
     warning: 'NODE_DEGRADED',
+    mayLoseSession: true,
+    isUnready: true,
   },
 ]
 

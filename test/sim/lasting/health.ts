@@ -16,7 +16,9 @@ export async function checkHealth(parts: WorkloadParts, fault: LastingFault, { v
   // A warning starts with its subject. Its evidence can mention other nodes.
   const isAboutSuspect = ({ message }: Finding): boolean =>
     suspects.some(({ nodeId }) => nodeId === Number(/node (\d+)/.exec(message)?.[1]))
-  if (fault.warning !== undefined && !findings.some((one) => one.code === fault.warning && isAboutSuspect(one))) {
+  // A node whose heartbeats do not arrive is reported as down.
+  const isDown = fault.mayLoseSession === true && suspects.some(({ nodeId }) => cluster.image.nodes.get(nodeId)?.fenced === true)
+  if (fault.warning !== undefined && !isDown && !findings.some((one) => one.code === fault.warning && isAboutSuspect(one))) {
     const codes = [...new Set(findings.map(({ code }) => code))].join(', ')
     report('unnamed', `${when}, no ${fault.warning} warning names node ${victim.nodeId}; health reports ${codes || 'nothing'}`)
   }

@@ -145,7 +145,11 @@ export interface NodeHeartbeatRequest {
   /** The node's replicas of partitions without a leader, and its damaged eligible leader replicas. Sent from feature level 7 on. */
   logs: LogReport[];
   /** The mean fsync time of the node's logs since its previous heartbeat, or the age of a write that hangs. Unset if the disk was idle. */
-  syncMs?: number | undefined;
+  syncMs?:
+    | number
+    | undefined;
+  /** The brokers that have not responded to this broker for some seconds. */
+  unreachable: ReplicaState[];
 }
 
 /** The state of one replica's log. The controller compares these before it elects a leader outside the ISR. */
@@ -221,7 +225,7 @@ export interface AlterPartition {
   isr: ReplicaState[];
 }
 
-/** A member of the proposed ISR. */
+/** A member of the proposed ISR, or a node in a heartbeat's report. */
 export interface ReplicaState {
   nodeId: number;
   /**
@@ -1272,6 +1276,7 @@ function createBaseNodeHeartbeatRequest(): NodeHeartbeatRequest {
     clockMs: undefined,
     logs: [],
     syncMs: undefined,
+    unreachable: [],
   };
 }
 
@@ -1306,6 +1311,9 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
     }
     if (message.syncMs !== undefined) {
       writer.uint32(80).uint32(message.syncMs);
+    }
+    for (const v of message.unreachable) {
+      ReplicaState.encode(v!, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -1403,6 +1411,14 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
             message.syncMs = reader.uint32();
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.unreachable.push(ReplicaState.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1430,6 +1446,7 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
     message.clockMs = object.clockMs ?? undefined;
     message.logs = object.logs?.map((e) => LogReport.fromPartial(e)) || [];
     message.syncMs = object.syncMs ?? undefined;
+    message.unreachable = object.unreachable?.map((e) => ReplicaState.fromPartial(e)) || [];
     return message;
   },
 };

@@ -148,7 +148,7 @@ export interface NodeStateRecord {
 
 /** Why a running node was demoted. */
 export interface Degradation {
-  /** unreachable, stale-metadata or slow-disk. */
+  /** unreachable, broken-link, stale-metadata or slow-disk. */
   cause: string;
   /** What the controller observed, for operators. */
   evidence: string;

@@ -1,0 +1,83 @@
+/**
+ * Finds the brokers that this broker cannot reach. Its heartbeats report them, because the active controller cannot see a broken link between
+ * two other nodes, although replication and forwarded requests stall on it.
+ *
+ * Each tick pings one broker in turn, and every broker whose last ping has failed. Time is counted in ticks, so a node that was itself paused
+ * accuses nobody.
+ */
+import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
+import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
+import type { ReplicaState } from '../../controller/requests.ts'
+import type { Runtime, Timer } from '../../runtime/runtime.ts'
+
+/** A link is broken once a ping has had no response for this many ticks, each as long as the stall timeout but at most a second. */
+const BROKEN_TICKS_MIN = 3
+const TICK_MAX_MS = 1000
+
+export interface LinkMonitorParts {
+  readonly runtime: Pick<Runtime, 'timers'>
+  readonly nodeId: number
+  readonly stallTimeoutMs: number
+  readonly view: MetadataView
+  readonly channels: () => Promise<PeerChannels>
+  /** Called when a link has broken. */
+  readonly reportDue: () => void
+}
+
+/** A broker that has not responded to its latest ping. */
+interface Pending {
+  readonly nodeEpoch: number
+  ticks: number
+  isPinging: boolean
+}
+
+export class LinkMonitor {
+  readonly #parts: LinkMonitorParts
+  readonly #pending = new Map<number, Pending>()
+  readonly #tickMs: number
+  readonly #brokenTicks: number
+  readonly #timer: Timer
+  #turn = 0
+
+  constructor(parts: LinkMonitorParts) {
+    this.#parts = parts
+    this.#tickMs = Math.min(TICK_MAX_MS, parts.stallTimeoutMs)
+    this.#brokenTicks = Math.max(BROKEN_TICKS_MIN, Math.ceil(parts.stallTimeoutMs / this.#tickMs))
+    this.#timer = parts.runtime.timers.every(this.#tickMs, () => this.#tick())
+  }
+
+  get unreachable(): ReplicaState[] {
+    return [...this.#pending].flatMap(([nodeId, { nodeEpoch, ticks }]) => (ticks >= this.#brokenTicks ? { nodeId, nodeEpoch } : []))
+  }
+
+  close(): void {
+    this.#timer.cancel()
+  }
+
+  #tick(): void {
+    const { view, nodeId: ownId, reportDue } = this.#parts
+    const peers = allBrokers(view.image).filter((node) => node.nodeId !== ownId && (isAvailable(node) || node.degradation !== undefined))
+    for (const [nodeId, pending] of this.#pending) {
+      if (!peers.some((peer) => peer.nodeId === nodeId && peer.nodeEpoch === pending.nodeEpoch)) this.#pending.delete(nodeId)
+      else if (++pending.ticks === this.#brokenTicks) reportDue()
+    }
+    const next = peers[this.#turn++ % peers.length]
+    if (next !== undefined && !this.#pending.has(next.nodeId))
+      this.#pending.set(next.nodeId, { nodeEpoch: next.nodeEpoch, ticks: 0, isPinging: false })
+    for (const peer of peers) {
+      const pending = this.#pending.get(peer.nodeId)
+      if (pending?.isPinging === false) void this.#ping(peer, pending)
+    }
+  }
+
+  async #ping(peer: PeerAddress & { readonly nodeId: number }, pending: Pending): Promise<void> {
+    const { channels, runtime } = this.#parts
+    pending.isPinging = true
+    const result = await channels()
+      .then((loaded) => loaded.ping(peer, runtime.timers, this.#brokenTicks * this.#tickMs))
+      .catch(() => 'failed')
+    pending.isPinging = false
+    if (result === 'served' && this.#pending.get(peer.nodeId) === pending) this.#pending.delete(peer.nodeId)
+  }
+}
