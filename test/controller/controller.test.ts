@@ -35,6 +35,44 @@ function neverCalled(): never {
   throw new Error('nobody else is asked')
 }
 
+describe('a slow commit', () => {
+  async function heldController() {
+    const [store, timers] = [new HeldStore(), new VirtualTimers()]
+    const controller = await startController(store, timers)
+    const node = runOf(controller.image)
+    store.hold()
+    const first = controller.allocateProducerIds(node)
+    await settle()
+    const heartbeat = { ...node, metadataVersion: controller.image.version, wantFence: false, wantShutdown: false }
+    return { store, timers, controller, node, first, heartbeat }
+  }
+
+  it('does not delay heartbeats, however many of them request a change', async () => {
+    const { store, timers, controller, heartbeat } = await heldController()
+    expect(await controller.heartbeat(heartbeat)).toMatchObject({ fenced: false })
+    const responses = Array.from({ length: 2 * WAITING_MAX }, () => controller.heartbeat({ ...heartbeat, wantShutdown: true }))
+    timers.advance(500)
+    for (const response of await Promise.all(responses)) expect(response.mayShutDown).toBe(false)
+    store.release()
+    expect(await controller.heartbeat({ ...heartbeat, wantShutdown: true })).toMatchObject({ mayShutDown: true })
+    await controller.close()
+  })
+
+  it('is followed by one batch for the node requests that were not cancelled meanwhile', async () => {
+    const { store, controller, node, first } = await heldController()
+    const { version } = controller.image
+    const cancel = new AbortController()
+    const cancelled = failureOf(controller.allocateProducerIds(node, cancel.signal))
+    const waiting = Array.from({ length: 10 }, () => controller.allocateProducerIds(node))
+    cancel.abort()
+    store.release()
+    await Promise.all([first, ...waiting])
+    expect(await cancelled).toMatchObject({ code: 'CANCELLED' })
+    expect(controller.image).toMatchObject({ version: version + 2, nextProducerId: 11_000 })
+    await controller.close()
+  })
+})
+
 describe('openController', () => {
   it('assigns an id to a new cluster, and keeps it', async () => {
     const store = new MemoryStore()

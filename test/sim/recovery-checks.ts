@@ -3,6 +3,7 @@
  * acknowledged record is lost.
  */
 import type { Partition } from '../../broker/partitions/partition.ts'
+import { DOUBLINGS_MAX, SLOW_DISK_PROBATION_MS } from '../../controller/demotions.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
@@ -16,6 +17,8 @@ import { SimReader } from './workload.ts'
 
 /** Deadline for recovery. Longer than the session timeouts, elections and retry backoffs combined. */
 export const HEAL_MS = 60_000
+
+const PROBATION_MAX_MS = SLOW_DISK_PROBATION_MS * 2 ** DOUBLINGS_MAX
 
 export async function checkRecovery(cluster: SimCluster, history: History, topics: readonly string[]): Promise<void> {
   const whole = await cluster.until(() => cluster.isWhole, HEAL_MS)
@@ -62,6 +65,9 @@ export async function checkQueueRecovery(cluster: SimCluster, queue: Pick<QueueW
 }
 
 export async function untilConverged(cluster: SimCluster, topics: readonly string[]): Promise<void> {
+  const degraded = (): number[] => [...cluster.image.nodes.values()].flatMap(({ nodeId, degradation }) => (degradation ? nodeId : []))
+  if (!(await cluster.until(() => degraded().length === 0, PROBATION_MAX_MS + HEAL_MS)))
+    throw new Broken(`node ${degraded().join()} is not readmitted`)
   if (!(await cluster.until(() => topics.every((topic) => isConverged(cluster, topic)), HEAL_MS)))
     throw new Broken(`replicas do not become the same: ${topics.map((topic) => describe(cluster, topic)).join('; ')}`)
 }

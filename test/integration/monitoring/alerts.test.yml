@@ -42,6 +42,27 @@ tests:
               runbook_url: docs/troubleshooting.md#node-unhealthy
       - { alertname: TidemarkNodeUnhealthy, eval_time: 4m, exp_alerts: [] }
 
+  - name: a node stays degraded, and another is readmitted quickly
+    interval: 1m
+    input_series:
+      - series: 'tidemark_cluster_degraded_node{cluster="a", instance="n1", node="2", cause="slow-disk"}'
+        values: 1x9
+      - series: 'tidemark_cluster_degraded_node{cluster="a", instance="n2", node="2", cause="slow-disk"}'
+        values: 1x9
+      - series: 'tidemark_node_problem{cluster="a", instance="n2", code="NODE_DEGRADED"}'
+        values: 1x9
+      - series: 'tidemark_cluster_degraded_node{cluster="b", instance="n1", node="3", cause="unreachable"}'
+        values: 1 stale
+    alert_rule_test:
+      - { alertname: TidemarkNodeUnhealthy, eval_time: 1m, exp_alerts: [] }
+      - alertname: TidemarkNodeDegraded
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, node: "2", cause: slow-disk }
+            exp_annotations:
+              summary: Node 2 is degraded (slow-disk), and the other nodes do its work.
+              runbook_url: docs/troubleshooting.md#degraded-node
+
   - name: every node reports the same offline partitions
     interval: 1m
     input_series:

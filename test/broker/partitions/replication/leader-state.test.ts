@@ -31,6 +31,7 @@ class Rig {
   ])
   /** Nodes whose disk is full. */
   readonly full = new Set<number>()
+  readonly degraded = new Set<number>()
   readonly leader: LeaderState
   end: number
 
@@ -41,7 +42,7 @@ class Rig {
       replicaLagMaxMs: LAG_MAX_MS,
       isEligible: (nodeId, nodeEpoch) => this.runs.get(nodeId) === nodeEpoch,
       hasRoom: (nodeId) => !this.full.has(nodeId),
-      isDegraded: () => false,
+      isDegraded: (nodeId) => this.degraded.has(nodeId),
     })
   }
 
@@ -70,6 +71,19 @@ describe('the high watermark of a leader', () => {
     expect(rig.committable()).toBe(95)
     expect(rig.leader.committable(70, 2, true)).toBe(70)
     expect(rig.leader.committable(100, 2, false)).toBe(100)
+  })
+
+  it('does not wait for a degraded replica, which joins only an ISR that is below the minimum', () => {
+    const rig = new Rig(metadataOf({ isr: [1, 2] }))
+    rig.degraded.add(3)
+    rig.fetch(3, 0)
+    rig.end = 100
+    rig.fetch(2, 100)
+    expect(rig.committable()).toBe(100)
+    rig.fetch(3, 100)
+    expect(rig.wantedIsr(100)).toBeUndefined()
+    expect(rig.committable(3)).toBeUndefined()
+    expect(rig.wantedIsr(100)).toEqual([1, 2, 3])
   })
 
   it('does not advance while the ISR is below the minimum', () => {
