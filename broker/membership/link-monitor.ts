@@ -5,9 +5,10 @@
  * Each tick pings one broker in turn, and every broker whose last ping has failed. Time is counted in ticks, so a node that was itself paused
  * accuses nobody.
  */
+import type { NodeMetadata } from '../../controller/metadata/image.ts'
 import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
+import type { PeerChannels } from '../../controller/peer-channels.ts'
 import type { ReplicaState } from '../../controller/requests.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 
@@ -30,6 +31,8 @@ interface Pending {
   readonly nodeEpoch: number
   ticks: number
   isPinging: boolean
+  /** Whether the broker's host has refused the last connection, which shows that the network works. */
+  isRefusing: boolean
 }
 
 export class LinkMonitor {
@@ -51,33 +54,47 @@ export class LinkMonitor {
     return [...this.#pending].flatMap(([nodeId, { nodeEpoch, ticks }]) => (ticks >= this.#brokenTicks ? { nodeId, nodeEpoch } : []))
   }
 
+  /** Whether at least half of the other brokers are beyond a broken link. A broker whose process is merely down does not count. */
+  get isCutOff(): boolean {
+    const count = [...this.#pending.values()].filter(({ ticks, isRefusing }) => ticks >= this.#brokenTicks && !isRefusing).length
+    return count > 0 && 2 * count >= this.#peers.length
+  }
+
   close(): void {
     this.#timer.cancel()
   }
 
+  get #peers(): NodeMetadata[] {
+    const { view, nodeId } = this.#parts
+    return allBrokers(view.image).filter((node) => node.nodeId !== nodeId && (isAvailable(node) || node.degradation !== undefined))
+  }
+
   #tick(): void {
-    const { view, nodeId: ownId, reportDue } = this.#parts
-    const peers = allBrokers(view.image).filter((node) => node.nodeId !== ownId && (isAvailable(node) || node.degradation !== undefined))
+    const peers = this.#peers
     for (const [nodeId, pending] of this.#pending) {
       if (!peers.some((peer) => peer.nodeId === nodeId && peer.nodeEpoch === pending.nodeEpoch)) this.#pending.delete(nodeId)
-      else if (++pending.ticks === this.#brokenTicks) reportDue()
+      else if (++pending.ticks === this.#brokenTicks) this.#parts.reportDue()
     }
-    const next = peers[this.#turn++ % peers.length]
-    if (next !== undefined && !this.#pending.has(next.nodeId))
-      this.#pending.set(next.nodeId, { nodeEpoch: next.nodeEpoch, ticks: 0, isPinging: false })
+    // Each failure adds a ping per tick, so that a node finds out quickly that it is cut off from a large cluster.
+    for (let count = 1 + this.#pending.size; count > 0; count--) {
+      const next = peers[this.#turn++ % peers.length]
+      if (next !== undefined && !this.#pending.has(next.nodeId))
+        this.#pending.set(next.nodeId, { nodeEpoch: next.nodeEpoch, ticks: 0, isPinging: false, isRefusing: false })
+    }
     for (const peer of peers) {
       const pending = this.#pending.get(peer.nodeId)
       if (pending?.isPinging === false) void this.#ping(peer, pending)
     }
   }
 
-  async #ping(peer: PeerAddress & { readonly nodeId: number }, pending: Pending): Promise<void> {
+  async #ping(peer: NodeMetadata, pending: Pending): Promise<void> {
     const { channels, runtime } = this.#parts
     pending.isPinging = true
     const result = await channels()
       .then((loaded) => loaded.ping(peer, runtime.timers, this.#brokenTicks * this.#tickMs))
       .catch(() => 'failed')
     pending.isPinging = false
+    pending.isRefusing = result === 'refused'
     if (result === 'served' && this.#pending.get(peer.nodeId) === pending) this.#pending.delete(peer.nodeId)
   }
 }

@@ -13,6 +13,8 @@ export interface NodeStatus {
   storageError(): TidemarkError | undefined
   /** Whether the controller has fenced this node, so that it cannot lead partitions. */
   isFenced(): boolean
+  /** Whether this node reaches neither a controller nor half of the other brokers. */
+  isIsolated(): boolean
   /** The time since a controller last responded to this node. */
   controllerSilenceMs(): number
   /**

@@ -153,6 +153,11 @@ export class NodeLifecycle {
     return this.#otherCluster?.conflict
   }
 
+  /** Whether this node has lost contact with the active controller, and the fault is probably on its own side of the network. */
+  get isIsolated(): boolean {
+    return this.controllerSilenceMs >= this.#config.sessionTimeoutMs && this.#links?.isCutOff === true
+  }
+
   get isFenced(): boolean {
     return this.#registration?.isFenced ?? true
   }

@@ -454,6 +454,7 @@ class Node implements RunningNode {
       }),
       storageError: () => dataDir.health.error,
       isFenced: () => cluster.isFenced,
+      isIsolated: () => cluster.isIsolated,
       controllerSilenceMs: () => cluster.controllerSilenceMs,
       hasVote: () => cluster.controllerNode?.log.status.confState.voters.includes(this.nodeId) ?? true,
       foreignClaim: () => cluster.claim,

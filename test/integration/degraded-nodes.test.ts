@@ -29,7 +29,11 @@ it('a leader whose disk hangs is bypassed, reported by every node, and rejoins a
   victim = slow
   hang = createDeferred<void>()
   try {
-    const response = await cluster.fetch('/topics/orders/records', { method: 'POST', body: '{"value":"x"}', headers: { 'content-type': 'application/json' } })
+    const response = await cluster.fetch('/topics/orders/records', {
+      method: 'POST',
+      body: '{"value":"x"}',
+      headers: { 'content-type': 'application/json' },
+    })
     expect(response.status, await response.text()).toBe(200)
     await cluster.untilInSync()
 
@@ -40,7 +44,9 @@ it('a leader whose disk hangs is bypassed, reported by every node, and rejoins a
       const health = await fetch(cluster.url('/healthz', node), { headers: { ...cluster.user?.headers } })
       expect(await health.json()).toMatchObject({ warnings: [finding], ...(node === slow && { status: 'unhealthy', reasons: [finding] }) })
     }
-    expect(await (await cluster.fetch('/metrics')).text()).toContain(`tidemark_cluster_degraded_node{node="${slow.nodeId}",cause="slow-disk"} 1`)
+    expect(await (await cluster.fetch('/metrics')).text()).toContain(
+      `tidemark_cluster_degraded_node{node="${slow.nodeId}",cause="slow-disk"} 1`,
+    )
   } finally {
     hang.resolve()
   }
@@ -48,5 +54,8 @@ it('a leader whose disk hangs is bypassed, reported by every node, and rejoins a
   await slow.stop()
   await cluster.start(slow)
   await eventually(async () => expect((await cluster.tm.admin.describeTopic('orders')).partitions[0]?.isr).toHaveLength(3))
-  expect(await Array.fromAsync(cluster.tm.consumer('orders', { start: 'earliest', end: 'now' }), ({ value }) => String(value))).toEqual(['0', 'x'])
+  expect(await Array.fromAsync(cluster.tm.consumer('orders', { start: 'earliest', end: 'now' }), ({ value }) => String(value))).toEqual([
+    '0',
+    'x',
+  ])
 })

@@ -76,6 +76,8 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     ...(hasTransactions && TRANSACTION_CONFIG),
     ...(hasArchive && ARCHIVE_CONFIG),
     ...(dataFaultOf(seed) === 'damage' && DAMAGE_CONFIG),
+    // An explicit session timeout delays demotions until it expires. Every second seed demotes earlier, as the default settings do.
+    ...(!isShipped && seed > QUICK_SEEDS && seed % 2 === 1 && { stallTimeoutMs: 400 }),
   }
   const cluster = new SimCluster({
     seed,

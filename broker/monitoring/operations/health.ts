@@ -50,11 +50,7 @@ export interface NodeHealth {
  * Inspects no partitions, so it is cheap enough for frequent probes.
  */
 export function isNodeReady(broker: HealthDeps): boolean {
-  return broker.state === 'serving' && !broker.status.isFenced() && !isIsolated(broker)
-}
-
-function isIsolated({ status, config }: HealthDeps): boolean {
-  return status.controllerSilenceMs() >= config.sessionTimeoutMs
+  return broker.state === 'serving' && !broker.status.isFenced() && !broker.status.isIsolated()
 }
 
 export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHealth {
@@ -110,8 +106,8 @@ function stateReasons(broker: HealthDeps): HealthReason[] {
  * leaders cannot be elected.
  */
 function controllerReasons(broker: HealthDeps): HealthReason[] {
-  if (broker.state !== 'serving' || !isIsolated(broker)) return []
   const silenceMs = broker.status.controllerSilenceMs()
+  if (broker.state !== 'serving' || silenceMs < broker.config.sessionTimeoutMs) return []
   const message = `no controller has responded to this node for ${Math.round(silenceMs / 1000)} s: a majority of them may be down or unreachable`
   return [{ code: 'NO_CONTROLLER', message }]
 }

@@ -9,6 +9,7 @@ import { GROUP_MUTANTS } from './group-table.ts'
 import { KAFKA_MUTANTS } from './kafka-table.ts'
 import type { Mutant } from './mutant.ts'
 import { QUEUE_MUTANTS } from './queue-table.ts'
+import { DEGRADATION_MUTANTS } from './degradation-table.ts'
 import { RECOVERY_MUTANTS } from './recovery-table.ts'
 import { SCENARIO_MUTANTS } from './scenario-table.ts'
 import { JOB_MUTANTS } from './job-table.ts'
@@ -354,6 +355,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...QUEUE_MUTANTS,
   ...SCENARIO_MUTANTS,
   ...RECOVERY_MUTANTS,
+  ...DEGRADATION_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...ROUTE_MUTANTS,
   ...JOB_MUTANTS,

@@ -158,6 +158,19 @@ describe('the network', () => {
     }))
 })
 
+describe('a node without a controller', () => {
+  it.each([
+    { why: 'it is isolated', isReady: false, inject: (s: Scenario) => s.cut(1, [2, 3]) },
+    { why: 'the other nodes have crashed', isReady: true, inject: (s: Scenario) => [2, 3].forEach((id) => s.node(id).kill()) },
+  ])('because $why is ready: $isReady', ({ isReady, inject }) =>
+    playShipped({}, async (s) => {
+      inject(s)
+      await s.advance(9000)
+      expect(isNodeReady(brokerOf(s.node(1)))).toBe(isReady)
+    }),
+  )
+})
+
 describe('a controller that needs 4 s per commit', () => {
   it('keeps responding to heartbeats, and commits one block of producer ids per node', () =>
     playShipped({ controllerCount: 1 }, async (s) => {
