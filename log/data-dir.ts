@@ -29,7 +29,7 @@ import { FilePool, LogFiles, openMaxOf } from './file-pool.ts'
 import { IndexCache } from './index-cache.ts'
 import { Journal, type JournalLimits } from './journal.ts'
 import { replayJournal } from './journal-replay.ts'
-import { claimPartitionDirectory, findPresentLogs, type PresentLog } from './partition-directory.ts'
+import { assignLogId, claimPartitionDirectory, findPresentLogs, type PresentLog } from './partition-directory.ts'
 import { PartitionLog } from './partition-log.ts'
 import { recoverLog } from './recovery.ts'
 import { ReplicaInventory } from './replica-inventory.ts'
@@ -236,6 +236,7 @@ export class DataDir {
       await log.close()
       this.#health.checkNotFailed()
       await this.#journal.cancel(directoryName(log.directory))
+      await withStorageErrors(log.directory, () => assignLogId({ ...this.#runtime, health: this.#health }, log.directory, log))
       await withStorageErrors(this.path, () => this.inventory.beforeTruncation(log, offset))
       await withStorageErrors(log.directory, () => truncateOnDisk(segmentParts, log.directory, offset))
     } catch (error) {
@@ -259,15 +260,16 @@ export class DataDir {
 
   async #openLog(options: LogOptions, segmentParts: SegmentParts, earlierProducers: Buffer | undefined): Promise<PartitionLog> {
     const { topic, topicId, partition, config } = options
-    const directory = await this.#names.use(topic, partition, async ({ path, owner }) => {
+    const { directory, logId } = await this.#names.use(topic, partition, async ({ path, owner }) => {
       const present = await owner()
       if (present?.topicId !== topicId) {
         await this.#journal.cancel(directoryName(path))
         if (this.inventory.has(options)) await this.#markMissing(options, path)
       }
-      await claimPartitionDirectory(this.#runtime, path, present, options, this.inventory.has(options))
+      const context = { ...this.#runtime, health: this.#health }
+      const logId = await claimPartitionDirectory(context, path, present, options, this.inventory.has(options))
       this.inventory.add(options)
-      return path
+      return { directory: path, logId }
     })
     const { files, log } = this.#runtime
     if (options.beginAt !== undefined) await beginAt(segmentParts, directory, options.beginAt, options.producers)
@@ -294,6 +296,7 @@ export class DataDir {
       decompressor: this.#decompressor,
       health: this.#health,
       journal: this.#journal,
+      logId,
       tail: this.#tailCache.createTail(),
       trash: this.#trash,
       noteDirty: this.#background.noteDirty,

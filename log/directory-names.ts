@@ -7,7 +7,7 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Files } from '../runtime/runtime.ts'
 import { ALTERNATE_MARK, alternateDirectoryName, partitionDirectoryName } from './file-names.ts'
-import { type PresentLog, readPartitionFile } from './partition-directory.ts'
+import { type PartitionFile, readPartitionFile } from './partition-directory.ts'
 
 export interface Location {
   readonly name: string
@@ -16,7 +16,7 @@ export interface Location {
    * Reads the directory's `partition.json`, which identifies the partition stored there. Rejects with `CORRUPT_LOG` if that file is
    * damaged.
    */
-  readonly owner: () => Promise<PresentLog | undefined>
+  readonly owner: () => Promise<PartitionFile | undefined>
 }
 
 export class DirectoryNames {
@@ -77,7 +77,7 @@ export class DirectoryNames {
 
   #locationOf(name: string): Location {
     const path = `${this.#root}/${name}`
-    let owner: Promise<PresentLog | undefined> | undefined
+    let owner: Promise<PartitionFile | undefined> | undefined
     return { name, path, owner: () => (owner ??= readPartitionFile(this.#files, path)) }
   }
 }

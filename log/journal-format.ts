@@ -7,9 +7,12 @@
  * uint32    data length
  * uint48    position of the data in the target file
  * uint16    target length
- * target    `<partition directory>/<segment file>`, or only the directory in a barrier
+ * target    `<partition directory>/<segment file>/<log id>`, or only the directory in a barrier
  * data      record batches, as they are stored in the segment; empty in a barrier
  * ```
+ *
+ * A record applies only to the log with its log id (`partition-directory.ts`). Versions up to 0.3.0 write no log id, and ignore it when they
+ * replay. A barrier cancels the earlier records of its directory.
  *
  * A record without a target is a sync mark: the journal file was durable up to its position. Invalid bytes below a mark are corruption,
  * and those after the last mark can be a torn write.
@@ -62,7 +65,7 @@ export function saltOfName(name: string): Buffer | undefined {
 
 /** Returns the bytes that precede the record's data. */
 export function encodeHeader(salt: Buffer, { target, position, data }: JournalRecord): Buffer {
-  // Partition directories and segment files have ASCII names.
+  // A target has only ASCII characters.
   const header = Buffer.allocUnsafe(TARGET_AT + target.length)
   header.set(salt)
   header.writeUInt32BE(totalBytes(data), DATA_LENGTH_AT)
@@ -100,15 +103,20 @@ function batchesIn(content: Buffer, from: number, end: number): Buffer[] | undef
   return batches
 }
 
+/** Torn or corrupt bytes between intact records. */
+export interface Gap {
+  /** The index of the record that follows. */
+  readonly index: number
+  readonly position: number
+  readonly sizeBytes: number
+  /** Whether the lengths in the first header cover exactly the gap. */
+  readonly isSingleRecord: boolean
+}
+
 export interface DecodedJournal {
   /** The intact records, without sync marks and the link. */
   readonly records: JournalRecord[]
-  /** The indexes of the records that follow skipped bytes. */
-  readonly gaps: ReadonlySet<number>
-  /** The number of torn or corrupt bytes before the last intact record. */
-  readonly skippedBytes: number
-  /** Whether some of the skipped bytes had been durable. */
-  readonly isCorrupt: boolean
+  readonly gaps: readonly Gap[]
   /** The end of the last intact record. */
   readonly endBytes: number
   /** The position of the last sync mark. If it is not 0, the previous file was completely durable too. */
@@ -119,29 +127,33 @@ export interface DecodedJournal {
 
 export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
   const records: JournalRecord[] = []
-  const gaps = new Set<number>()
-  let skippedBytes = 0
+  const gaps: Gap[] = []
   let expectedAt = 0
-  let firstSkippedAt = Number.POSITIVE_INFINITY
   let syncedBytes = 0
   let previousBytes: number | undefined
   for (let at = content.indexOf(salt); at >= 0 && at + TARGET_AT <= content.length; ) {
     const dataAt = at + TARGET_AT + content.readUInt16BE(at + TARGET_LENGTH_AT)
-    const end = dataAt + content.readUInt32BE(at + DATA_LENGTH_AT)
+    const end = recordEnd(content, at)
     const data = end <= content.length ? batchesIn(content, dataAt, end) : undefined
     const isIntact = data !== undefined && checksumOf(content.subarray(at, dataAt), data) === content.readUInt32BE(at + CRC_AT)
     if (isIntact) {
       const target = content.toString('latin1', at + TARGET_AT, dataAt)
       const position = content.readUIntBE(at + POSITION_AT, POSITION_BYTES)
-      if (at > expectedAt) gaps.add(records.length)
+      if (at > expectedAt) {
+        const isSingleRecord = recordEnd(content, expectedAt) === at
+        gaps.push({ index: records.length, position: expectedAt, sizeBytes: at - expectedAt, isSingleRecord })
+      }
       if (target === '') syncedBytes = position
       else if (target === LINK_TARGET) previousBytes = position
       else records.push({ target, position, data })
-      if (at > expectedAt) firstSkippedAt = Math.min(firstSkippedAt, expectedAt)
-      skippedBytes += at - expectedAt
       expectedAt = end
     }
     at = content.indexOf(salt, isIntact ? end : at + 1)
   }
-  return { records, gaps, skippedBytes, isCorrupt: firstSkippedAt < syncedBytes, endBytes: expectedAt, syncedBytes, previousBytes }
+  return { records, gaps, endBytes: expectedAt, syncedBytes, previousBytes }
+}
+
+/** The end of the record at `at`, according to its header. */
+function recordEnd(content: Buffer, at: number): number {
+  return at + TARGET_AT + content.readUInt16BE(at + TARGET_LENGTH_AT) + content.readUInt32BE(at + DATA_LENGTH_AT)
 }

@@ -1,12 +1,9 @@
 /**
  * Copies the journal that a crashed process left behind to the segment files, and removes it. This runs before any log is opened, so log
  * recovery does not know about the journal. Replay is idempotent: it writes the same bytes to the same positions.
- *
- * If damage has removed a barrier, the records that it cancelled are replayed. The log may then return to its state before the truncation,
- * which replication detects as a divergence. It must not get newer batches after the cancelled ones, because replicas compare only the
- * leader epochs at their ends.
+ * `journal-selection.ts` decides which records apply.
  */
-import { AT, readBaseOffset, readLeaderEpoch } from '../protocol/batch-header.ts'
+import { AT, BATCH_HEADER_BYTES, isChecksumValid, readBaseOffset, readBatchSize, readLeaderEpoch } from '../protocol/batch-header.ts'
 import { totalBytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { readSmallFile } from '../runtime/atomic-file.ts'
@@ -14,8 +11,10 @@ import type { FileHandle, Files, Runtime } from '../runtime/runtime.ts'
 import { forEachConcurrently } from '../runtime/concurrently.ts'
 import { isDiskFull } from './directory-health.ts'
 import type { DirectoryOwner } from './directory-owner.ts'
-import { LOG_SUFFIX, segmentName, segmentOfName } from './file-names.ts'
-import { decodeRecords, ENDED_FILE, JOURNAL_DIRECTORY, type JournalRecord, SPARE_FILE, saltOfName } from './journal-format.ts'
+import { LOG_SUFFIX, segmentName } from './file-names.ts'
+import { decodeRecords, ENDED_FILE, JOURNAL_DIRECTORY, SPARE_FILE, saltOfName } from './journal-format.ts'
+import { type DecodedFile, JournalSelection, type SegmentRecord } from './journal-selection.ts'
+import { readPartitionFile } from './partition-directory.ts'
 import { readCheckpoint } from './segment-files.ts'
 
 const CONCURRENCY = 16
@@ -26,9 +25,6 @@ interface Run {
   readonly data: Buffer[]
   end: number
 }
-
-/** The data to write, by partition directory and segment file. */
-type Runs = Map<string, Map<string, Run[]>>
 
 interface FoundFile {
   readonly path: string
@@ -78,41 +74,40 @@ export async function replayJournal(runtime: Runtime, options: ReplayOptions): P
 async function replayFiles({ files, log }: Runtime, options: ReplayOptions, found: readonly FoundFile[]): Promise<void> {
   const { dataDir, topics, names, damaged } = options
   const directory = `${dataDir}/${JOURNAL_DIRECTORY}`
-  const runs: Runs = new Map(names.map((name) => [name, new Map()]))
-  const epochsBeforeGap = new Map<string, number>()
+  const decoded: DecodedFile[] = []
   let journalBytes = 0
-  let lastEndBytes = 0
   for (const { path, salt } of found) {
     const content = await readSmallFile(files, path)
     if (content === undefined) throw new TidemarkError('DATA_DIR_INVALID', `${path} is too large to be a journal file`)
-    const { records, gaps, skippedBytes, isCorrupt, endBytes, syncedBytes, previousBytes } = decodeRecords(content, salt)
-    if (lastEndBytes > 0 && previousBytes !== undefined && previousBytes !== lastEndBytes) {
-      noteGap(runs, epochsBeforeGap)
-      if (syncedBytes > 0) await damaged(`the journal records before ${path} were missing`)
-    }
-    if (endBytes > 0) lastEndBytes = endBytes
+    const file = { path, ...decodeRecords(content, salt) }
+    const skippedBytes = file.gaps.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
     if (skippedBytes > 0) log.warn('journal.records-skipped', { path, skippedBytes })
-    if (isCorrupt) await damaged(`${skippedBytes} bytes of ${path} were corrupt`)
-    for (const [at, record] of records.entries()) {
-      if (gaps.has(at)) noteGap(runs, epochsBeforeGap)
-      if (continuesLog(record, epochsBeforeGap)) addRecord(runs, record)
-    }
-    if (gaps.has(records.length)) noteGap(runs, epochsBeforeGap)
+    decoded.push(file)
     journalBytes += content.length
   }
-  const segments = [...runs].flatMap(([name, byFile]) =>
-    [...byFile].map(([file, data]) => ({ partition: `${topics}/${name}`, file, data })),
-  )
+  const selection = new JournalSelection(decoded, names)
+  const segments: { partition: string; file: string; records: SegmentRecord[] }[] = []
+  await forEachConcurrently(selection.names, CONCURRENCY, async (name) => {
+    const partition = `${topics}/${name}`
+    const selected = selection.select(name, await readLogId(files, partition))
+    for (const [file, records] of Map.groupBy(selected, (record) => record.file)) segments.push({ partition, file, records })
+  })
+  let { damage } = selection
   const failures: unknown[] = []
-  await forEachConcurrently(segments, CONCURRENCY, ({ partition, file, data }) =>
-    writeRuns(files, partition, file, data).catch((error: unknown) => failures.push(error)),
-  )
+  await forEachConcurrently(segments, CONCURRENCY, async ({ partition, file, records }) => {
+    try {
+      if (!(await writeRecords(files, partition, file, records))) damage ??= `the journal had outdated records for ${partition}`
+    } catch (error) {
+      failures.push(error)
+    }
+  })
   if (failures.length > 0) {
     const [error] = failures
     if (!isDiskFull(error)) throw error
     const message = `${dataDir} has no space to replay its journal; free ${journalBytes} bytes and start the node again. Do not delete the journal`
     throw new TidemarkError('DISK_FULL', message, { cause: error, outcome: 'failed' })
   }
+  if (damage !== undefined) await damaged(damage)
   for (const [at, { path }] of found.entries()) {
     await (at < found.length - 1 ? files.remove(path) : files.rename(path, `${directory}/${ENDED_FILE}`))
     // A barrier must outlive the entries that it cancels, so the removals must become durable in order.
@@ -121,50 +116,44 @@ async function replayFiles({ files, log }: Runtime, options: ReplayOptions, foun
   log.info('journal.replayed', { bytes: journalBytes, segmentCount: segments.length })
 }
 
-/** Notes the leader epoch of each log's last batch before skipped bytes, which may have held a barrier. */
-function noteGap(runs: Runs, epochsBeforeGap: Map<string, number>): void {
-  for (const [name, byFile] of runs) {
-    const last = [...byFile.values()].at(-1)?.at(-1)?.data.at(-1)
-    if (last !== undefined) epochsBeforeGap.set(name, readLeaderEpoch(last))
+/** Returns undefined if `partition.json` is missing or damaged, which is reported when the log is opened. */
+async function readLogId(files: Files, directory: string): Promise<string | undefined> {
+  try {
+    return (await readPartitionFile(files, directory))?.logId
+  } catch (error) {
+    if (TidemarkError.is(error) && error.code === 'CORRUPT_LOG') return undefined
+    throw error
   }
 }
 
-/** After skipped bytes, a log continues only with a barrier, or in the same leader epoch, which shows that it was not truncated. */
-function continuesLog({ target, data: [first] }: JournalRecord, epochsBeforeGap: Map<string, number>): boolean {
-  const [name = ''] = target.split('/')
-  const epoch = epochsBeforeGap.get(name)
-  if (epoch !== undefined && first !== undefined && readLeaderEpoch(first) !== epoch) return false
-  epochsBeforeGap.delete(name)
-  return true
-}
-
-function addRecord(runs: Runs, { target, position, data }: JournalRecord): void {
-  const [name = '', file] = target.split('/')
-  const byFile = runs.get(name)
-  // A target without a file is a barrier.
-  if (file === undefined) byFile?.clear()
-  if (file === undefined || byFile === undefined || segmentOfName(file, LOG_SUFFIX) === undefined) return
-  const ofFile = byFile.get(file) ?? []
-  byFile.set(file, ofFile)
-  if (ofFile.at(-1)?.end !== position) ofFile.push({ position, data: [], end: position })
-  const run = ofFile.at(-1) as Run
-  for (const buffer of data) {
-    run.data.push(buffer)
-    run.end += buffer.length
+function runsOf(records: readonly SegmentRecord[]): Run[] {
+  const runs: Run[] = []
+  for (const { position, data } of records) {
+    if (runs.at(-1)?.end !== position) runs.push({ position, data: [], end: position })
+    const run = runs.at(-1) as Run
+    for (const buffer of data) {
+      run.data.push(buffer)
+      run.end += buffer.length
+    }
   }
+  return runs
 }
 
-async function writeRuns(files: Files, directory: string, file: string, runs: readonly Run[]): Promise<void> {
+/** Writes and syncs the records of one segment. Returns false, and writes nothing, if the segment shows that they are outdated. */
+async function writeRecords(files: Files, directory: string, file: string, records: readonly SegmentRecord[]): Promise<boolean> {
   const path = `${directory}/${file}`
   const stat = await files.stat(path)
   // A segment file is durable before the journal refers to it, so a missing one was removed by retention or compaction.
-  if (stat === undefined) return
+  if (stat === undefined) return true
   // Checkpointed bytes are final. If a damaged journal has lost a barrier, its records for them are outdated.
   const markedBytes = await checkpointedBytes(files, directory, file)
   // A file that has lost some of them is repaired as far as the journal allows.
   const finalBytes = stat.sizeBytes >= markedBytes ? markedBytes : 0
+  const hasLogId = records[0]?.logId !== undefined
   const handle = await files.open(path, 'readWrite')
   try {
+    const runs = runsOf(records)
+    if (!hasLogId && runs[0] !== undefined && (await isReplaced(handle, runs[0], stat.sizeBytes))) return false
     for (const run of runs) {
       const { data, position } = partFrom(run, finalBytes)
       if (data.length === 0) continue
@@ -172,12 +161,31 @@ async function writeRuns(files: Files, directory: string, file: string, runs: re
       await handle.write(data, position)
     }
     await handle.datasync()
+    return true
   } finally {
     await handle.close()
   }
 }
 
-/** Truncates the segment where it has another leader's batch in the place of one of `batches`. Its later batches continue that one. */
+/**
+ * Whether the segment has another intact batch, of the same or a later leader epoch, in the place of the run's first one. The run then
+ * belongs to a deleted topic or was truncated, and its barrier is lost.
+ */
+async function isReplaced(handle: FileHandle, { data, position }: Run, fileBytes: number): Promise<boolean> {
+  const batch = data[0] as Buffer
+  const header = Buffer.allocUnsafe(BATCH_HEADER_BYTES)
+  if ((await handle.read(header, 0, header.length, position)) < header.length) return false
+  const size = readBatchSize(header)
+  if (size < header.length || position + size > fileBytes || readLeaderEpoch(header) < readLeaderEpoch(batch)) return false
+  const stored = Buffer.allocUnsafe(size)
+  await handle.read(stored, 0, size, position)
+  return isChecksumValid(stored) && stored.readUInt32BE(AT.crc) !== batch.readUInt32BE(AT.crc)
+}
+
+/**
+ * Truncates the segment where it has another leader's batch in the place of one of `batches`. That batch and the later ones are left from a
+ * truncation that did not reach the disk.
+ */
 async function truncateAtConflict(handle: FileHandle, batches: readonly Buffer[], position: number): Promise<void> {
   const stored = Buffer.allocUnsafe(totalBytes(batches))
   const storedBytes = await handle.read(stored, 0, stored.length, position)

@@ -136,8 +136,8 @@ export class Journal {
   }
 
   /**
-   * Durably cancels the entries for the directory `name`. This must precede truncating or recreating its log, because a replay would
-   * otherwise overwrite the new records with old ones.
+   * Durably cancels the entries for the directory `name` with a barrier. This must precede a change of its log id. A replay needs the barrier
+   * if it cannot compare log ids: when `partition.json` is damaged, or after a downgrade.
    */
   async cancel(name: string): Promise<void> {
     if (!this.#generations.some(({ sources }) => [...sources].some((source) => source.name === name))) return
@@ -147,7 +147,7 @@ export class Journal {
     }
     const { promise, resolve, reject } = createDeferred<void>()
     const barrier = { target: name, position: 0, data: [], written: () => this.syncSoon(), synced: resolve, failed: reject }
-    // Replay skips a corrupt record. The second copy keeps a flipped bit from reviving the cancelled entries.
+    // Replay skips a corrupt record. With a second copy, the loss of a single record never removes a barrier.
     this.#current.file.append({ ...barrier, synced() {} })
     this.#current.file.append(barrier)
     await withStorageErrors(this.#directory, () => promise, this.#parts.health)

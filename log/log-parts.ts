@@ -14,6 +14,8 @@ export interface LogParts extends SegmentParts {
   readonly decompressor: AppendDecompressor
   readonly health: DirectoryHealth
   readonly journal: Journal
+  /** Identifies the log in its journal records. See `partition-directory.ts`. */
+  readonly logId: string
   readonly tail: LogTail
   readonly trash: Trash
 }

@@ -353,7 +353,7 @@ export class LogWriter implements JournalSource {
     const endOffset = (batches.at(-1) as CachedBatch).lastOffset + 1
     return new Promise((resolve) => {
       this.#parts.journal.append(this, {
-        target: `${this.name}/${segmentName(segment, LOG_SUFFIX)}`,
+        target: `${this.name}/${segmentName(segment, LOG_SUFFIX)}/${this.#parts.logId}`,
         position: segment.sizeBytes + this.#journaledBytes,
         data: batches.map(({ buffer }) => buffer),
         written: () => {
