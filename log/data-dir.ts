@@ -268,7 +268,7 @@ export class DataDir {
       }
       const context = { ...this.#runtime, health: this.#health }
       const logId = await claimPartitionDirectory(context, path, present, options, this.inventory.has(options))
-      this.inventory.add(options)
+      this.inventory.add(options, present?.topicId === topicId)
       return { directory: path, logId }
     })
     const { files, log } = this.#runtime

@@ -63,9 +63,9 @@ export class ReplicaInventory {
     return this.#entryOf(log)?.loss
   }
 
-  /** Adds a log whose directory is durable. */
-  add(log: PresentLog): void {
-    if (!this.has(log)) this.#set(log, undefined)
+  /** Adds a log whose directory is durable. If that directory `isExisting`, it keeps a loss that was recorded under another topic id. */
+  add(log: PresentLog, isExisting: boolean): void {
+    if (!this.has(log)) this.#set(log, isExisting ? this.#entryNamedLike(log)?.loss : undefined)
   }
 
   remove(topic: string, partition: number): void {
@@ -74,8 +74,8 @@ export class ReplicaInventory {
 
   /** Durably records that the logs may have lost records. If the disk is full, the loss is kept in memory. */
   async markLost(logs: readonly PresentLog[], cause: string): Promise<void> {
-    // The directory of a deleted topic must not replace the entry of its successor.
-    for (const log of logs) if (this.has(log) || !this.#entries.has(partitionDirectoryName(log.topic, log.partition))) this.#set(log, cause)
+    // If the topic ids differ, either the directory or the entry is that of a deleted topic. The entry keeps its id, and `add` decides.
+    for (const log of logs) this.#set({ ...log, topicId: this.#entryNamedLike(log)?.topicId ?? log.topicId }, cause)
     await this.#saveNow()
   }
 
@@ -145,9 +145,13 @@ export class ReplicaInventory {
     this.#refreshTimer?.cancel()
   }
 
-  #entryOf({ topic, partition, topicId }: PresentLog): Entry | undefined {
-    const entry = this.#entries.get(partitionDirectoryName(topic, partition))
-    return entry?.topicId === topicId ? entry : undefined
+  #entryOf(log: PresentLog): Entry | undefined {
+    const entry = this.#entryNamedLike(log)
+    return entry?.topicId === log.topicId ? entry : undefined
+  }
+
+  #entryNamedLike({ topic, partition }: PresentLog): Entry | undefined {
+    return this.#entries.get(partitionDirectoryName(topic, partition))
   }
 
   #set({ topic, partition, topicId }: PresentLog, loss: string | undefined): void {

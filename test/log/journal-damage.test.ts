@@ -157,6 +157,15 @@ describe.each(Object.entries(CHANGES))('a %s', (_, change) => {
   })
 })
 
+it('reports the loss for a recreated topic while replicas.json still has the deleted one, also after another crash', async () => {
+  const { files, successor } = await crashAfter(CHANGES['recreated topic'])
+  await overwrite(files, `${DATA}/replicas.json`, jsonFile({ logs: [['orders-0', { topicId: TOPIC_ID }]] }))
+  const { content } = await journalOf(files)
+  const world = createWorld(await withZeros(files, { from: content.indexOf('new 1'), to: content.indexOf('new 1') + 1 }))
+  await openDir(world)
+  expect(await recover(crashed(world).files, successor)).toEqual({ values: ['new 0'], isReported: true })
+})
+
 describe('a journal without log ids', () => {
   it('keeps the records of other logs if a single record is corrupt', async () => {
     const { world, log, other } = await started()
