@@ -1,7 +1,19 @@
 /** The kinds of files and folders in a data directory, and the ways to damage them. */
+import { decodeRecords, encodeHeader, saltOfName } from '../../log/journal-format.ts'
 import { EMPTY, filterTree, folderOf, isFolder, type Tree } from './tree.ts'
 
-export const DAMAGES = ['flip-start', 'flip-middle', 'flip-end', 'truncated', 'emptied', 'deleted', 'older', 'previous-run'] as const
+export const DAMAGES = [
+  'flip-start',
+  'flip-middle',
+  'flip-end',
+  'truncated',
+  'emptied',
+  'deleted',
+  'older',
+  'previous-run',
+  'no-barriers',
+  'cut-at-barrier',
+] as const
 export type Damage = (typeof DAMAGES)[number]
 
 /** A data directory at three times. */
@@ -45,6 +57,8 @@ export function damageTree(versions: Versions, paths: readonly string[], damage:
     if (isFolder(path)) damageFolder(tree, path, damage, earlier)
     else if (earlier !== undefined) revertFile(tree, path, earlier)
     else if (damage === 'deleted') tree.delete(path)
+    else if (damage === 'no-barriers' || damage === 'cut-at-barrier')
+      tree.set(path, removeBarriers(path, current.get(path) ?? EMPTY, damage))
     else tree.set(path, damageContent(current.get(path) ?? EMPTY, damage))
   }
   const isSame = tree.size === current.size && [...tree].every(([path, content]) => current.get(path)?.equals(content))
@@ -66,6 +80,24 @@ function revertFile(tree: Map<string, Buffer>, path: string, earlier: Tree): voi
   if (source === undefined) return
   tree.delete(path)
   tree.set(source, earlier.get(source) ?? EMPTY)
+}
+
+/** Overwrites the barriers of a journal file with zeros, or cuts the file off at its last barrier. Other files are not changed. */
+function removeBarriers(path: string, content: Buffer, damage: Damage): Buffer {
+  const salt = saltOfName(path.slice(folderOf(path).length))
+  if (salt === undefined) return content
+  const zeroed = Buffer.from(content)
+  let lastAt = content.length
+  for (const [count, record] of decodeRecords(content, salt)
+    .records.filter(({ data }) => data.length === 0)
+    .entries()) {
+    const barrier = encodeHeader(salt, record)
+    const at = zeroed.indexOf(barrier)
+    zeroed.fill(0, at, at + barrier.length)
+    // Each barrier has two copies.
+    if (count % 2 === 0) lastAt = at
+  }
+  return damage === 'no-barriers' ? zeroed : content.subarray(0, lastAt)
 }
 
 function damageContent(content: Buffer, damage: Damage): Buffer {

@@ -1,4 +1,5 @@
 /** Prepares the states from which the cells start: a cluster that has used every feature, was restarted, wrote more and was stopped. */
+import type { Tidemark } from '../../client/index.ts'
 import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
 import type { RaftState } from '../../controller/raft-store.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -11,6 +12,7 @@ import { must } from '../sim/oracles.ts'
 import { streamOf } from '../support/random.ts'
 import type { Versions } from './damages.ts'
 import { isNative, loadNative, RecordingDisk, writeNative } from './native-files.ts'
+import { divergeLog, recreateTopic, STALE } from './replaced-records.ts'
 import { DATA, filterTree, readTree, type Tree, writeTree } from './tree.ts'
 import { checkObserved, createFeatures, fillAbortedIndex, observe, writeRound } from './workload.ts'
 
@@ -18,6 +20,8 @@ import { checkObserved, createFeatures, fillAbortedIndex, observe, writeRound } 
 export const DAMAGED = 1
 
 export const ROUND_COUNT = 5
+
+const ATTEMPTS_MAX = 5
 
 /** Which nodes stop; see the README. */
 export const SCOPES = ['cluster', 'staggered', 'node', 'single'] as const
@@ -112,6 +116,7 @@ async function lastRun(first: SavedCluster, { scope, how }: Stop, print: Print, 
   }
   do await cluster.advance(100)
   while ((await cluster.run(tm.admin.routes.describe('copier'))).lag !== 0)
+  if (how === 'crash') await replaceRecords(cluster, tm)
   const acknowledged = await cluster.run(observe(cluster, tm, ROUND_COUNT))
   checkObserved(acknowledged, ROUND_COUNT)
   process.kill()
@@ -119,6 +124,18 @@ async function lastRun(first: SavedCluster, { scope, how }: Stop, print: Print, 
   if (scope === 'single') await cluster.advance(1100)
   await stopNodes(cluster, scope === 'node' ? [cluster.node(DAMAGED)] : cluster.nodes, how)
   return { cluster, acknowledged }
+}
+
+/** Leaves records of a deleted topic, and in a cluster truncated ones, in the journal. Repeats that if the journal has retired them. */
+async function replaceRecords(cluster: SimCluster, tm: Tidemark): Promise<void> {
+  const isReplicated = cluster.nodes.length > 1
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+    if (isReplicated) await divergeLog(cluster, tm, DAMAGED)
+    await recreateTopic(cluster, tm, DAMAGED)
+    const journal = Buffer.concat([...filterTree(await simulatedTree(cluster.node(DAMAGED)), (path) => path.endsWith('.journal')).values()])
+    if (journal.includes(STALE.deleted) && (!isReplicated || journal.includes(STALE.truncated))) return
+  }
+  must(false, 'the journal does not keep the replaced records')
 }
 
 export function partitionsOf({ image }: SimCluster) {

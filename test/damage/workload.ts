@@ -17,7 +17,10 @@ for (const path of globSync(LAZY, { cwd: ROOT })) await import(new URL(path, ROO
 const QUEUE = { topic: 'jobs', group: 'workers' }
 /** A transaction that fits its buffer writes nothing if it aborts, and may need no marker if it commits. */
 const UNBUFFERED = { bufferBytes: 1 }
-const TOPICS = { orders: { 'index.interval.bytes': '512' }, latest: COMPACTED, tiered: TIERED, jobs: {} }
+/** The topics of `replaced-records.ts`. */
+export const RECREATED = 'recreated'
+export const TRUNCATED = 'truncated'
+const TOPICS = { orders: { 'index.interval.bytes': '512' }, latest: COMPACTED, tiered: TIERED, jobs: {}, [RECREATED]: {}, [TRUNCATED]: {} }
 
 /** The value of the record that is sent to `orders` during the recovery. */
 export const PROBE = 'probe'
