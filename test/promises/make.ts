@@ -134,7 +134,7 @@ function keepFormats(): void {
     execFileSync(process.execPath, [`test/promises/make-${feature}.ts`, work], { cwd: checkout, stdio: 'inherit' })
     copyFileSync(join(work, 'one-node.tar.gz'), join(target as string, `format-${format}.tar.gz`))
   }
-  for (const feature of ['jobs', 'sqs', 'schemas', 'cores', 'positions'])
+  for (const feature of ['jobs', 'sqs', 'schemas', 'cores', 'positions', 'cancelled'])
     execFileSync(process.execPath, [`test/promises/make-${feature}.ts`, target as string], { cwd: checkout, stdio: 'inherit' })
 }
 

@@ -36,3 +36,14 @@ describe.each(foldersWith('jobs'))('stored in %s', (folder) => {
     expect(await tm.admin.queues.describe({ topic: 'jobs', group: 'g' })).toMatchObject([{ duplicates: 2, overdue: 1 }])
   })
 })
+
+it.each(foldersWith('cancelled'))('finds a job by its id that %s has cancelled by its offset', async (folder) => {
+  const stored = await unpack<string>(folder, 'cancelled')
+  const archive = { url: pathToFileURL(join(stored.directory, 'archive')).href }
+  const node = await start(stored, 1, { listen: [{ host: '127.0.0.1', port: 0 }], archive })
+  const jobs = textQueue(await client(`127.0.0.1:${node.port}`), 'jobs')
+  const worker = startWorker(jobs)
+  await jobs.result(await jobs.add('next'))
+  expect(await jobs.status(stored.contents)).toMatchObject({ state: 'cancelled' })
+  expect(worker.started).toEqual(['next'])
+})
