@@ -23,7 +23,7 @@ const SALT = Buffer.from('8 random')
 
 function journalFile(): Buffer {
   const records = [
-    { target: 'orders-0/00000000000000000000.log', position: 70, data: [batchOf(['a']), batchOf(['b', 'c'])] },
+    { target: 'orders-0/00000000000000000000.log/AAAAAAAAAAAA', position: 70, data: [batchOf(['a']), batchOf(['b', 'c'])] },
     { target: 'orders-0', position: 0, data: [] },
   ]
   return Buffer.concat(records.flatMap((record) => [encodeHeader(SALT, record), ...record.data]))
