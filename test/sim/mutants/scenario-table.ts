@@ -277,7 +277,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     file: 'log/data-dir.ts',
     find: '      await this.#journal.cancel(directoryName(log.directory))\n',
     replace: '',
-    tests: ['test/log/journal.test.ts'],
+    tests: ['test/log/journal-damage.test.ts'],
   },
   {
     id: 'J04',
@@ -285,7 +285,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     file: 'log/data-dir.ts',
     find: 'await this.#journal.cancel(directoryName(path))',
     replace: '',
-    tests: ['test/log/journal.test.ts'],
+    tests: ['test/log/journal-damage.test.ts'],
   },
   {
     id: 'J05',
@@ -309,6 +309,14 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     file: 'log/journal.ts',
     find: '    this.#current.file.append({ ...barrier, synced() {} })\n',
     replace: '',
-    tests: ['test/log/journal.test.ts'],
+    tests: ['test/log/journal-damage.test.ts'],
+  },
+  {
+    id: 'J08',
+    what: 'a replay applies the journal records of an earlier log',
+    file: 'log/journal-selection.ts',
+    find: '    return own\n',
+    replace: '    return records\n',
+    tests: ['test/log/journal-damage.test.ts'],
   },
 ]
