@@ -8,12 +8,18 @@ import { machineCount, onePerMachine } from './machines.ts'
 import type { MetadataImage } from './metadata/image.ts'
 import type { ClusterTime } from './requests.ts'
 
+/** Two clocks that differ by more than this are considered skewed. A smaller difference could be caused by a delayed heartbeat. */
+export const DIFFERENCE_MAX_MS = 30_000
+
 export class NodeClocks {
   readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #agreedTime: (() => number | undefined) | undefined
   readonly #offsetsMs = new Map<number, number>()
 
-  constructor(clock: Pick<Clock, 'monotonic'>) {
+  /** `agreedTime` returns the cluster time that this node has last received, advanced to the present, if the clocks agreed on it. */
+  constructor(clock: Pick<Clock, 'monotonic'>, agreedTime?: () => number | undefined) {
     this.#clock = clock
+    this.#agreedTime = agreedTime
   }
 
   /** Discards all clocks when this node becomes the active controller. */
@@ -39,6 +45,11 @@ export class NodeClocks {
     // With an even number of clocks, the two middle values give the lower and upper bound.
     const at = (index: number): number => Math.max(0, Math.round(this.#clock.monotonic() + (known[index] as number)))
     const middle = (known.length - 1) / 2
-    return { atLeastMs: at(Math.floor(middle)), atMostMs: at(Math.ceil(middle)), clockCount: known.length }
+    const bounds = { atLeastMs: at(Math.floor(middle)), atMostMs: at(Math.ceil(middle)), clockCount: known.length }
+    // If they disagree, as when one of three clocks is wrong and another node is down, the previous cluster time breaks the tie.
+    const agreedMs = bounds.atMostMs - bounds.atLeastMs > DIFFERENCE_MAX_MS ? this.#agreedTime?.() : undefined
+    if (agreedMs === undefined) return bounds
+    const nearerMs = agreedMs - bounds.atLeastMs <= bounds.atMostMs - agreedMs ? bounds.atLeastMs : bounds.atMostMs
+    return Math.abs(nearerMs - agreedMs) > DIFFERENCE_MAX_MS ? bounds : { ...bounds, atLeastMs: nearerMs, atMostMs: nearerMs }
   }
 }

@@ -3,16 +3,17 @@
  * includes it in each heartbeat response. Between responses, and while no controller is reachable, the node extrapolates with its monotonic
  * clock.
  *
+ * This is the server's only source of wall-clock time. `test/architecture/code-rules.ts` lists the files that must read the local clock.
+ *
  * A jump in cluster time means that several clocks are or were wrong together, as with virtual machines on one host. A forward jump must
  * not trigger time-based retention, so it is accepted only after it has persisted for a while.
  */
+import { DIFFERENCE_MAX_MS } from '../../controller/node-clocks.ts'
 import type { ClusterTime as ControllerTime } from '../../controller/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { sleep } from '../../protocol/retry.ts'
 import type { Clock, Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
-
-/** Two clocks that differ by more than this are considered skewed. A smaller difference could be caused by a delayed heartbeat. */
-const DIFFERENCE_MAX_MS = 30_000
 
 /**
  * The allowance for heartbeat transit time, by which the time from the controller lags. If the local clock is ahead by no more than this,
@@ -29,6 +30,13 @@ const DISAGREEMENT_ACCEPTED_AFTER_MS = 30_000
 /** A forward jump in cluster time is accepted once it has persisted for this long. */
 const JUMP_ACCEPTED_AFTER_MS = 3_600_000
 
+/** How long work waits for the first cluster time before it uses the local clock. The time normally arrives within two heartbeats. */
+const FIRST_REPORT_WAIT_MS = 3000
+const FIRST_REPORT_POLL_MS = 20
+
+/** Cluster time counts as missing once the controller has responded without it for this long. */
+const MISSING_AFTER_MS = 5000
+
 /** Clock skew between this node and the cluster, or among the nodes if `kind` is `undecided`. */
 export interface ClockSkew {
   readonly kind: 'ahead' | 'behind' | 'undecided'
@@ -40,17 +48,23 @@ export interface ClockSkew {
 
 export class ClusterTime implements SharedTime {
   readonly #clock: Clock
+  readonly #timers: Runtime['timers']
   readonly #log: Runtime['log']
+  /** The monotonic time of the first heartbeat response. */
+  #firstResponseAtMs: number | undefined
   #lastReport: { readonly time: ControllerTime; readonly atMs: number } | undefined
   /** The offset to add to the monotonic clock to get the accepted cluster time. Undefined until the controller first reports a time. */
   #acceptedOffsetMs: number | undefined
+  /** The offset of the time from which a forward jump is measured. It is above the accepted time only while the clocks disagree. */
+  #jumpBaseOffsetMs: number | undefined
   /** The monotonic time at which the controller first reported a forward jump that has not been accepted yet. */
   #jumpedAtMs: number | undefined
   /** The offset of the local clock from the monotonic clock when a report last agreed with it, and since when the reports have disagreed. */
   #confirmed: { readonly offsetMs: number; disagreedAtMs?: number } | undefined
 
-  constructor({ clock, log }: Pick<Runtime, 'clock' | 'log'>) {
+  constructor({ clock, timers, log }: Pick<Runtime, 'clock' | 'timers' | 'log'>) {
     this.#clock = clock
+    this.#timers = timers
     this.#log = log
   }
 
@@ -59,11 +73,13 @@ export class ClusterTime implements SharedTime {
    * previous report then stays in effect.
    */
   update(time: ControllerTime | undefined): void {
-    if (time === undefined) return
     const atMs = this.#clock.monotonic()
+    this.#firstResponseAtMs ??= atMs
+    if (time === undefined) return
     this.#lastReport = { time, atMs }
     this.#compareLocalClock(time, atMs)
-    const jumpMs = time.atLeastMs - (this.atLeast() ?? time.atLeastMs)
+    const baseOffsetMs = this.#jumpBaseOffsetMs ?? time.atMostMs - atMs
+    const jumpMs = Math.round(time.atLeastMs - atMs - baseOffsetMs)
     if (jumpMs > DIFFERENCE_MAX_MS) {
       if (this.#jumpedAtMs === undefined) this.#log.warn('clock.jumped', { aheadMs: jumpMs, countsInMs: JUMP_ACCEPTED_AFTER_MS })
       this.#jumpedAtMs ??= atMs
@@ -71,10 +87,41 @@ export class ClusterTime implements SharedTime {
     }
     this.#jumpedAtMs = undefined
     this.#acceptedOffsetMs = time.atLeastMs - atMs
+    // A slow clock lowers the bound until a majority outvotes it. The return to the previous time is not a jump.
+    this.#jumpBaseOffsetMs = isUndecided(time) ? Math.max(baseOffsetMs, this.#acceptedOffsetMs) : this.#acceptedOffsetMs
   }
 
   get isShared(): boolean {
     return (this.#lastReport?.time.clockCount ?? 0) > 1
+  }
+
+  /** True if the controller responds, but has too few clocks to compute the cluster time. */
+  get isMissing(): boolean {
+    const nowMs = this.#clock.monotonic()
+    return this.#lastReport === undefined && nowMs - (this.#firstResponseAtMs ?? nowMs) >= MISSING_AFTER_MS
+  }
+
+  /**
+   * Resolves when the cluster time is known, or a few seconds after `sinceMs` (monotonic). By default that is the first heartbeat response,
+   * so that requests are delayed only at startup in a cluster that stays without a time.
+   */
+  async whenKnown(sinceMs = this.#firstResponseAtMs ?? this.#clock.monotonic()): Promise<void> {
+    while (this.#lastReport === undefined && this.#clock.monotonic() - sinceMs < FIRST_REPORT_WAIT_MS)
+      await sleep(FIRST_REPORT_POLL_MS, this.#timers)
+  }
+
+  /**
+   * The best estimate of the current time: the local clock, clamped to the bounds. If no majority of the clocks agrees, it is the lower
+   * bound, so that nothing becomes due early.
+   */
+  now(): number {
+    const estimateMs = this.skew?.clusterMs ?? this.#clock.now()
+    return Math.min(Math.max(estimateMs, this.atLeast() ?? estimateMs), this.atMost())
+  }
+
+  /** The current time if the clocks of several machines have agreed on it, and otherwise undefined. */
+  agreed(): number | undefined {
+    return this.#lastReport === undefined || !this.isShared || isUndecided(this.#lastReport.time) ? undefined : this.now()
   }
 
   atLeast(): number | undefined {
@@ -100,13 +147,13 @@ export class ClusterTime implements SharedTime {
     ]
     if (ownMs - atMostMs > DIFFERENCE_MAX_MS) return { kind: 'ahead', differenceMs: ownMs - atMostMs, ownMs, clusterMs: atMostMs }
     if (atLeastMs - ownMs > DIFFERENCE_MAX_MS) return { kind: 'behind', differenceMs: atLeastMs - ownMs, ownMs, clusterMs: atLeastMs }
-    if (atMostMs - atLeastMs <= DIFFERENCE_MAX_MS) return undefined
+    if (!isUndecided(time)) return undefined
     return { kind: 'undecided', differenceMs: atMostMs - atLeastMs, ownMs, clusterMs: atLeastMs }
   }
 
   /** Throws a retriable error while no majority of the clocks agrees. A due time that is computed from the wrong one cannot be corrected. */
   checkDecided(): void {
-    if (this.skew?.kind !== 'undecided') return
+    if (this.#lastReport === undefined || !isUndecided(this.#lastReport.time)) return
     const message =
       'cannot compute a due time, because the node clocks disagree; synchronize them with NTP, or start the nodes that are down'
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', message, { outcome: 'failed' })
@@ -129,4 +176,8 @@ export class ClusterTime implements SharedTime {
   #extrapolate(ms: number, atMs: number): number {
     return Math.floor(ms + this.#clock.monotonic() - atMs)
   }
+}
+
+function isUndecided({ atLeastMs, atMostMs }: ControllerTime): boolean {
+  return atMostMs - atLeastMs > DIFFERENCE_MAX_MS
 }

@@ -9,8 +9,8 @@ const DAY_MS = 86_400_000
  * Computes the cluster time for nodes whose clocks are ahead by the given numbers of days. An undefined entry is a node that has not
  * reported its time.
  */
-function timeBy(days: readonly (number | undefined)[]) {
-  const clocks = new NodeClocks({ monotonic: () => 5000 })
+function timeBy(days: readonly (number | undefined)[], agreedMs?: number) {
+  const clocks = new NodeClocks({ monotonic: () => 5000 }, () => agreedMs)
   days.forEach((ahead, index) => clocks.recordClock(index + 1, ahead === undefined ? undefined : NOW + ahead * DAY_MS))
   const time = clocks.time(clusterOf(days.length))
   return time && [(time.atLeastMs - NOW) / DAY_MS, (time.atMostMs - NOW) / DAY_MS, time.clockCount]
@@ -29,6 +29,15 @@ describe('cluster time', () => {
     ['one of two alone has said', [undefined, 8], undefined],
   ])('when %s', (_what, days, expected) => {
     expect(timeBy(days)).toEqual(expected)
+  })
+
+  it.each([
+    ['selects the earlier clock', [8, undefined, 0], [0, 0, 2]],
+    ['selects the later clock', [-8, undefined, 0], [0, 0, 2]],
+    ['selects neither if both are far from it', [-8, undefined, 8], [-8, 8, 2]],
+    ['does not outvote a majority', [8, 8, 0], [8, 8, 3]],
+  ])('of the past %s', (_what, days, expected) => {
+    expect(timeBy(days, NOW + 100)).toEqual(expected)
   })
 
   it('still counts the clock of a silent node, but not that of a removed node', () => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { ClusterTime } from '../../../broker/membership/cluster-time.ts'
-import { silentLog } from '../../../runtime/node.ts'
+import { nodeRuntime, silentLog } from '../../../runtime/node.ts'
 
 const NOW = 1_800_000_000_000
 const HOUR_MS = 3_600_000
@@ -9,7 +9,7 @@ function start(ownAheadMs: number) {
   let monotonic = 100
   let stepMs = 0
   const clock = { now: () => NOW + ownAheadMs + stepMs + monotonic - 100, monotonic: () => monotonic }
-  const time = new ClusterTime({ clock, log: silentLog })
+  const time = new ClusterTime({ ...nodeRuntime(silentLog), clock })
   return { time, pass: (ms: number) => void (monotonic += ms), stepOwnClock: (ms: number) => void (stepMs += ms) }
 }
 
@@ -53,6 +53,29 @@ describe('cluster time on a node', () => {
     expect(time.atLeast()).toBe(NOW + 9 * 24 * HOUR_MS)
     time.update(told(NOW))
     expect([time.atLeast(), time.atMost()]).toEqual([NOW, NOW])
+  })
+
+  it.each([-2 * HOUR_MS, -10_000, 10_000, 2 * HOUR_MS])('estimates the time of the cluster if the local clock is off by %i ms', (offMs) => {
+    const { time } = start(offMs)
+    time.update(told(NOW))
+    expect([time.now(), time.agreed()]).toEqual([NOW, NOW])
+  })
+
+  it.each([
+    ['at startup', []],
+    ['later', [told(NOW)]],
+  ])('does not count it as a jump when a slow clock is outvoted %s', (_when, earlier) => {
+    const { time } = start(0)
+    for (const report of [...earlier, told(NOW - HOUR_MS, NOW, 2)]) time.update(report)
+    expect([time.atLeast(), time.now(), time.agreed()]).toEqual([NOW - HOUR_MS, NOW - HOUR_MS, undefined])
+    time.update(told(NOW))
+    expect(time.atLeast()).toBe(NOW)
+  })
+
+  it('counts it as a jump when two clocks move ahead one after the other', () => {
+    const { time } = start(0)
+    for (const report of [told(NOW, NOW, 2), told(NOW, NOW + HOUR_MS, 2), told(NOW + HOUR_MS, undefined, 2)]) time.update(report)
+    expect(time.atLeast()).toBe(NOW)
   })
 
   it('does not let a slow heartbeat move the upper bound into the past, nor a wrong local clock into the future', () => {
