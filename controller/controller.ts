@@ -53,6 +53,8 @@ export interface ControllerParts {
   readonly recoveryWaitMs: number
   /** Defaults for values that a create topic request omits. */
   readonly defaults: CreateContext['defaults']
+  /** Breaks a tie between the node clocks. See `NodeClocks`. */
+  readonly agreedTime?: () => number | undefined
 }
 
 export class Controller implements requests.ControllerCalls {
@@ -89,7 +91,7 @@ export class Controller implements requests.ControllerCalls {
       commit: async (records) => void (await log.propose({ records: [...records] })),
     })
     this.#sessions = new NodeSessions(parts.runtime.clock, parts.sessionTimeoutMs)
-    this.#clocks = new NodeClocks(parts.runtime.clock)
+    this.#clocks = new NodeClocks(parts.runtime.clock, parts.agreedTime)
     this.#logReports = new LogReports(parts.runtime.clock, parts.recoveryWaitMs)
     this.#observerTimes = new FollowerTimes(parts.runtime.clock)
     this.#balancer = new Balancer(this.#sessions, parts.runtime.log)

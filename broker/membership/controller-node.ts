@@ -34,6 +34,7 @@ export interface ControllerNodeParts {
   readonly run: Pick<QuorumSender, 'starts' | 'incarnationId'>
   readonly wasCleanShutdown: boolean
   readonly clusterId: () => string
+  readonly agreedTime: () => number | undefined
   readonly store: RaftStore
   /** Number of metadata batches between snapshots. Undefined selects the default. */
   readonly snapshotEvery: number | undefined
@@ -75,6 +76,7 @@ export async function openControllerNode(parts: ControllerNodeParts): Promise<Co
     sessionTimeoutMs: config.sessionTimeoutMs,
     recoveryWaitMs: config.recoveryWaitMs,
     defaults: { partitions: config.defaultPartitions, replicas: config.defaultReplicas },
+    agreedTime: parts.agreedTime,
   }
   try {
     return { log, controller: new Controller(log, controllerParts, view) }

@@ -214,6 +214,7 @@ export class NodeLifecycle {
       run: { starts: this.#identity.starts, incarnationId: this.#incarnationId },
       clusterId: () => this.view.image.clusterId || this.#identity.clusterId,
       wasCleanShutdown: this.#options.wasCleanShutdown,
+      agreedTime: () => this.#options.time.agreed(),
       store,
       snapshotEvery: this.#options.snapshotEvery,
       channels: () => this.loadChannels(),

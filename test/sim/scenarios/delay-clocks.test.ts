@@ -7,15 +7,16 @@ import { type Scenario, TOPIC } from './scenario.ts'
 
 const HOUR_MS = 3_600_000
 
-/** Sets the clock of the scheduler, and kills the controller, whose successor then has two clocks. Returns the ids of both nodes. */
+/** Kills all nodes, so that none remembers the time. Starts two of them, the scheduler with a wrong clock. */
 async function splitClocks(s: Scenario, jobs: Jobs, offsetMs: number) {
   const [wrong, right, down] = s.nodesByController as [number, number, number]
   for (const partition of s.cluster.image.topics.get('__scheduled')?.partitions.keys() ?? [])
     await jobs.place('__scheduled', partition, [wrong, right, down])
-  const { life } = s.node(wrong)
-  if (life !== undefined) life.process.wallOffsetMs = offsetMs
-  s.node(down).kill()
-  await s.until('the time is undecided', () => life?.inside?.broker()?.time.skew?.kind === 'undecided')
+  for (const node of s.cluster.nodes) node.kill()
+  s.node(right).start()
+  const life = s.node(wrong).start()
+  life.process.wallOffsetMs = offsetMs
+  await s.until('the time is undecided', () => life.inside?.broker()?.time.skew?.kind === 'undecided')
   return { down, wrong }
 }
 
@@ -31,6 +32,21 @@ describe.for([HOUR_MS, -HOUR_MS])('with a clock that is off by %i ms', (offsetMs
       await s.until('a job has started', () => jobs.started.length > 0, 70_000)
       await jobs.result(near)
       expect(await s.cluster.run(s.admin.delayed.count(TOPIC))).toMatchObject({ waiting: 1 })
+      expect(jobs.started).toEqual(['near'])
+    }))
+
+  it('keeps delays and expiry times when the controller fails, because its successor remembers the time', () =>
+    withJobs({}, async (s, jobs) => {
+      const [wrong, right, down] = s.nodesByController as [number, number, number]
+      const { life } = s.node(wrong)
+      if (life !== undefined) life.process.wallOffsetMs = offsetMs
+      await jobs.add('far', { delay: '30m' })
+      s.node(down).kill()
+      await s.advance(10_000)
+      const errorsMs = [wrong, right].map((id) => (s.node(id).life?.inside?.broker()?.time.atLeast() ?? 0) - s.cluster.time.nowMs)
+      expect(Math.max(...errorsMs.map(Math.abs))).toBeLessThan(1000)
+      jobs.work()
+      expect(await jobs.result(await jobs.add('near', { delay: '5s', expires: '1m' }))).toBe('near')
       expect(jobs.started).toEqual(['near'])
     }))
 
