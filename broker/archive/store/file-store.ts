@@ -53,10 +53,10 @@ export class FileStore implements ObjectStore {
       await this.#files.makeDirectory(temporaries)
       if (isNewRoot) await this.#files.syncDirectory(dirname(this.#root))
       this.#hasSeenRoot = true
-      await this.#removeStaleFiles(temporaries)
       const temporary = `${temporaries}/${this.#runtime.random.bytes(16).toString('hex')}`
       try {
         await this.#writeFile(temporary, parts)
+        await this.#removeStaleFiles(temporaries, temporary)
         signal.throwIfAborted()
         await this.#files.makeDirectory(dirname(path))
         await this.#files.rename(temporary, path)
@@ -151,13 +151,15 @@ export class FileStore implements ObjectStore {
     }
   }
 
-  async #removeStaleFiles(directory: string): Promise<void> {
+  /** Ages are measured against `newFile`, because the clock of a file server can differ from that of this node. */
+  async #removeStaleFiles(directory: string, newFile: string): Promise<void> {
     const { clock } = this.#runtime
     if (clock.monotonic() < this.#nextCleanupMs) return
     this.#nextCleanupMs = clock.monotonic() + STALE_AFTER_MS
+    const nowMs = (await this.#files.stat(newFile))?.modifiedMs ?? 0
     for (const name of await this.#files.list(directory)) {
       const stat = await this.#files.stat(`${directory}/${name}`)
-      if (stat?.isDirectory === false && stat.modifiedMs < clock.now() - STALE_AFTER_MS) await this.#files.remove(`${directory}/${name}`)
+      if (stat?.isDirectory === false && stat.modifiedMs < nowMs - STALE_AFTER_MS) await this.#files.remove(`${directory}/${name}`)
     }
   }
 

@@ -9,7 +9,7 @@ import { HttpPool, type HttpRequest, type HttpResponse, type ResponseHead } from
 import type { IsPaced } from './pacing.ts'
 import type { BodyReader } from './response-body.ts'
 import { CredentialSource } from './s3-credentials.ts'
-import { type ErrorDocument, errorDocumentOf, EXPIRED_TOKEN_CODES, networkError, responseError } from './s3-errors.ts'
+import { type ErrorDocument, errorDocumentOf, isClockRejected, EXPIRED_TOKEN_CODES, networkError, responseError } from './s3-errors.ts'
 import { type Credentials, createSdk, type RequestHandler, requestHandlerOf, type SdkSettings, type SendOptions } from './s3-sdk.ts'
 
 /** The backoffs add up to less than a second, unless the store is throttling. Callers have their own retry loop for outages. */
@@ -113,10 +113,13 @@ export class S3Client {
     const context = { origin, region: this.#settings.region, nowMs: this.#runtime.clock.now(), secrets }
     const error = responseError(response, document, context)
     const isExpired = EXPIRED_TOKEN_CODES.has(document?.code)
-    if (isExpired || document?.code === 'InvalidToken' || response.status === 403) this.#source.forgetCredentials()
+    // The SDK has taken the store's time from the response, and signs with it from now on. New credentials would get a new SDK client.
+    const isSkewed = attempt === 1 && isClockRejected(response, document, context.nowMs)
+    if (isSkewed) this.#signed.clear()
+    else if (isExpired || document?.code === 'InvalidToken' || response.status === 403) this.#source.forgetCredentials()
     if (response.status === 417) this.#supportsContinue = false
-    // The next attempt differs in these two cases, so it may succeed.
-    if ((isExpired || response.status === 417) && attempt < ATTEMPTS_MAX)
+    // The next attempt differs in these cases, so it may succeed.
+    if ((isExpired || isSkewed || response.status === 417) && attempt < ATTEMPTS_MAX)
       throw new TidemarkError(error.code, error.message, { retriable: true })
     throw error
   }

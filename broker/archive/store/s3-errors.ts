@@ -83,7 +83,17 @@ export function responseError(response: HttpResponse, document: ErrorDocument | 
   return new TidemarkError('ARCHIVE_MISCONFIGURED', `${explanation ?? 'the store rejected the request'} (${details})`)
 }
 
-function explain({ status, headers }: HttpResponse, document: ErrorDocument | undefined, context: RequestContext): string | undefined {
+/** Whether the store may have rejected the time of the signature. The response to a HEAD request has no error code. */
+export function isClockRejected(response: HttpResponse, document: ErrorDocument | undefined, nowMs: number): boolean {
+  return document?.code === 'RequestTimeTooSkewed' || (response.status === 403 && skewOf(response, nowMs) > CLOCK_SKEW_MAX_MS)
+}
+
+function skewOf({ headers }: HttpResponse, nowMs: number): number {
+  return Math.abs(Date.parse(headers.date ?? '') - nowMs)
+}
+
+function explain(response: HttpResponse, document: ErrorDocument | undefined, context: RequestContext): string | undefined {
+  const { status, headers } = response
   const region = String(headers['x-amz-bucket-region'] ?? document?.region ?? context.region)
   if (region !== context.region && /^[\w-]{1,63}$/.test(region) && (status === 301 || status === 307 || status === 400))
     return `the bucket is in the region ${region}, not ${context.region}; set archive.region=${region}`
@@ -92,8 +102,8 @@ function explain({ status, headers }: HttpResponse, document: ErrorDocument | un
   if (/^kms[.:]|\bkms:[A-Z]|\bKMS\b/.test(`${document?.code} ${document?.message}`))
     return 'the KMS key cannot be used; check archive.kms_key, and grant kms:GenerateDataKey and kms:Decrypt to these credentials'
   if (status === 413) return 'the object exceeds the request size limit of the store or of a proxy; raise that limit'
-  const skewMs = Math.abs(Date.parse(headers.date ?? '') - context.nowMs)
-  if (document?.code === 'RequestTimeTooSkewed' || (status === 403 && skewMs > CLOCK_SKEW_MAX_MS)) {
+  if (isClockRejected(response, document, context.nowMs)) {
+    const skewMs = skewOf(response, context.nowMs)
     const amount = Number.isNaN(skewMs) ? '' : ` by ${Math.round(skewMs / 1000)} s`
     return `the clocks of this node and the store differ${amount}; synchronize them with NTP`
   }

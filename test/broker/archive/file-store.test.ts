@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { ObjectStore } from '../../../broker/archive/store/object-store.ts'
 import { openStore } from '../../../broker/archive/store/open-store.ts'
-import { nodeRuntime } from '../../../runtime/node.ts'
+import { nodeClock, nodeRuntime } from '../../../runtime/node.ts'
 import type { Files } from '../../../runtime/runtime.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { describeStoreContract, getText, keysIn, putText, signal } from './store-contract.ts'
@@ -16,8 +16,9 @@ function temporaryDirectory(): string {
   return directory
 }
 
-function open(directory: string, files: Files = nodeRuntime().files): Promise<ObjectStore> {
-  return openStore({ url: pathToFileURL(directory).href, endpoint: undefined, region: undefined }, { ...nodeRuntime(), files })
+function open(directory: string, files: Files = nodeRuntime().files, aheadMs = 0): Promise<ObjectStore> {
+  const clock = { ...nodeClock, now: () => nodeClock.now() + aheadMs }
+  return openStore({ url: pathToFileURL(directory).href, endpoint: undefined, region: undefined }, { ...nodeRuntime(), clock, files })
 }
 
 describe('the file store', () => {
@@ -49,13 +50,13 @@ describe('the file store', () => {
     expect([files.usedBytes, files.openHandleCount]).toEqual([0, 0])
   })
 
-  it('hides temporary files, and removes only the stale ones', async () => {
+  it('hides temporary files, and removes only the stale ones even if the clock is a day ahead', async () => {
     const root = temporaryDirectory()
     await putText(await open(root), 'first')
     const temporaries = join(root, '.tidemark-tmp')
     for (const name of ['stale', 'active']) writeFileSync(join(temporaries, name), 'partial')
     utimesSync(join(temporaries, 'stale'), 0, 0)
-    const store = await open(root)
+    const store = await open(root, undefined, 86_400_000)
     expect([await keysIn(store, ''), await store.listFolders('', signal)]).toEqual([['first'], []])
     await putText(store, 'second')
     expect(readdirSync(temporaries)).toEqual(['active'])

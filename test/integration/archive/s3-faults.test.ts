@@ -284,11 +284,26 @@ describe('listings', () => {
   })
 })
 
+describe("a clock that differs from the store's", () => {
+  const skewed = s3Error(403, 'RequestTimeTooSkewed', '', { date: 'Sat, 01 Jan 2000 12:00:00 GMT' })
+
+  it("is replaced by the store's time in the signature", async () => {
+    const { store, requests } = await storeOn(skewed, stored)
+    await putText(store, 'k')
+    expect(requests.map(({ headers }) => String(headers['x-amz-date']).startsWith('20000101'))).toEqual([false, true])
+  })
+
+  it('is reported if the store rejects that time too', async () => {
+    const { store, requests } = await storeOn(skewed)
+    await expect(getText(store, 'k')).rejects.toMatchObject(failure('MISCONFIGURED', 'the clocks of this node and the store differ by'))
+    expect(requests).toHaveLength(2)
+  })
+})
+
 describe('misconfiguration', () => {
   it.each([
     ['set archive.region=eu-west-1', s3Error(301, 'PermanentRedirect', '', { 'x-amz-bucket-region': 'eu-west-1' })],
     ['set archive.region=garage', s3Error(400, 'AuthorizationHeaderMalformed', '<Region>garage</Region>')],
-    ['the clocks of this node and the store differ by', s3Error(403, 'RequestTimeTooSkewed', '', { date: new Date(0).toUTCString() })],
     ['access is denied; grant s3:GetObject', s3Error(403, 'AccessDenied')],
     ['grant kms:GenerateDataKey', s3Error(403, 'AccessDenied', '<Message>not authorized to perform: kms:Decrypt</Message>')],
     ['token [redacted] is bad', s3Error(400, 'InvalidToken', '<Message>token hunter3\nis bad</Message>')],
