@@ -113,6 +113,12 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
     for (const [number, partition] of led) if (!this.#slots.has(number)) this.#open(number, partition)
   }
 
+  /** Replaces the shard of a partition with one that replays the log, as after a failover. */
+  reload(number: number, cause: string): void {
+    this.#close(number, this.#reloadingError(cause))
+    this.review()
+  }
+
   close(reason: TidemarkError): void {
     this.#isClosed = true
     this.#tick?.cancel()
@@ -179,8 +185,13 @@ export class Leadership<S extends { close(reason: TidemarkError): void }> {
     const unreadable = `it has a record that cannot be read; see the log event ${plural}.broken`
     failingTasks.failed('shard-load', subject, error.code === 'CORRUPT_LOG' ? new TidemarkError(error.code, unreadable) : error)
     slot.reloadAtMs = runtime.clock.monotonic() + reloadAfterMs
-    const message = `this node is reloading its ${plural}: ${error.message}`
-    slot.shard.close(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', message, { retryAfterMs: 100 }))
+    slot.shard.close(this.#reloadingError(error.message))
+  }
+
+  #reloadingError(cause: string): TidemarkError {
+    return new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node is reloading its ${this.#parts.plural}: ${cause}`, {
+      retryAfterMs: 100,
+    })
   }
 
   #close(number: number, reason: TidemarkError): void {

@@ -155,6 +155,11 @@ export class Shards<E extends Entity<StateRecord>, StateRecord> {
     this.#leadership.review()
   }
 
+  /** Discards the in-memory state of a shard, and loads it again. */
+  reload({ partition }: Shard<E, StateRecord>, cause: string): void {
+    this.#leadership.reload(partition, cause)
+  }
+
   close(reason: TidemarkError): void {
     this.#leadership.close(reason)
   }

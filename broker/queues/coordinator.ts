@@ -14,13 +14,13 @@ import type { Gaps } from '../../protocol/offset-gaps.ts'
 import { type LeaseRules, leaseRulesOf } from '../../protocol/queue-rules.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
-import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { QueueSettings } from '../config/node-config.ts'
 import type { InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
+import type { ClusterTime } from '../membership/cluster-time.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { Marker } from '../transactions/markers.ts'
@@ -61,6 +61,9 @@ import { MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warni
 
 /** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
 const RETRY_MS = 1000
+
+/** How far a shard's time may be outside the bounds of the cluster time. Delayed heartbeats must not reach this. */
+const CLOCK_ERROR_MAX_MS = 5000
 
 /**
  * The coordinator keeps a lease this much longer than the duration that it reports to the worker. The margin protects workers that start
@@ -142,7 +145,7 @@ export interface CoordinatorParts
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log' | 'random'>
   readonly failingTasks: FailingTasks
-  readonly time: SharedTime
+  readonly time: ClusterTime
   readonly view: MetadataView
   readonly catchUp: MetadataCatchUp
   readonly partitions: PartitionRegistry
@@ -180,7 +183,7 @@ export class QueueCoordinator {
       ...parts,
       kind: QUEUES,
       openLog: (partition) => new PartitionShardLog(partition, runtime, time),
-      prepare: async () => {},
+      prepare: () => time.whenKnown(runtime.clock.monotonic()),
       activated: (shard) => {
         this.#removeOrphanedQueues(shard)
         this.#transactions.adopt(shard)
@@ -484,14 +487,14 @@ export class QueueCoordinator {
   }
 
   /**
-   * The shard's current time, in milliseconds since 1970. It is set from the wall clock on first use and then advances with the monotonic
-   * clock, so a wall clock correction neither shortens nor lengthens a lease.
+   * The shard's current time, in milliseconds since 1970. It is set from the cluster time on first use and then advances with the
+   * monotonic clock, so a clock correction cannot shorten a lease.
    */
   #nowMs(shard: QueueShard): number {
     const { time, runtime } = this.#parts
     const monotonicMs = runtime.clock.monotonic()
     const knownMs = this.#clockOffsetMs.get(shard)
-    const offsetMs = knownMs ?? (time.atLeast() ?? runtime.clock.now()) - monotonicMs
+    const offsetMs = knownMs ?? (time.atLeast() ?? time.now()) - monotonicMs
     const nowMs = Math.floor(monotonicMs + offsetMs)
     if (knownMs === undefined) {
       this.#clockOffsetMs.set(shard, offsetMs)
@@ -503,6 +506,12 @@ export class QueueCoordinator {
   #onTick(shard: QueueShard): void {
     const nowMs = this.#nowMs(shard)
     const { runtime, time, view } = this.#parts
+    if (nowMs > time.atMost() + CLOCK_ERROR_MAX_MS || nowMs < (time.atLeast() ?? 0) - CLOCK_ERROR_MAX_MS) {
+      // Loading already converts leases, backoffs and rate limits from the clock of a previous coordinator.
+      runtime.log.warn('queues.clock-corrected', { partition: shard.partition, aheadMs: nowMs - time.now() })
+      this.#shards.reload(shard, 'the cluster time has changed')
+      return
+    }
     const monotonicMs = runtime.clock.monotonic()
     const kept = this.#kept.get(shard)
     if (kept !== undefined && kept.untilMs <= (time.atLeast() ?? 0)) this.#removeOrphanedQueues(shard)

@@ -279,6 +279,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
       (key, value) => replay.apply(key, value),
       () => this.isClosed,
     )
+    await this.#broker.time.whenKnown(this.#broker.runtime.clock.monotonic())
     if (this.isClosed) return
     const { pending, moves, schedules } = replay.finish()
     const dispatcher = new Dispatcher(this.#broker, this, pending, (error) => this.#fail(error))

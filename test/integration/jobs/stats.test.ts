@@ -28,7 +28,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(metrics).not.toContain('partition="-')
     expect(metrics.match(/^tidemark_queues [^0].*/gm)).toEqual(['tidemark_queues 1'])
 
-    // A coordinator reads the wall clock only when it loads its state.
+    // A running cluster accepts a forward jump of its clocks only after an hour.
     await cluster.restart(() => {
       for (const node of cluster.nodes) node.aheadMs = 2 * 3_600_000
     })
