@@ -114,6 +114,15 @@ groups:
           summary: "The clock of node {{ $labels.instance }} differs from those of the other nodes."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#clock-skew"
 
+      - alert: TidemarkNoClusterTime
+        expr: max by (cluster) (tidemark_node_warning{code="NO_CLUSTER_TIME"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Time-based retention is suspended, because too few nodes report their clocks."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#no-cluster-time"
+
       - alert: TidemarkMachineAwaitsUpgrade
         expr: max by (cluster) (tidemark_node_warning{code="MACHINE_AWAITS_UPGRADE"}) == 1
         for: 1h

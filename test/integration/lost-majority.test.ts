@@ -104,6 +104,8 @@ it(
     expect(await valuesIn(tm, 'orders')).toEqual(RECORDS)
     await tm.admin.createTopic('after', { partitions: 1, replicas: 1 })
     await send(tm, 'after')
+    const health = async (): Promise<string> => (await fetch(`http://${one.address}/healthz`)).text()
+    await expect.poll(health).toMatch(/NO_CLUSTER_TIME.*retention is suspended.*remove-node/s)
 
     // A lost controller returns with its old data. It is not part of the new quorum, and must not form a second quorum with the other lost
     // controller.
@@ -124,6 +126,7 @@ it(
     const voters = async () => (await tm.admin.cluster.describeQuorum()).members.filter(({ voter }) => voter).map(({ nodeId }) => nodeId)
     await expect.poll(voters).toEqual([1, 2, 3])
     await expect.poll(async () => (await tm.admin.describeTopic('orders')).partitions.map(({ isr }) => isr.length)).toEqual([3, 3, 3])
+    await expect.poll(health).not.toContain('NO_CLUSTER_TIME')
     await send(tm, 'orders')
     expect(await valuesIn(await client(two), 'orders')).toHaveLength(2 * RECORDS.length)
     expect(await valuesIn(await client(last), 'after')).toEqual(RECORDS)

@@ -22,6 +22,9 @@ export type HealthDeps = Pick<PartitionServices, 'config' | 'damage' | 'partitio
 /** Maximum number of warnings listed for each warning code. */
 const LISTED_MAX = 10
 
+const NO_CLUSTER_TIME =
+  'time-based retention is suspended, because at most half of the registered nodes have reported their clocks. Start the missing nodes or their replacements, or reassign the replicas of the lost nodes and run `tidemark cluster remove-node`'
+
 export interface HealthReason {
   /** A stable code that programs can match on. */
   readonly code: string
@@ -122,6 +125,7 @@ function claimReasons(broker: HealthDeps): HealthReason[] {
  */
 function clockWarnings({ time, config }: HealthDeps): HealthReason[] {
   const { skew } = time
+  if (time.isMissing) return [{ code: 'NO_CLUSTER_TIME', message: NO_CLUSTER_TIME }]
   if (skew === undefined) return []
   const { kind, differenceMs, ownMs, clusterMs } = skew
   const span = formatTimeSpan(differenceMs)

@@ -214,6 +214,21 @@ tests:
               summary: The clock of node n1 differs from those of the other nodes.
               runbook_url: docs/troubleshooting.md#clock-skew
 
+  - name: the cluster has no time
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="NO_CLUSTER_TIME"}'
+        values: _ 1x9
+    alert_rule_test:
+      - { alertname: TidemarkNoClusterTime, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkNoClusterTime
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: Time-based retention is suspended, because too few nodes report their clocks.
+              runbook_url: docs/troubleshooting.md#no-cluster-time
+
   - name: the archive is behind
     interval: 1m
     input_series:
