@@ -51,12 +51,12 @@ export class NodeWaits {
 
   /** The time until the next backoff or wait for a rate limit ends. Infinity if there is none. */
   untilRetryMs(): number {
-    const { runtime, lazyWebhooks } = this.#broker
+    const { runtime, time, lazyWebhooks } = this.#broker
     return minimum([
       ...this.#states.flatMap(({ state, nowMs }) => backoffsOf(state).map(([, job]) => job.timeMs - nowMs)),
       ...this.#queues.flatMap(({ nextStartMs }) => (nextStartMs === undefined ? [] : nextStartMs - runtime.clock.monotonic())),
       ...(lazyWebhooks.present?.progress ?? []).flatMap(({ progress: { heldUntilMs } }) =>
-        heldUntilMs === 0 ? [] : heldUntilMs - runtime.clock.now(),
+        heldUntilMs === 0 ? [] : heldUntilMs - time.now(),
       ),
     ])
   }

@@ -68,7 +68,7 @@ export class Guard {
     this.#audit = audit
     this.#view = view
     this.#timers = runtime.timers
-    this.#now = () => time.atLeast() ?? runtime.clock.now()
+    this.#now = () => time.now()
     this.logins = logins
     for (const [address = '', bits] of settings.tlsProxies.map((network) => network.split('/')))
       this.#tlsProxies.addSubnet(address, Number(bits), familyOf(address))
@@ -99,7 +99,7 @@ export class Guard {
     const { adminPasswordFile, admins } = settings
     const password = adminPasswordFile === '' ? '' : await readSecretFile('auth.admin_password_file', adminPasswordFile, runtime.files)
     const builtin = password === '' ? undefined : { user: admins[0] as string, password }
-    const now = (): number => time.atLeast() ?? runtime.clock.now()
+    const now = (): number => time.now()
     const refused = (host: string, user: string | undefined, reason: string): void => audit.logInRefused(user, host, reason)
     const nodes = parts.nodes ?? new NodeSecret(Buffer.from(runtime.random.bytes(32)).toString('base64'))
     const logins = await Logins.open({

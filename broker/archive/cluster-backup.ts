@@ -80,7 +80,7 @@ export class ClusterBackup {
     const [digest, key] = [this.digest(), snapshotKey(image.clusterId, image.version)]
     await store.put(key, encodeDocument(MetadataSnapshot, restorableSnapshot(image)), stores.signal)
     for (const other of replaced) if (other > key) await store.delete(other, stores.signal)
-    this.#written = { digest, atMs: node.runtime.clock.now() }
+    this.#written = { digest, atMs: node.time.now() }
     for (const old of (await this.#listSnapshots(store)).slice(0, -SNAPSHOTS_KEPT)) await store.delete(old, stores.signal)
   }
 

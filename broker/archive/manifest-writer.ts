@@ -134,7 +134,7 @@ export class ManifestWriter {
     const started = withStart(paged, this.partition.records.logStartOffset, node.time.atMost(), node.config.archive.keptMs)
     const manifest = { ...started, topic: this.#describeTopic(), gaps: this.partition.gaps ?? started.gaps }
     // The time keeps the names in order if the topic's archive is disabled and enabled again within one epoch.
-    this.#number = Math.max(this.#number + 1, node.runtime.clock.now())
+    this.#number = Math.max(this.#number + 1, node.time.atMost())
     const name = manifestName(this.leaderEpoch, this.#number)
     const store = await stores.at()
     await store.put(this.keyOf(name), encodeDocument(Manifest, manifest), this.signal)

@@ -46,7 +46,7 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
   if (broker.counters.undecodable.all.length > 0) warnings.push(...(await import('./filter-warnings.ts')).filterWarnings(access, broker))
   if (lazyArchive.present !== undefined) {
     const { archiveWarnings, divergedWarnings, pointWarnings } = await import('./archive-warnings.ts')
-    warnings.push(...archiveWarnings(access, lazyArchive.present.report(), config.archive.everyMs, runtime.clock.now()))
+    warnings.push(...archiveWarnings(access, lazyArchive.present.report(), config.archive.everyMs, broker.time.now()))
     warnings.push(...pointWarnings(lazyArchive.present.points.taker.progress))
     warnings.push(...divergedWarnings(lazyArchive.present.diverged.count))
   }

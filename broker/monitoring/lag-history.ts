@@ -88,13 +88,13 @@ export class LagHistory {
   }
 
   get #point(): number {
-    return Math.floor(this.#broker.runtime.clock.now() / POINT_MS)
+    return Math.floor(this.#broker.time.now() / POINT_MS)
   }
 
   #scheduleSample(): void {
     if (this.#isClosed) return
-    const { clock, timers, log } = this.#broker.runtime
-    this.#timer = timers.after(POINT_MS - (clock.now() % POINT_MS), () => {
+    const { timers, log } = this.#broker.runtime
+    this.#timer = timers.after(POINT_MS - (this.#broker.time.now() % POINT_MS), () => {
       this.#sample(this.#point)
         .catch((error: unknown) => log.debug('lags.unknown', { error: TidemarkError.from(error).message }))
         .finally(() => this.#scheduleSample())

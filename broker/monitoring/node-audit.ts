@@ -1,6 +1,7 @@
 /** Assembles the node's audit log. Loaded only if auditing or authentication is enabled. */
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
+import type { SharedTime } from '../../runtime/shared-time.ts'
 import { Audit } from '../access/audit/audit.ts'
 import { auditedController } from '../access/audit/controller-changes.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
@@ -12,9 +13,14 @@ export interface NodeAudit {
   readonly controller: Pick<ActiveController, 'send'>
 }
 
-export function openAudit(runtime: Runtime, failingTasks: FailingTasks, parts: Omit<AuditTopicParts, 'clock'>): NodeAudit {
+export function openAudit(
+  runtime: Runtime,
+  time: SharedTime,
+  failingTasks: FailingTasks,
+  parts: Omit<AuditTopicParts, 'clock'>,
+): NodeAudit {
   const { config, controller } = parts
   const write = config.audit === 'off' ? undefined : auditTopic({ ...parts, clock: runtime.clock })
-  const audit = new Audit(runtime, config.nodeId, write, failingTasks)
+  const audit = new Audit({ timers: runtime.timers, log: runtime.log, time }, config.nodeId, write, failingTasks)
   return { audit, controller: auditedController(controller, audit) }
 }

@@ -4,6 +4,7 @@
  */
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Counters } from '../limits/counters.ts'
+import type { ClusterTime } from '../membership/cluster-time.ts'
 
 const SAMPLE_INTERVAL_MS = 10_000
 const POINTS_MAX = 360
@@ -21,17 +22,19 @@ export interface Rates {
 export class Traffic {
   readonly #counters: Counters
   readonly #runtime: Runtime
+  readonly #time: Pick<ClusterTime, 'now'>
   readonly #timer: Timer
-  /** Ring buffers of the sample times and counter values. */
+  /** Ring buffers of the sample times (monotonic) and counter values. */
   readonly #times = new Float64Array(POINTS_MAX + 1)
   readonly #recordsIn = new Float64Array(POINTS_MAX + 1)
   readonly #bytesIn = new Float64Array(POINTS_MAX + 1)
   readonly #bytesOut = new Float64Array(POINTS_MAX + 1)
   #count = 0
 
-  constructor(counters: Counters, runtime: Runtime) {
+  constructor(counters: Counters, runtime: Runtime, time: Pick<ClusterTime, 'now'>) {
     this.#counters = counters
     this.#runtime = runtime
+    this.#time = time
     this.#sample()
     this.#timer = runtime.timers.every(SAMPLE_INTERVAL_MS, () => this.#sample())
   }
@@ -45,8 +48,9 @@ export class Traffic {
         const seconds = ((this.#times[slot] as number) - (this.#times[before] as number)) / 1000
         return seconds <= 0 ? 0 : ((counter[slot] as number) - (counter[before] as number)) / seconds
       })
+    const offsetMs = this.#time.now() - this.#runtime.clock.monotonic()
     return {
-      times: slots.slice(1).map((slot) => Math.round((this.#times[slot] as number) / 1000)),
+      times: slots.slice(1).map((slot) => Math.round(((this.#times[slot] as number) + offsetMs) / 1000)),
       recordsIn: rateOf(this.#recordsIn),
       bytesIn: rateOf(this.#bytesIn),
       bytesOut: rateOf(this.#bytesOut),
@@ -59,7 +63,7 @@ export class Traffic {
 
   #sample(): void {
     const slot = this.#count++ % (POINTS_MAX + 1)
-    this.#times[slot] = this.#runtime.clock.now()
+    this.#times[slot] = this.#runtime.clock.monotonic()
     this.#recordsIn[slot] = this.#counters.producedRecordCount
     this.#bytesIn[slot] = this.#counters.producedBytes
     this.#bytesOut[slot] = this.#counters.fetchedBytes

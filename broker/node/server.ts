@@ -297,7 +297,7 @@ class Node implements RunningNode {
     const { auth: settings, audit } = config
     if (settings.mode === 'off' && audit !== 'on') return
     const { openAudit } = await import('../monitoring/node-audit.ts')
-    this.#audit = openAudit(this.#runtime, this.#failingTasks, { config, view, controller, broker: () => this.#broker })
+    this.#audit = openAudit(this.#runtime, this.#time, this.#failingTasks, { config, view, controller, broker: () => this.#broker })
     if (settings.mode === 'off') return
     const { Guard } = await import('../access/guard.ts')
     this.#guard = await Guard.open({
@@ -505,7 +505,7 @@ class Node implements RunningNode {
     const pace = { periodMs, bytesPerSecondMax: limits.scrubBytesPerSecondMax }
     const loops = [retention, compaction, new ScrubLoop(() => partitions.all(), this.#runtime, pace, counters)]
     if (this.#openConsole === undefined) return loops
-    this.#traffic = new Traffic(counters, this.#runtime)
+    this.#traffic = new Traffic(counters, this.#runtime, this.#time)
     return [...loops, this.#traffic]
   }
 

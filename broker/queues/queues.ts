@@ -163,6 +163,7 @@ export class Queues {
       ),
       options: {
         name: { group, topic: partition.topic },
+        time: this.#broker.time,
         isEnabled: () => view.image.featureLevel >= levelOf('job-options'),
         enable: () => enableFeature(this.#broker, 'job-options'),
         claim: (call) => this.#claim(queueId, partition, call),

@@ -186,7 +186,7 @@ export class Copier {
       writer,
       reserveRoom: await targetRoom(broker, broker.view.image.topics.get(route.target)),
       targetPartitionCount: broker.view.image.topics.get(route.target)?.partitions.length ?? 1,
-      nowMs: broker.runtime.clock.now(),
+      nowMs: broker.time.atMost(),
       lease: new ReadLease(broker.readMemory),
       copies: [],
       remainingBytes: this.#roundBytes,

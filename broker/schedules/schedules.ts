@@ -136,14 +136,9 @@ export class Schedules {
     return [...new Map(this.shards().flatMap(({ blockedTopics }) => blockedTopics.map((status) => [status.topic, status]))).values()]
   }
 
-  /**
-   * The current time in milliseconds since 1970. It is this node's clock, clamped to the bounds of the cluster time. If no majority of the
-   * clocks agrees, it is the lower bound, so that a clock that is ahead does not cause early delivery.
-   */
+  /** The cluster time, plus the advances of the test clock. */
   nowMs(): number {
-    const { time, runtime } = this.#broker
-    const estimateMs = time.skew?.clusterMs ?? runtime.clock.now()
-    return Math.min(Math.max(estimateMs, time.atLeast() ?? estimateMs), time.atMost()) + (this.#testClock?.offsetMs ?? 0)
+    return this.#broker.time.now() + (this.#testClock?.offsetMs ?? 0)
   }
 
   /**

@@ -29,7 +29,9 @@ import { messageOf, TRUNCATED_HEADER } from './message.ts'
 import { ownerProblem } from './permissions.ts'
 import { Settler } from './settler.ts'
 
-export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'counters' | 'guard'> & JobsDeps & DecodingFilterDeps
+export type DeliveryDeps = Pick<PartitionServices, 'connectionBudget' | 'controller' | 'counters' | 'guard' | 'time'> &
+  JobsDeps &
+  DecodingFilterDeps
 
 /** Duration of one long poll for records. */
 const LONG_POLL_MS = 30_000
@@ -175,7 +177,7 @@ export class Delivery {
       givenUp: this.#history.deadLettered,
       underWay: this.#inFlight,
       trouble: (this.#leaseError.last ?? this.#blocked.error?.last)?.message ?? '',
-      heldUntilMs: backoffMs > 0 ? clock.now() + backoffMs : 0,
+      heldUntilMs: backoffMs > 0 ? this.#broker.time.now() + backoffMs : 0,
       attempts: this.#history.attempts,
     }
   }
@@ -393,7 +395,7 @@ export class Delivery {
     const leaseLost = this.#leases.watch(job)
     if (leaseLost !== undefined) {
       const { partition, record, attempt } = job
-      const timeMs = clock.now()
+      const timeMs = this.#broker.time.now()
       const topicId = this.#broker.view.image.topics.get(this.webhook.topic)?.topicId ?? ''
       const message = messageOf(this.webhook, record, { partition, attempt, topicId }, timeMs)
       const parts = message.headers[TRUNCATED_HEADER]
@@ -422,7 +424,7 @@ export class Delivery {
     }
     const { clock, random } = this.#broker.runtime
     const nowMs = clock.monotonic()
-    const requestedDelayMs = retryAfterMs(retryAfter, clock.now())
+    const requestedDelayMs = retryAfterMs(retryAfter, this.#broker.time.now())
     this.#breaker.failed(kind, nowMs - tookMs, nowMs)
     if (requestedDelayMs !== undefined && THROTTLING.has(status)) this.#breaker.hold(nowMs, requestedDelayMs)
     if (isLast ?? attempt >= this.webhook.attemptsMax) this.#history.deadLettered++

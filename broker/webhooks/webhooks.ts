@@ -92,7 +92,7 @@ export class Webhooks {
   /** Sends a test request without a record. */
   async test(webhook: StoredSubscription): Promise<WebhookAttempt> {
     const endpoint = this.#endpointOf(webhook)
-    const timeMs = this.#broker.runtime.clock.now()
+    const timeMs = this.#broker.time.now()
     const { retryAfter: _, ...result } = await endpoint.post(testMessage(webhook, timeMs))
     endpoint.close()
     return { timeMs, partition: 0, offset: 0, attempt: 0, ...result }

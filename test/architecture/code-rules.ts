@@ -12,6 +12,18 @@ const MODULES_WITH_TYPED_ERRORS = /^(protocol|log|controller|broker|client|testi
 const CODE = /^/
 /** Files that may use `process`: they read defaults from the environment, like the command line. */
 const MAY_USE_PROCESS = new Set(['broker/config/config.ts'])
+/** The server files that must read the local wall clock, each with the reason. All others use the cluster time. */
+export const LOCAL_CLOCK_USERS: Readonly<Record<string, string>> = {
+  'broker/membership/cluster-time.ts': 'compares the local clock with the cluster time',
+  'broker/membership/registration.ts': 'reports the local clock to the controller',
+  'log/data-dir.ts': 'needs a default for tools that open a data directory without a cluster',
+  'log/directory-owner.ts': 'stores when the data directory was created, before the node has joined a cluster',
+  'broker/membership/other-cluster.ts': 'computes the age of the data directory from that time',
+  'broker/transport/tls/certificates.ts': 'predicts the certificate checks of OpenSSL, which uses the local clock',
+  'broker/archive/store/s3-client.ts': 'recognizes a signature that was rejected because of the local clock',
+  'controller/peer-channels.ts': 'grpc-js compares deadlines with the local clock',
+  'broker/transport/http/connect-calls.ts': 'gives a request the same kind of deadline as grpc-js',
+}
 /** The hot path: every byte of every batch passes through these files. */
 const HOT =
   /^(protocol\/(batch-header|crc32c|log-codec|scatter-message)|broker\/records\/operations\/(produce|fetch)|broker\/partitions\/partition|log\/(log-writer|tail-cache))\.ts$/
@@ -70,6 +82,13 @@ const BANS: readonly Ban[] = [
         ? `${name}: only the composition roots may access the process; pass the value as a parameter`
         : undefined
     },
+  },
+  {
+    where: /^(log|controller|broker)\//,
+    objection: (node) =>
+      readsLocalClock(node)
+        ? "local wall clock: one node's clock can be wrong; use ClusterTime, or clock.monotonic for a duration"
+        : undefined,
   },
   {
     // node-lifecycle.ts is exempt: it calls `AbortSignal.any` only once per node, so the leak does not accumulate.
@@ -144,6 +163,16 @@ const BANS: readonly Ban[] = [
   },
 ]
 
+/** Recognizes `clock.now` in any object, `{ now } = clock`, and `ownTime`, which wraps the local clock. */
+export function readsLocalClock(node: SyntaxNode): boolean {
+  const lastName = (value: unknown): string => (isNode(value) ? String((isNode(value.property) ? value.property : value).name) : '')
+  if (node.type === 'CallExpression') return lastName(node.callee) === 'ownTime'
+  if (node.type === 'MemberExpression') return lastName(node) === 'now' && /clock$/i.test(lastName(node.object))
+  const [source, pattern] = node.type === 'Property' ? [node.key, node.value] : [node.init, node.id]
+  const properties = isNode(pattern) && pattern.type === 'ObjectPattern' && Array.isArray(pattern.properties) ? pattern.properties : []
+  return /clock$/i.test(lastName(source)) && properties.some((one) => isNode(one) && lastName(one.key) === 'now')
+}
+
 /** Returns the literal `timeout` option of a call, or Infinity if there is none. */
 function timeoutOf(options: unknown): number {
   const properties = isNode(options) && options.type === 'ObjectExpression' && Array.isArray(options.properties) ? options.properties : []
@@ -166,6 +195,7 @@ export function checkCode(source: Source): Finding[] {
 function isExcepted(path: string, message: string): boolean {
   return (
     (NEEDS_DEFAULT_EXPORT.has(path) && message.startsWith('default export')) ||
+    (path in LOCAL_CLOCK_USERS && message.startsWith('local wall clock')) ||
     (MAY_USE_PROCESS.has(path) && message.startsWith('process.'))
   )
 }

@@ -4,7 +4,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
-import { checkCode, checkComments, checkFunctions } from './code-rules.ts'
+import { checkCode, checkComments, checkFunctions, LOCAL_CLOCK_USERS, readsLocalClock } from './code-rules.ts'
 import { BROKER_LAYERS, checkCycles, checkImports, PURE, MODULES } from './import-rules.ts'
 import { describeFinding, type Finding, parseSource } from './source.ts'
 import {
@@ -47,6 +47,11 @@ describe('the repository', () => {
   it('has no import cycle', () => expectNone(checkCycles(sources)))
 
   it('uses nothing that is banned', () => expectNone(sources.flatMap(checkCode)))
+
+  it('exempts only files that read the local clock from using the cluster time', () => {
+    const readers = sources.filter(({ path, nodes }) => path in LOCAL_CLOCK_USERS && nodes.some(readsLocalClock))
+    expect(readers.map(({ path }) => path).sort()).toEqual(Object.keys(LOCAL_CLOCK_USERS).sort())
+  })
 
   it('has no type-checker suppression and no untracked to-do in a comment', () => expectNone(sources.flatMap(checkComments)))
 

@@ -10,6 +10,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
+import type { SharedTime } from '../../../runtime/shared-time.ts'
 import type { FailingTasks } from '../../limits/failing-tasks.ts'
 import { type Access, ANONYMOUS, hostOf } from '../access.ts'
 import type { AuthorizationEvent } from '../access-control.ts'
@@ -58,10 +59,12 @@ export interface AuditedCaller {
 /** Writes records to the audit topic, and resolves once they are committed. */
 export type WriteAudit = (records: readonly AuditRecord[]) => Promise<void>
 
+type AuditParts = Pick<Runtime, 'timers' | 'log'> & { readonly time: Pick<SharedTime, 'atMost'> }
+
 const SUBJECT = { name: AUDIT_TOPIC, topic: AUDIT_TOPIC }
 
 export class Audit {
-  readonly #runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
+  readonly #parts: AuditParts
   readonly #nodeId: number
   readonly #failingTasks: FailingTasks
   /** Writes to the audit topic. Undefined if events go only to the node's log. */
@@ -73,14 +76,9 @@ export class Audit {
   #isOpen = false
   #isClosing = false
 
-  constructor(
-    runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>,
-    nodeId: number,
-    write: WriteAudit | undefined,
-    failingTasks: FailingTasks,
-  ) {
+  constructor(parts: AuditParts, nodeId: number, write: WriteAudit | undefined, failingTasks: FailingTasks) {
     this.#failingTasks = failingTasks
-    this.#runtime = runtime
+    this.#parts = parts
     this.#nodeId = nodeId
     this.#write = write
   }
@@ -98,7 +96,7 @@ export class Audit {
 
   /** Records a denial. If `isEnforced` is false, the request proceeded anyway. */
   decided({ isEnforced, isAllowed, operation, ...decision }: AuthorizationEvent): void {
-    this.#runtime.log.warn(isEnforced ? 'access.refused' : 'access.would-be-refused', { operation, ...decision })
+    this.#parts.log.warn(isEnforced ? 'access.refused' : 'access.would-be-refused', { operation, ...decision })
     this.#enqueue({
       ...decision,
       action: operation,
@@ -109,7 +107,7 @@ export class Audit {
 
   loggedIn(user: string, host: string): void {
     const principal = `User:${user}`
-    this.#runtime.log.info('access.logged-in', { principal, host })
+    this.#parts.log.info('access.logged-in', { principal, host })
     this.#enqueue({ principal, host, action: 'log-in', type: 'cluster', name: '', isAllowed: true })
   }
 
@@ -120,7 +118,7 @@ export class Audit {
   logInRefused(user: string | undefined, host: string, reason: string): void {
     const principal = user === undefined ? ANONYMOUS : `User:${user}`
     const details = truncate(reason)
-    this.#runtime.log.warn('access.log-in-refused', { principal, host, reason: details })
+    this.#parts.log.warn('access.log-in-refused', { principal, host, reason: details })
     this.#enqueue({ principal, host, action: 'log-in', type: 'cluster', name: '', isAllowed: false, details })
   }
 
@@ -137,7 +135,7 @@ export class Audit {
       name: truncate(name),
       details: details ? truncate(details) : undefined,
     }
-    this.#runtime.log.info('access.changed', event)
+    this.#parts.log.info('access.changed', event)
     this.#enqueue({ ...event, isAllowed: true })
   }
 
@@ -147,7 +145,7 @@ export class Audit {
     this.#backoff?.end()
     if (this.#writing !== undefined) {
       const timeout = Promise.withResolvers<void>()
-      const timer = this.#runtime.timers.after(graceMs, timeout.resolve)
+      const timer = this.#parts.timers.after(graceMs, timeout.resolve)
       await Promise.race([this.#writing, timeout.promise])
       timer.cancel()
     }
@@ -161,7 +159,7 @@ export class Audit {
       this.#drop(1)
       return
     }
-    const atMs = this.#runtime.clock.now()
+    const atMs = this.#parts.time.atMost()
     const time = new Date(atMs).toISOString()
     const event = {
       time,
@@ -198,8 +196,7 @@ export class Audit {
           this.#failingTasks.failed('audit', SUBJECT, new TidemarkError('LIMIT_EXCEEDED', 'events are dropped because the buffer is full'))
       } catch (error) {
         this.#failingTasks.failed('audit', SUBJECT, error)
-        if (!hasWarned)
-          this.#runtime.log.warn('audit.not-written', { waitingCount: this.#buffered.length, error: TidemarkError.from(error) })
+        if (!hasWarned) this.#parts.log.warn('audit.not-written', { waitingCount: this.#buffered.length, error: TidemarkError.from(error) })
         hasWarned = true
         if (this.#isClosing) return
         await this.#backOff()
@@ -214,13 +211,13 @@ export class Audit {
         this.#backoff = undefined
         resolve()
       }
-      this.#backoff = { timer: this.#runtime.timers.after(RETRY_MS, end), end }
+      this.#backoff = { timer: this.#parts.timers.after(RETRY_MS, end), end }
     })
   }
 
   #drop(count: number): void {
     if (count > 0 && (this.#droppedCount === 0 || this.#isClosing))
-      this.#runtime.log.error('audit.dropped', {
+      this.#parts.log.error('audit.dropped', {
         reason: 'cannot write to the topic __audit; these events are only in the node log',
         count,
       })

@@ -87,8 +87,7 @@ export async function planRedrive(parts: PlanParts, source: TopicMetadata, reque
   const needsOriginal = ({ record }: Letter): boolean => checkKeys || record.isFromNode !== true
   const placed = request.letters.filter(({ origin }) => source.partitions[origin.partition] !== undefined)
   const { originals, highWatermarks } = await inspect(parts, source, placed, { needsOriginal, checkKeys })
-  const { time, runtime } = parts.broker
-  const packer = new Packer(source.config, time.atLeast() ?? runtime.clock.now())
+  const packer = new Packer(source.config, parts.broker.time.atMost())
   const decide = async (letter: Letter): Promise<SkipReason | 'accepted' | 'cut'> => {
     const { record, origin } = letter
     if (request.isLeased(letter)) return 'leased'

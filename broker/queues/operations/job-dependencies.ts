@@ -63,8 +63,9 @@ export async function prepareJobs(
   }
   for (const dependency of queuesOf(all.filter(isValid)))
     await router.retry(context, router.failoverMs, () => queues.holds.place(dependency, queueId, longestMs))
+  await broker.time.whenKnown()
   if (delayMs > 0) broker.time.checkDecided()
-  const nowMs = delayMs > 0 ? (await broker.lazySchedules.load()).nowMs() : broker.runtime.clock.now()
+  const nowMs = delayMs > 0 ? (await broker.lazySchedules.load()).nowMs() : broker.time.now()
   return { nowMs: Math.floor(nowMs), errors, delayed, partitionCount: source.partitions.length }
 }
 

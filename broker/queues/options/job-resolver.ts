@@ -273,7 +273,7 @@ export class JobResolver {
     const { clock } = this.#broker.runtime
     if (hasEnded(status)) return 0
     const isDelayed = offset === undefined && status?.state === 'delayed'
-    const pauseMs = isDelayed ? Math.abs(timeOfToken(token as string) - clock.now()) : (clock.monotonic() - startedMs) / 2
+    const pauseMs = isDelayed ? Math.abs(timeOfToken(token as string) - this.#broker.time.now()) : (clock.monotonic() - startedMs) / 2
     return Math.min(POLL_MAX_MS, Math.max(POLL_MIN_MS, pauseMs))
   }
 

@@ -5,6 +5,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { formatJobId } from '../../../protocol/job-ids.ts'
 import type { Clock, Log } from '../../../runtime/runtime.ts'
+import type { ClusterTime } from '../../membership/cluster-time.ts'
 import type { Access } from '../../access/access.ts'
 import type { ScannedJob, ScannedRange } from '../intake.ts'
 import type { JobRequest } from '../job-request.ts'
@@ -25,6 +26,7 @@ export interface ClaimCall {
 
 export interface LeaderOptionsParts {
   readonly name: { readonly topic: string; readonly group: string }
+  readonly time: Pick<ClusterTime, 'now'>
   readonly isEnabled: () => boolean
   /** Raises the feature level, because an earlier coordinator would ignore the options. */
   readonly enable: () => Promise<void>
@@ -98,7 +100,7 @@ export class LeaderOptions {
         const { options, ...job } = jobs[claiming[index] as number] as ScannedJob
         jobs[claiming[index] as number] = { ...job, options: options && { ...options, duplicateOf } }
       }
-      const nowMs = this.#clock.now()
+      const nowMs = this.#parts.time.now()
       this.aheadCount = Math.min(AHEAD_RECORDS_MAX, 2 * jobs.filter((job) => !isRunnable(job, nowMs)).length)
       this.#stall = count < claims.length ? { untilMs: this.#clock.monotonic() + STALL_MS, isDedupeFull: true } : undefined
       return cut(range, jobs, claiming[count] ?? jobs.length)

@@ -48,6 +48,7 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
   if (overQuota !== undefined) throw overQuota
   await broker.catchUp.ensurePartitions(request.topic, records)
   const topic = await topicOf(broker, request)
+  await broker.time.whenKnown()
   const schedules = broker.lazySchedules.loaded
   broker.time.checkDecided()
   const nowMs = schedules.nowMs()

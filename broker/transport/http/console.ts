@@ -128,7 +128,7 @@ export class Console {
     const lags = this.#served.lags()
     const curves = groups.map((group, at) => lags?.curveOf(group, topics[at]) ?? { times: [], records: [], ms: [] })
     // Includes the node's time, because the browser's clock may differ.
-    replyJson(exchange, 200, { now: this.#broker.runtime.clock.now() / 1000, curves })
+    replyJson(exchange, 200, { now: this.#broker.time.now() / 1000, curves })
   }
 }
 

@@ -12,7 +12,7 @@ import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
 import { replyError } from './exchange.ts'
 import { isObject, type ParsedJson, withoutNulls } from './json.ts'
 import { checkFields, parseBody } from './queue-jobs.ts'
-import { parseRecord, RECORD_FIELDS } from './record-json.ts'
+import { checkDeliverAt, parseRecord, RECORD_FIELDS } from './record-json.ts'
 import { BODY_BYTES_MAX, openWriter, replyWritten } from './record-writes.ts'
 import type { BodyExchange } from './request-body.ts'
 import { requestTraceOf, withRequestTrace } from './request-trace.ts'
@@ -65,7 +65,7 @@ export async function addJobs(exchange: BodyExchange, broker: Broker, context: R
 
 /** Reads and validates the jobs of the body, checks their dependencies, and builds their records. */
 async function readBatch(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<Batch> {
-  const { clock, random } = broker.runtime
+  const { random } = broker.runtime
   const { group, isOne, list } = await readList(exchange)
   const eachJob = <Job, Result>(all: readonly Job[], step: (job: Job) => Result): Result[] =>
     all.map((job, index) => {
@@ -75,7 +75,9 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
         throw new InvalidJob(error, isOne ? undefined : index)
       }
     })
-  const nowMs = clock.now()
+  await broker.time.whenKnown()
+  for (const job of list) checkDeliverAt(job, broker.time)
+  const nowMs = broker.time.atMost()
   const jobs = eachJob(list, (job) => parseJob(job, nowMs))
   const writer = await openWriter(context, broker, topic)
   await broker.lazyQueues.load()

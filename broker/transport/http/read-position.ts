@@ -76,7 +76,7 @@ async function positionsAt(
 ): Promise<Positions> {
   const offset = numberOf(/^\d+$/.test(from) ? from : undefined, 'from', 0, Number.MAX_SAFE_INTEGER)
   if (offset !== undefined) return new Map(partitions.map((partition) => [partition, offset]))
-  const target = targetOf(from, broker.runtime.clock.now())
+  const target = targetOf(from, broker.time.now())
   const positions = new Map<number, number>()
   // A retry looks up only the partitions that have no offset yet. Looking up `latest` again would skip the records that were written
   // meanwhile.

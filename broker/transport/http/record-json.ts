@@ -7,6 +7,7 @@ import { nearestName } from '../../../protocol/nearest-name.ts'
 import { parseTime } from '../../../protocol/times.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { compactJson, elementSources, memberSources } from '../../../protocol/json-source.ts'
+import type { ClusterTime } from '../../membership/cluster-time.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
 import { isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
 
@@ -68,6 +69,11 @@ export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRec
     partition: partition as number | undefined,
     due: dueOf(json, nowMs),
   }
+}
+
+/** Throws a retriable error if a record has `deliverAt` while the node clocks disagree, because it could be mistaken for being due. */
+export function checkDeliverAt({ json }: ParsedJson, time: Pick<ClusterTime, 'checkDecided'>): void {
+  if (isObject(json) && (json.deliverAt ?? null) !== null) time.checkDecided()
 }
 
 function dueOf(json: JsonObject, nowMs: number): DueTime | undefined {

@@ -2,13 +2,14 @@
 import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
+import type { ClusterTime } from '../../membership/cluster-time.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
 import { replyError, replyJson } from './exchange.ts'
 import { type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
-import { parseRecord, RECORD_FIELDS, recordListOf } from './record-json.ts'
+import { checkDeliverAt, parseRecord, RECORD_FIELDS, recordListOf } from './record-json.ts'
 import { type BodyExchange, contentType, type LineLimits, unsupportedContentType } from './request-body.ts'
 import { type RequestTrace, requestTraceOf, withRequestTrace } from './request-trace.ts'
 import { errorBody } from './status.ts'
@@ -46,7 +47,8 @@ export async function writeRecords(exchange: BodyExchange, broker: Broker, conte
     )
 }
 
-export function openWriter(context: RequestContext, broker: Broker, topic: string): Promise<TopicWriter> {
+export async function openWriter(context: RequestContext, broker: Broker, topic: string): Promise<TopicWriter> {
+  await broker.time.whenKnown()
   return TopicWriter.open(context, broker, topic, async (metadata, records) => {
     const { writeDelayed } = await import('../../schedules/operations/delayed-writes.ts')
     return writeDelayed(context, broker, metadata, records)
@@ -94,14 +96,14 @@ interface BodyRecords {
  * Reads and validates the records of a JSON body. This is a separate function, so that the body and its parsed JSON can be
  * garbage-collected while the records are being written.
  */
-async function readRecords({ request, body }: BodyExchange, { runtime }: Broker, writer: TopicWriter): Promise<BodyRecords> {
+async function readRecords({ request, body }: BodyExchange, { time }: Broker, writer: TopicWriter): Promise<BodyRecords> {
   const parsed = parseJsonWithSource(await body.read(BODY_BYTES_MAX))
   const list = recordListOf(parsed)
   const isOne = list === undefined
   const trace = requestTraceOf(request)
   const records: NewRecord[] = []
   for (const json of list ?? [parsed]) {
-    const checked = checkedRecord(writer, json, runtime.clock.now(), trace)
+    const checked = checkedRecord(writer, json, time, trace)
     const record = checked instanceof Promise ? await checked : checked
     if (TidemarkError.is(record)) return { records, isOne, refusal: record }
     records.push(record)
@@ -128,9 +130,10 @@ type Checked = NewRecord | TidemarkError
  * Parses and validates a record, and returns it or the error. Returns a promise only if this node does not know the record's partition and
  * must check with the controller. This saves large bodies the cost of a promise per record.
  */
-export function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number, trace: RequestTrace): Checked | Promise<Checked> {
+export function checkedRecord(writer: TopicWriter, json: ParsedJson, time: ClusterTime, trace: RequestTrace): Checked | Promise<Checked> {
   try {
-    const record = withRequestTrace(parseRecord(json, nowMs), trace, writer)
+    checkDeliverAt(json, time)
+    const record = withRequestTrace(parseRecord(json, time.atMost()), trace, writer)
     const refusal = writer.refusalOf(record)
     if (refusal?.code !== 'UNKNOWN_PARTITION') return refusal ?? record
     return writer.confirmedRefusalOf(record).then(
@@ -152,7 +155,6 @@ interface Span {
 
 /** Writes lines as they arrive, and stops at the first invalid line. The lines before it are written, and the rest are not. */
 async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicWriter, signal: AbortSignal): Promise<void> {
-  const { clock } = broker.runtime
   const progress = new UploadProgress()
   const trace = requestTraceOf(exchange.request)
   /** The number of the last line that has been processed. */
@@ -166,7 +168,7 @@ async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicW
       for (const text of splitLines(lines)) {
         last++
         if (isBlank(text)) continue
-        const checked = parsedLine(writer, text, clock.now(), trace)
+        const checked = parsedLine(writer, text, broker.time, trace)
         const record = checked instanceof Promise ? await checked : checked
         if (TidemarkError.is(record)) {
           invalid = record
@@ -224,9 +226,9 @@ class UploadProgress {
   }
 }
 
-function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number, trace: RequestTrace): Checked | Promise<Checked> {
+function parsedLine(writer: TopicWriter, text: Buffer, time: ClusterTime, trace: RequestTrace): Checked | Promise<Checked> {
   try {
-    return checkedRecord(writer, parseJsonWithSource(text), nowMs, trace)
+    return checkedRecord(writer, parseJsonWithSource(text), time, trace)
   } catch (caught) {
     const error = TidemarkError.from(caught)
     if (error.code !== 'INVALID_REQUEST' || !text.includes(0x0d)) return error

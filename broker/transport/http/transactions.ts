@@ -122,11 +122,12 @@ class TransactionRequest {
       topic.records.push(record)
       topic.indexes.push(index)
     }
-    const checked = checkedRecord(topic.writer, parsed, this.#broker.runtime.clock.now(), this.#trace)
+    const checked = checkedRecord(topic.writer, parsed, this.#broker.time, this.#trace)
     return checked instanceof Promise ? checked.then(accept) : accept(checked)
   }
 
   async #open(topic: string): Promise<void> {
+    await this.#broker.time.whenKnown()
     const writer = await TopicWriter.open(this.#context, this.#broker, topic, () => Promise.reject(delayedRecordError()))
     this.#topics.set(topic, { topic, writer, records: [], indexes: [] })
   }

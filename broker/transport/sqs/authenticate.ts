@@ -87,6 +87,7 @@ async function authenticateSigner(
   const cacheKey = `${host} ${accessKeyId}`
   // As with tokens, a known signer is exempt from the rate limit, so that a misconfigured client does not lock out others at its address.
   const key = signers.get(cacheKey)?.key ?? (await findKey(broker, guard, host, accessKeyId))
+  await broker.time.whenKnown()
   checkValidity(guard, key)
   checkSkew(broker, signature)
   const body = await readBody()
@@ -137,9 +138,9 @@ function checkValidity({ control }: Guard, key: StoredKey): void {
 }
 
 /** Compares with both bounds of cluster time, which differ while the nodes' clocks disagree or after they have jumped. */
-function checkSkew({ time, runtime }: Broker, { signedAtMs, timestamp }: Signature): void {
+function checkSkew({ time }: Broker, { signedAtMs, timestamp }: Signature): void {
   const latestMs = time.atMost()
-  if (signedAtMs >= (time.atLeast() ?? runtime.clock.now()) - SKEW_MAX_MS && signedAtMs <= latestMs + SKEW_MAX_MS) return
+  if (signedAtMs >= (time.atLeast() ?? latestMs) - SKEW_MAX_MS && signedAtMs <= latestMs + SKEW_MAX_MS) return
   const problem = `the request was signed at ${timestamp}, more than 15 minutes from the cluster time ${new Date(latestMs).toISOString()}`
   throw new SqsError('RequestExpired', `${problem}: check the client's clock`)
 }

@@ -27,7 +27,7 @@ export const createQueue: Action = {
     const tags = fields.textMap('tags')
     const isFifo = fields.textMap('Attributes').get('FifoQueue')?.toLowerCase() === 'true'
     checkName(name, isFifo)
-    const initial = initialSettings(isFifo, broker.runtime.clock.now())
+    const initial = initialSettings(isFifo, broker.time.now())
     const configs = { ...initial, ...(await requestedSettings(call, parseTopicConfig(initial))), ...(tags.size > 0 && tagSettings(tags)) }
     checkAllNodesSupport(broker.view.image, 'sqs')
     const request = { topics: [{ name, partitions: 1, configs }], validateOnly: false }
@@ -130,7 +130,7 @@ function differingAttribute({ fields }: Call, one: TopicConfig, other: TopicConf
 /** The settings for the request's attributes. A dead-letter target must be a queue of the same type. */
 async function requestedSettings(call: Call, config: TopicConfig): Promise<Texts> {
   const { broker, context, fields } = call
-  const settings = settingsOf(fields.textMap('Attributes'), config, broker.runtime.clock.now())
+  const settings = settingsOf(fields.textMap('Attributes'), config, broker.time.now())
   const target = settings['jobs.dead.letter.topic']
   if (!target) return settings
   context.access.check('write', 'topic', target)

@@ -46,7 +46,7 @@ async function receive(call: Call): Promise<undefined> {
     if (jobs.length === 0) return reply(exchange, 200, CONTENT_TYPE, '{}')
     // The queue may have been recreated during the long poll, and the receipt handles need its current id.
     const current = broker.view.image.topics.get(topic) ?? queue
-    const delivery = { queue: current, selection, worker: worker.worker, region: regionOf(call), nowMs: broker.runtime.clock.now() }
+    const delivery = { queue: current, selection, worker: worker.worker, region: regionOf(call), nowMs: broker.time.now() }
     const textOf = (job: ReceivedJob): string => JSON.stringify(messageOf(job, delivery))
     const lease = reserveJobs(broker, worker, jobs)
     await replyRecords(exchange, lease, { before: '{"Messages":[', items: jobs, textOf, after: ']}' }, CONTENT_TYPE).finally(() =>

@@ -29,9 +29,9 @@ export const sendMessageBatch: Action = {
 }
 
 async function send({ exchange, broker, context }: Call, queue: TopicMetadata, entries: readonly Fields[]): Promise<EntryResult[]> {
-  const { clock, random } = broker.runtime
+  const { random } = broker.runtime
   const writer = await openWriter(context, broker, queue.name)
-  const nowMs = clock.now()
+  const nowMs = broker.time.atMost()
   const trace = exchange.request.headers['x-amzn-trace-id']?.toString()
   const digits = random.bytes(16 * entries.length).toString('hex')
   const parse = (entry: Fields, at: number): SentMessage => {

@@ -251,7 +251,7 @@ export async function resumeWebhook(context: RequestContext, broker: WebhookOper
   const { topic } = await authorizedWebhook(context, broker, name)
   await setPaused(broker, name, false)
   await retryNow(context, broker, { topic, group: name, worker: WEBHOOK_ADMIN_WORKER })
-  await change(context, broker, name, (before) => ({ ...before, resumedMs: broker.runtime.clock.now() }))
+  await change(context, broker, name, (before) => ({ ...before, resumedMs: broker.time.now() }))
 }
 
 /** Sends a test request without a record, and resolves with the result. */
@@ -352,7 +352,7 @@ function updated(broker: WebhookOperationDeps, before: StoredSubscription, reque
   const isNewOrigin = request.url !== undefined && URL.parse(request.url)?.origin !== URL.parse(before.url)?.origin
   const headers = Object.entries({ ...(isNewOrigin ? {} : before.headers), ...request.headers }).filter(([, value]) => value !== '')
   const secret = request.newSecret === '' ? before.secret : parseSecret(request.newSecret)
-  const formerUntilMs = broker.runtime.clock.now() + FORMER_SECRET_MS
+  const formerUntilMs = broker.time.now() + FORMER_SECRET_MS
   return {
     ...before,
     url: request.url ?? before.url,

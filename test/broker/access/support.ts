@@ -25,7 +25,7 @@ export class GuardedMetadata {
   async guard(settings: Partial<AuthSettings> = {}, nodes?: NodeSecret): Promise<Guard> {
     const runtime = { ...nodeRuntime(), clock: this.time, timers: this.time, files: this.files }
     const time = new ClusterTime(runtime)
-    const audit = new Audit(runtime, 1, undefined, new FailingTasks(this.time, 0))
+    const audit = new Audit({ ...runtime, time }, 1, undefined, new FailingTasks(this.time, 0))
     return Guard.open({
       settings: { ...SETTINGS, ...settings },
       runtime,

@@ -8,7 +8,7 @@ const HOUR_POINTS = 360
 it('keeps the last hour even before the first query, and drops older samples', () => {
   const { time, runtime } = createWorld()
   const counters = new Counters()
-  const traffic = new Traffic(counters, runtime)
+  const traffic = new Traffic(counters, runtime, runtime.clock)
   expect(traffic.rates.times).toEqual([])
   for (let point = 1; point <= HOUR_POINTS + 5; point++) {
     counters.producedRecordCount += 10 * point

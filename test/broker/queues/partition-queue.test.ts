@@ -57,6 +57,7 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
     },
     options: {
       name: { group: 'crew', topic: 'jobs' },
+      time: { now: () => 0 },
       isEnabled: () => false,
       enable: () => Promise.resolve(),
       claim: () => Promise.resolve({ count: 0, duplicates: [] }),

@@ -22,7 +22,7 @@ export async function handleDescribeQuorum(
 ): Promise<Response> {
   try {
     const quorum = await describeQuorumAtLeader(context, broker)
-    const state = stateOf(quorum, broker.runtime.clock.now())
+    const state = stateOf(quorum, broker.time.now())
     const addressed = addressedFor(broker, context)
     return {
       ...errorFieldsOf(undefined),

@@ -27,7 +27,7 @@ function openAudit(): Audit {
     if (failure !== undefined) throw failure
     written.push(...records)
   }
-  const audit = new Audit({ clock: time, timers: time, log }, 3, write, failingTasks)
+  const audit = new Audit({ time: { atMost: () => time.now() }, timers: time, log }, 3, write, failingTasks)
   audit.open()
   return audit
 }
