@@ -30,7 +30,9 @@ async function setUp(settings: Partial<AuthSettings> = {}) {
   const guard = await metadata.guard(settings)
   const runtime = { ...nodeRuntime(), clock: metadata.time }
   const sync = vi.fn<() => Promise<boolean>>(async () => true)
-  const broker = { guard, runtime, time: new ClusterTime(runtime), catchUp: { sync } } as unknown as Broker
+  const time = new ClusterTime(runtime)
+  time.update({ atLeastMs: metadata.time.now(), atMostMs: metadata.time.now(), clockCount: 1 })
+  const broker = { guard, runtime, time, catchUp: { sync } } as unknown as Broker
   const readBody = vi.fn<() => Promise<Buffer>>(async () => Buffer.from('{}'))
   const key = newKey()
   metadata.change(key.entry)
