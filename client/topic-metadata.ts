@@ -6,7 +6,7 @@
  * has grown.
  */
 import { fromErrorDetail } from '../protocol/error-wire.ts'
-import { TidemarkError } from '../protocol/errors.ts'
+import { partitionLeaderOf, TidemarkError } from '../protocol/errors.ts'
 import type {
   DescribeTopicsRequest,
   DescribeTopicsResponse,
@@ -25,6 +25,8 @@ export interface PartitionLeader {
   /** The address of the leader. Undefined while there is none. */
   readonly address: string | undefined
   readonly leaderEpoch: number
+  /** Set if this leader comes from the hint in an error: the leader according to the last metadata response. */
+  readonly beforeHint?: PartitionLeader
 }
 
 /** The cached metadata of a topic. */
@@ -160,13 +162,13 @@ export class TopicMetadata {
   /** Updates a partition's leader from the hint in an error. Without a newer hint, marks the topic's leaders as stale. */
   updateLeader(topic: string, partition: number, error: TidemarkError): void {
     const info = this.known(topic)
-    const hint = error.leader
+    const hint = partitionLeaderOf(error)
     const known = info?.partitions[partition]
     if (info === undefined || known === undefined || hint === undefined || hint.host === '' || hint.leaderEpoch <= known.leaderEpoch) {
       this.invalidateLeaders(topic)
       return
     }
-    const leader = { address: formatAddress(hint.host, hint.port), leaderEpoch: hint.leaderEpoch }
+    const leader = { address: formatAddress(hint.host, hint.port), leaderEpoch: hint.leaderEpoch, beforeHint: known.beforeHint ?? known }
     this.#topics.set(topic, { ...info, partitions: info.partitions.with(partition, leader) })
   }
 
@@ -229,11 +231,14 @@ export class TopicMetadata {
   }
 }
 
-/** Merges a response into the cache entry. A lagging node may report an older leader or fewer partitions, which are ignored. */
+/**
+ * Merges a response into the cache entry. A lagging node may report an older leader or fewer partitions, which are ignored. Leader hints are
+ * discarded: an older node can return the hint of another partition, whose epoch could hide the real leader forever.
+ */
 function mergeMetadata(known: TopicInfo | undefined, received: TopicInfo): TopicInfo {
   if (known === undefined || !known.topicId.equals(received.topicId)) return received
   const newerLeader = (leader: PartitionLeader, partition: number): PartitionLeader => {
-    const cached = known.partitions[partition]
+    const cached = known.partitions[partition]?.beforeHint ?? known.partitions[partition]
     return cached !== undefined && cached.leaderEpoch > leader.leaderEpoch ? cached : leader
   }
   return { ...received, partitions: [...received.partitions.map(newerLeader), ...known.partitions.slice(received.partitions.length)] }

@@ -1055,6 +1055,18 @@ export function withOutcome(error: TidemarkError, outcome: Outcome): TidemarkErr
   return new TidemarkError(code, message, { cause, retriable, retryAfterMs, leader, outcome })
 }
 
+/** Returns `error` without its leader hint. */
+export function withoutHint(error: TidemarkError): TidemarkError {
+  if (error.leader === undefined) return error
+  const { code, message, cause, retriable, retryAfterMs, outcome } = error
+  return new TidemarkError(code, message, { cause, retriable, retryAfterMs, outcome })
+}
+
+/** The leader of the requested partition, if the error names it. The hints of other errors name a coordinator or the controller. */
+export function partitionLeaderOf(error: TidemarkError | undefined): LeaderHint | undefined {
+  return error?.code === 'NOT_LEADER' ? error.leader : undefined
+}
+
 export function isErrorCode(code: unknown): code is ErrorCode {
   return typeof code === 'string' && Object.hasOwn(ERRORS, code)
 }

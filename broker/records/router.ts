@@ -9,9 +9,10 @@
  * - Retriable errors are retried with backoff, at whichever node leads by then. `BACKLOG_FULL` is not, because the caller must slow down.
  * - The error of a call that changes something always has an `outcome`. It is `failed` only if no attempt can have taken effect.
  * - A call is forwarded at most once.
+ * - An error has no leader hint. The hint is about the partition of the routed call, which may not be the one that the client requested.
  */
 import type { MetadataView } from '../../controller/metadata-view.ts'
-import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { TidemarkError, withOutcome, withoutHint } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { type RetryRuntime, withRetries } from '../../protocol/retry.ts'
@@ -152,7 +153,7 @@ export class Router<Remote = unknown> {
       if (kind === 'read') authorize(caller.access, permissions)
       return result
     } catch (caught) {
-      const error = TidemarkError.from(caught)
+      const error = withoutHint(TidemarkError.from(caught))
       throw kind === 'read' || error.outcome !== undefined ? error : withOutcome(error, isRefusal(error) ? 'failed' : 'indeterminate')
     }
   }

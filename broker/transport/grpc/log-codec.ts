@@ -1,5 +1,5 @@
 /** Converts between the messages of the `Log` service and the types of its operations, in both directions for calls that nodes forward. */
-import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail, toPartitionErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   Acks,
@@ -61,7 +61,7 @@ function decodeAcks(acks: Acks): ProduceRequest['acks'] {
 }
 
 export function encodeProduceResults(correlationId: number, results: readonly ProduceResult[]): ProduceResponseMessage {
-  return { correlationId, partitions: results.map((result) => ({ ...result, error: toErrorDetail(result.error) })) }
+  return { correlationId, partitions: results.map((result) => ({ ...result, error: toPartitionErrorDetail(result.error) })) }
 }
 
 /** Encodes a produce request that this node forwards to the partition leader. */
@@ -112,7 +112,7 @@ export function encodeFetchRequest({ partitions, isolation, ...limits }: FetchRe
 }
 
 export function encodeFetchResults(correlationId: number, results: readonly FetchResult[]): FetchResponseMessage {
-  return { correlationId, partitions: results.map((result) => ({ ...result, error: toErrorDetail(result.error) })) }
+  return { correlationId, partitions: results.map((result) => ({ ...result, error: toPartitionErrorDetail(result.error) })) }
 }
 
 export function decodeListOffsetsRequest({ partitions }: ListOffsetsRequest): ListOffsetsPartition[] {
@@ -186,7 +186,7 @@ export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]):
     partitions: results.map(({ topic, partition, error, found, leaderEpoch, ...details }) => ({
       topic,
       partition,
-      error: toErrorDetail(error),
+      error: toPartitionErrorDetail(error),
       found: found !== undefined,
       offset: found?.offset ?? 0,
       timestampMs: Math.max(0, found?.timestampMs ?? 0),
@@ -220,12 +220,12 @@ export function decodeDeleteRecordsRequest({ partitions }: DeleteRecordsRequest)
 
 export function encodeDeleteRecordsResults(results: readonly DeleteRecordsResult[]): DeleteRecordsResponse {
   return {
-    partitions: results.map(({ error, logStartOffset = 0, ...rest }) => ({ ...rest, error: toErrorDetail(error), logStartOffset })),
+    partitions: results.map(({ error, logStartOffset = 0, ...rest }) => ({ ...rest, error: toPartitionErrorDetail(error), logStartOffset })),
   }
 }
 
 export function encodeLogDescriptions(logs: readonly PartitionLogDescription[]): DescribeLogsResponse {
-  return { partitions: logs.map((log) => ({ ...log, error: toErrorDetail(log.error) })), diskUsage: undefined }
+  return { partitions: logs.map((log) => ({ ...log, error: toPartitionErrorDetail(log.error) })), diskUsage: undefined }
 }
 
 /** Epochs are sent as epoch + 1, because 0 is a valid epoch and protobuf uses 0 for an absent field. */

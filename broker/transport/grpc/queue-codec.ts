@@ -1,5 +1,5 @@
 /** Converts between the messages of the `Queues` service and the types of its operations. Loaded lazily with the service. */
-import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail, toErrorDetail, toPartitionErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   type DescribeQueuesResponse,
@@ -101,7 +101,7 @@ export function decodeWorkResponse(
 }
 
 export function encodeWorkResponse(correlationId: number, result: JobResponse | TidemarkError): WorkResponse {
-  if (TidemarkError.is(result)) return { correlationId, error: toErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
+  if (TidemarkError.is(result)) return { correlationId, error: toPartitionErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
   const { jobs, lost, blocked, cancelled, waitedMs, warning = '' } = result
   return {
     correlationId,
@@ -164,7 +164,7 @@ export function decodePeekedJobs({ error, jobs }: PeekJobsResponse): PeekedJob[]
 }
 
 export function encodePeekedJobs(jobs: readonly PeekedJob[] | TidemarkError): PeekJobsResponse {
-  if (TidemarkError.is(jobs)) return { error: toErrorDetail(jobs), jobs: [] }
+  if (TidemarkError.is(jobs)) return { error: toPartitionErrorDetail(jobs), jobs: [] }
   return { error: undefined, jobs: jobs.map((job) => ({ ...job, record: toRecordMessage(job.record) })) }
 }
 

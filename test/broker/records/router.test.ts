@@ -149,3 +149,10 @@ it('does not retry on a node that is stopping', async () => {
   router.stopRetrying()
   expect(await call('read', [error('UNAVAILABLE'), 'retried'])).toMatchObject({ code: 'UNAVAILABLE' })
 })
+
+it.each([1, 2])('removes the leader hint from an error of node %s', async (leader) => {
+  const fail = (): Promise<never> =>
+    Promise.reject(new TidemarkError('NOT_LEADER', undefined, { leader: { nodeId: 3, leaderEpoch: 9, host: 'n3', port: 9092 } }))
+  const call = setUp(leader).router.toLeader(THIS_NODE, TARGET, { kind: 'idempotent', timeoutMs: 1000, local: fail, remote: fail })
+  await expect(call).rejects.toMatchObject({ code: 'NOT_LEADER', leader: undefined })
+})

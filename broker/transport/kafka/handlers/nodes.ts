@@ -1,5 +1,5 @@
 /** The leader hints and node endpoints that responses include with an error. */
-import type { LeaderHint, TidemarkError } from '../../../../protocol/errors.ts'
+import { type LeaderHint, partitionLeaderOf, type TidemarkError } from '../../../../protocol/errors.ts'
 import { addressedFor } from '../../../topics/operations/topics.ts'
 import type { KafkaCall } from '../call.ts'
 
@@ -17,13 +17,14 @@ export interface CurrentLeader {
 
 /** Returns the current leader that an error names, if any. Including it in the response saves the client a Metadata request. */
 export function leaderOf(error: TidemarkError | undefined): CurrentLeader | undefined {
-  return error?.leader && { leaderId: error.leader.nodeId, leaderEpoch: error.leader.leaderEpoch }
+  const leader = partitionLeaderOf(error)
+  return leader && { leaderId: leader.nodeId, leaderEpoch: leader.leaderEpoch }
 }
 
 /** Returns the endpoints of the distinct leaders that the errors name, with the addresses advertised on the client's listener. */
 export function endpointsOf({ broker, context }: KafkaCall, errors: Iterable<TidemarkError | undefined>): Endpoint[] {
   const leaders = new Map<number, LeaderHint>()
-  for (const error of errors) if (error?.leader !== undefined) leaders.set(error.leader.nodeId, error.leader)
+  for (const leader of Array.from(errors, partitionLeaderOf)) if (leader !== undefined) leaders.set(leader.nodeId, leader)
   if (leaders.size === 0) return []
   const addressed = addressedFor(broker, context)
   return [...leaders.keys()].flatMap((nodeId) => {
