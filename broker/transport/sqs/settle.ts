@@ -1,9 +1,11 @@
 /** `DeleteMessage`, `ChangeMessageVisibility` and their batch forms. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { describeJobs } from '../../queues/operations/job-status.ts'
 import { type SettleResult, settleJobs } from '../../queues/operations/jobs.ts'
 import { blockedJobsError } from '../../queues/operations/receipts.ts'
 import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
+import { nodeContext } from '../../records/node-context.ts'
 import { batchResponse, type EntryResult, entriesOf, runEntries, singleResponse } from './batches.ts'
 import { type Action, type Call, isFifo, queueOf } from './call.ts'
 import { invalidParameter, SqsError } from './errors.ts'
@@ -49,9 +51,8 @@ export function settleBatch(change: Change): Action {
 }
 
 async function settle(call: Call, change: Change, entries: readonly Fields[]): Promise<EntryResult[]> {
-  const { broker, context } = call
   const queue = await queueOf(call)
-  await broker.lazyQueues.load()
+  await call.broker.lazyQueues.load()
   const parse = (entry: Fields): Entry => {
     const handle = decodeHandle(entry.requiredText('ReceiptHandle'))
     if (handle.topicId !== queue.topicId) throw new SqsError('ReceiptHandleIsInvalid', 'the ReceiptHandle belongs to another queue')
@@ -60,15 +61,33 @@ async function settle(call: Call, change: Change, entries: readonly Fields[]): P
   return runEntries(entries, parse, async (valid) => {
     const results = new Map<Entry, EntryResult>()
     const send = async (own: Entry[]): Promise<void> => {
-      const { worker, partition } = (own[0] as Entry).handle
-      const holder = { topic: queue.name, group: sqsGroupOf(queue.name), worker }
       const settlements = own.map(({ settlement }) => settlement)
-      const result = await settleJobs(context, broker, holder, partition, settlements).catch((error: unknown) => SqsError.from(error))
+      const result = await settleLeases(call, queue, (own[0] as Entry).handle, settlements).catch((error: unknown) => SqsError.from(error))
       for (const entry of own) results.set(entry, result instanceof SqsError ? result : resultOf(call, queue, entry.settlement, result))
     }
     await Promise.all(Array.from(Map.groupBy(valid, ({ handle }) => `${handle.partition} ${handle.worker}`).values(), send))
     return valid.map((entry) => results.get(entry) as EntryResult)
   })
+}
+
+/**
+ * Settles leases of one worker and partition. A retry after a failover finds a lease lost both if the first attempt has deleted the message
+ * and if the visibility timeout has ended meanwhile. A FIFO queue must tell them apart, so only messages that still exist are reported as lost.
+ */
+async function settleLeases(
+  { broker, context }: Call,
+  queue: TopicMetadata,
+  { worker, partition }: Handle,
+  settlements: readonly Settlement[],
+): Promise<SettleResult> {
+  const name = { topic: queue.name, group: sqsGroupOf(queue.name) }
+  const result = await settleJobs(context, broker, { ...name, worker }, partition, settlements)
+  const offsets = result.lost.filter(({ outcome }) => outcome.kind === 'done').map(({ offset }) => offset)
+  if (!result.isIndeterminate || !isFifo(queue) || offsets.length === 0) return result
+  const request = { ...name, partition, offsets, maxWaitMs: 0, finishedOnly: false, omitsResults: true }
+  const jobs = await describeJobs(nodeContext(broker, 'SQS deletions', { signal: context.signal }), broker, request)
+  const deleted = new Set(jobs.filter(({ state }) => state === 'completed' || state === 'finished').map(({ offset }) => offset))
+  return { ...result, lost: result.lost.filter(({ offset }) => !deleted.has(offset)), isIndeterminate: false }
 }
 
 function resultOf({ broker }: Call, queue: TopicMetadata, { offset, attempt, outcome }: Settlement, result: SettleResult): EntryResult {
