@@ -3,7 +3,8 @@
  *
  * When a worker crashes, all of its leases expire, and the coordinator cannot tell which job was the cause. Such a shared expiry is
  * *excused*: it does not use up the job's attempts. A job whose lease keeps expiring becomes a *suspect* and is delivered alone. Only then
- * does an expiry count as a failed attempt. With `jobs.lease.expiry=count`, every expiry does.
+ * does an expiry count as a failed attempt. An expiry that an outage of the cluster explains is always excused, and makes no job a suspect.
+ * With `jobs.lease.expiry=count`, every expiry counts.
  */
 import type { LeaseRules } from '../../protocol/queue-rules.ts'
 import { type Job, NO_LEASE } from './queue-state.ts'
@@ -51,10 +52,19 @@ export function afterRelease(job: Job): Job {
   return { ...job, ...NO_LEASE, attempts: job.attempts - 1 }
 }
 
-export function afterExpiry(job: Job, nowMs: number, rules: LeaseRules): Job {
+export function afterExpiry(job: Job, nowMs: number, rules: LeaseRules, isOutage: boolean): Job {
   if (job.isolation === 'pending') return afterRelease(job)
   if (rules.countsEveryExpiry) return afterRetry(job, nowMs, 0, LAST_LEASE_EXPIRED, rules)
-  return keepingHolder(job, afterIsolatingExpiry(job, nowMs), rules)
+  const after = isOutage ? { ...job, ...NO_LEASE, excusedCount: job.excusedCount + 1 } : afterIsolatingExpiry(job, nowMs)
+  return keepingHolder(job, after, rules)
+}
+
+/**
+ * Whether a settlement of an expired lease clears the suspicion against its job, because it shows that the worker has survived. The last
+ * attempt stays isolated, so that a job that always outlasts its lease is still dead-lettered.
+ */
+export function clearsSuspicion(job: Job, attempt: number): boolean {
+  return job.state === 'ready' && job.isSuspect && (attempt === 0 || attempt === job.attempts) && job.attempts + 1 < job.attemptsMax
 }
 
 function afterIsolatingExpiry(job: Job, nowMs: number): Job {

@@ -302,6 +302,8 @@ export class QueueState {
   #offsetsByDigest: Map<string, readonly number[]> | undefined
   #keyLimits: KeyLimits | undefined
   readonly #dead = new Set<number>()
+  /** The attempt number of each lease that `restartLeases` has restarted, by offset. */
+  #restartedAttempts: Map<number, number> | undefined
   #pendingAcks: Map<string, PendingAcks> | undefined
   #readyCount = 0
   #delayedCount = 0
@@ -454,12 +456,20 @@ export class QueueState {
   restartLeases(nowMs: number): void {
     const restarts = (job: Job | undefined): job is Job =>
       job?.state === 'leased' || (job?.state === 'ready' && job.leaseMs > 0 && job.timeMs > nowMs + job.leaseMs)
-    for (const [number, block] of this.#blocks)
-      if (block.some(restarts))
-        this.#setBlock(
-          number,
-          block.map((job) => (restarts(job) ? { ...job, timeMs: nowMs + job.leaseMs } : job)),
-        )
+    for (const [number, block] of this.#blocks) {
+      if (!block.some(restarts)) continue
+      for (const [at, job] of block.entries())
+        if (job?.state === 'leased') (this.#restartedAttempts ??= new Map()).set(number * BLOCK_OFFSETS + at, job.attempts)
+      this.#setBlock(
+        number,
+        block.map((job) => (restarts(job) ? { ...job, timeMs: nowMs + job.leaseMs } : job)),
+      )
+    }
+  }
+
+  /** Whether the job's lease began before a coordinator failover, during which its worker may have been unable to extend or settle it. */
+  isRestartedLease(offset: number, { attempts }: Job): boolean {
+    return this.#restartedAttempts?.get(offset) === attempts
   }
 
   /**

@@ -1,11 +1,12 @@
 /** Ends leases and backoffs, because a worker settles a job or because they expire. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { LeaseRules } from '../../protocol/queue-rules.ts'
-import { afterExpiry, afterReject, afterRelease, afterRetry } from './attempts.ts'
+import { afterExpiry, afterReject, afterRelease, afterRetry, clearsSuspicion } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { finishOverdue } from './options/option-decisions.ts'
 import { type Job, type QueueState, transactionKey } from './queue-state.ts'
 import type { Settlement } from './round.ts'
+import { isWebhookWorker } from './webhook-queues.ts'
 
 /** Maximum number of leases and backoffs that one decision expires. */
 const DUE_MAX = 1000
@@ -26,6 +27,7 @@ export function settle(
   rules: LeaseRules,
 ): TidemarkError | undefined {
   const job = draft.job(offset)
+  if (job !== undefined && clearsSuspicion(job, attempt)) draft.set(offset, { ...job, isSuspect: false })
   if (job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)) return leaseLostError(offset)
   if (draft.isLost(offset)) {
     draft.set(offset, undefined)
@@ -92,7 +94,9 @@ export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number, ru
     else if (job.isCancelled === true) finishCancelled(draft, offset)
     else if (job.state === 'ready') draft.set(offset, { ...job, timeMs: 0 })
     else {
-      draft.set(offset, afterExpiry(job, nowMs, rules))
+      // The worker of a webhook is a node, so its leases expire only if that node fails or cannot reach the coordinator.
+      const isOutage = state.isRestartedLease(offset, job) || isWebhookWorker(job.worker)
+      draft.set(offset, afterExpiry(job, nowMs, rules, isOutage))
       if (job.isolation !== 'pending') draft.totals.failed++
     }
   }

@@ -50,6 +50,8 @@ export interface SettleOptions {
   readonly transaction?: JobTransaction
   /** Withdraws the settlement unless it is in flight. */
   readonly signal?: AbortSignal
+  /** Default: the client's request timeout. A settlement is always retried until its lease expires. */
+  readonly timeoutMs?: number
 }
 
 export class Worker {
@@ -189,14 +191,14 @@ export class Worker {
    * lease. After `DONE_IN_TRANSACTION`, the worker keeps the lease until `committed` is called.
    */
   settle(lease: Lease, outcome: JobOutcome, options: SettleOptions = {}): Promise<void> {
-    const { afterMs = 0, reason = '', isStart = false, transaction, signal } = options
+    const { afterMs = 0, reason = '', isStart = false, transaction, signal, timeoutMs = this.#client.requestTimeoutMs } = options
     if (this.#requests.state === 'ended')
       lease.endError ??= () => new TidemarkError('CLOSED', `${jobName(this.#settings, lease)}: the worker is closed`)
     if (lease.endError !== undefined) return Promise.reject(lease.endError())
     if (endsLease(outcome)) this.#endLease(lease, () => this.#leaseError(lease, 'was already settled'))
     const { promise, resolve, reject } = createDeferred<void>()
     const nowMs = this.#client.runtime.clock.monotonic()
-    const deadlineMs = Math.max(nowMs + this.#client.requestTimeoutMs, lease.untilMs)
+    const deadlineMs = Math.max(nowMs + timeoutMs, lease.untilMs)
     const settlement = {
       lease,
       outcome,
@@ -394,7 +396,10 @@ export class Worker {
     else if (lease.state === 'waiting' && !lease.isSuspect && nowMs - lease.arrivedMs > startTimeoutMs) this.release(lease)
     else if (lease.isAutoExtended && !lease.isExtending && leftMs < (leaseMs * 2) / 3) {
       lease.isExtending = true
-      this.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs }).catch(() => (lease.isExtending = false))
+      // Even an extension that arrives too late tells the queue that the job has not crashed this worker.
+      this.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs, timeoutMs: Number.POSITIVE_INFINITY }).catch(
+        () => (lease.isExtending = false),
+      )
     }
   }
 

@@ -131,9 +131,8 @@ export class JobSearch {
   async result(): Promise<readonly ReceivedJob[]> {
     await this.#ended.promise
     const nowMs = this.#runtime.clock.monotonic()
-    const jobs = this.#held.map((job) => ({ ...job, leaseMs: Math.max(0, Math.floor(job.expiresMs - nowMs)) }))
-    if (jobs.length === 0 && this.#error !== undefined) throw this.#error
-    return jobs.filter(({ leaseMs }) => leaseMs > 0 || this.#keepsExpired)
+    if (this.#held.length === 0 && this.#error !== undefined) throw this.#error
+    return this.#releaseExpired(this.#held, nowMs).map((job) => ({ ...job, leaseMs: Math.max(0, Math.floor(job.expiresMs - nowMs)) }))
   }
 
   async #lease(partition: number, untilMs: number, retry: boolean): Promise<void> {
@@ -142,20 +141,32 @@ export class JobSearch {
     const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, this.#keepsExpired ? 1 : 2))
     const { response, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
     const nowMs = this.#runtime.clock.monotonic()
-    const live = response.jobs
-      .map((job) => ({ ...job, partition, warning: response.warning, expiresMs: sentMs + response.waitedMs + job.leaseMs }))
-      .filter(({ expiresMs }) => expiresMs > nowMs || this.#keepsExpired)
+    const live = this.#releaseExpired(
+      response.jobs.map((job) => ({ ...job, partition, warning: response.warning, expiresMs: sentMs + response.waitedMs + job.leaseMs })),
+      nowMs,
+    )
     // A job that is suspected of crashing workers must be delivered alone, so release the jobs collected so far.
     const isSuspect = !this.isOver && live[0]?.isSuspect === true
-    if (isSuspect)
-      for (const [from, jobs] of Map.groupBy(this.#held.splice(0), (job) => job.partition)) void this.#source.release(from, jobs)
+    if (isSuspect) this.#release(this.#held.splice(0))
     const kept = live.slice(0, this.isOver ? 0 : this.#max - this.#held.length)
-    if (kept.length < live.length) void this.#source.release(partition, live.slice(kept.length))
+    this.#release(live.slice(kept.length))
     const [first] = kept
     if (first === undefined) return
     this.#held.push(...kept)
     if (isSuspect || first.expiresMs <= nowMs || this.#held.length >= this.#max || memoryOfJobs(this.#held) >= HELD_BYTES_MAX) this.end()
     else this.#holdTimer ??= this.#runtime.timers.after(Math.min(HOLD_MAX_MS, (first.expiresMs - nowMs) * HOLD_SHARE), () => this.end())
+  }
+
+  /** Returns the jobs that can still be delivered. Releases the others, so that the queue does not suspect them of crashing the worker. */
+  #releaseExpired(jobs: readonly HeldJob[], nowMs: number): readonly HeldJob[] {
+    if (this.#keepsExpired) return jobs
+    const { live = [], expired = [] } = Object.groupBy(jobs, ({ expiresMs }) => (expiresMs - nowMs >= 1 ? 'live' : 'expired'))
+    this.#release(expired)
+    return live
+  }
+
+  #release(jobs: readonly HeldJob[]): void {
+    for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) void this.#source.release(partition, own)
   }
 
   #fail(error: TidemarkError): void {

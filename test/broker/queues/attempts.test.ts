@@ -3,6 +3,8 @@ import { describe, expect, it } from 'vitest'
 import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
 import type { GrantedLease } from '../../../broker/queues/lease-jobs.ts'
 import type { Settlement } from '../../../broker/queues/round.ts'
+import { webhookWorkerId } from '../../../broker/queues/webhook-queues.ts'
+import { nodeRandom } from '../../../runtime/node.ts'
 import { Played } from './played.ts'
 
 const ack = ({ offset, attempt }: GrantedLease): Settlement => ({ offset, attempt, outcome: { kind: 'done' } })
@@ -80,4 +82,31 @@ it('a job that dies at the moment at which its lease expires stays dead', () => 
   played.write(applyTimeouts(played.state, played.nowMs))
   expect(played.work('a', 1).leased).toEqual([])
   expect(played.state.job(0)).toMatchObject({ state: 'dead', reason: expect.stringContaining('lease expired') })
+})
+
+it.each([
+  { cause: 'a coordinator failover', worker: 'a', restarts: true },
+  { cause: 'the failure of the node that delivers a webhook', worker: webhookWorkerId(1, nodeRandom), restarts: false },
+])('$cause neither isolates a job nor uses its attempts', ({ worker, restarts }) => {
+  const played = new Played(1)
+  for (let attempt = 1; attempt <= 5; attempt++) {
+    expect(played.work(worker, 1).leased).toMatchObject([{ attempt, isSuspect: false, isLast: false }])
+    if (restarts) played.state.restartLeases(played.nowMs)
+    expireLeases(played)
+  }
+})
+
+it.each([
+  { worker: 'an HTTP worker', settlementOf: ack },
+  { worker: 'a share consumer', settlementOf: (lease: GrantedLease) => ack({ ...lease, attempt: 0 }) },
+])('jobs that $worker always settles too late are isolated only for their last attempt', ({ settlementOf }) => {
+  const played = new Played(2)
+  played.wanted.attemptsMax = 5
+  const counts = Array.from({ length: 7 }, () => {
+    const { leased } = played.work('a', 2)
+    expireLeases(played)
+    played.work('a', 0, leased.map(settlementOf))
+    return leased.length
+  })
+  expect({ counts, dead: played.bury() }).toEqual({ counts: [2, 2, 2, 2, 1, 1, 0], dead: [0, 1] })
 })
