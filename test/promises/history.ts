@@ -13,6 +13,7 @@ const COMMITS = {
   'version-1': '7fc2becfdcb585e2bd19910ce695fd2912e319a3',
   'version-1-extended': '89e77ffc4fc99507e2b62a29649b498ac4156317',
   'version-0.2.0': 'a8305c06ec0cd1c66477df320852c5804ad24cda',
+  'version-0.3.0': '2432f8f35a2ca4e48e05257fa744eb06605d8e5c',
   'level-3': '87bf737d6a0f28ee847aa94f588d7c9462a3b80c',
 } as const
 

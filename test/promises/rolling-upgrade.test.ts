@@ -27,6 +27,7 @@ const place = usePlace()
 const RELEASES = [
   { version: 'version-1-extended', clusterLevel: 1, intervalMs: 150 },
   { version: 'version-0.2.0', clusterLevel: 6, intervalMs: 1000 },
+  { version: 'version-0.3.0', clusterLevel: 7, intervalMs: 1000 },
 ] as const
 
 /** The topics that receive each record exactly once, from a route or a consumer of the same name. */

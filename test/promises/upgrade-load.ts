@@ -15,6 +15,12 @@ export interface HttpTarget {
   readonly authorization: string
 }
 
+interface HttpJob {
+  readonly value: string
+  readonly receipt: string
+  readonly attempt: number
+}
+
 export class UpgradeLoad {
   /** By writer, the values whose writes were acknowledged. */
   readonly written = new Map<string, string[]>()
@@ -103,12 +109,15 @@ export class UpgradeLoad {
 
   addHttpWorker(target: HttpTarget): void {
     const receive = { group: `http-${target.name}`, max: 200, lease: '3s', attempts: 100 }
-    this.#poll(`HTTP worker at ${target.name}`, async (values) => {
-      const { jobs = [] } =
-        (await request<{ jobs: { value: string; receipt: string }[] }>(target, `/queues/${TOPIC}/receive`, receive)) ?? {}
+    const work = async (values: string[]): Promise<void> => {
+      const { jobs = [] } = (await request<{ jobs: HttpJob[] }>(target, `/queues/${TOPIC}/receive`, receive)) ?? {}
       values.push(...jobs.map(({ value }) => value))
       if (jobs.length > 0) await request(target, `/queues/${TOPIC}/ack`, { receipts: jobs.map(({ receipt }) => receipt) })
-    })
+      // A coordinator of version 0.3.0 or older isolates jobs whose leases have expired twice, for whatever reason. Each then takes a
+      // response of its own, ahead of all newer jobs.
+      if (jobs.length === 1 && jobs.some(({ attempt }) => attempt > 2)) await work(values)
+    }
+    this.#poll(`HTTP worker at ${target.name}`, work)
   }
 
   async stopWriters(): Promise<void> {
