@@ -91,6 +91,7 @@ async function lookUpAtLeader(
   try {
     const results = await broker.router.toNode(THIS_NODE, leader, {
       kind: 'read',
+      partitions,
       timeoutMs: LOOKUP_TIMEOUT_MS,
       local: () => findOffsets(broker, partitions),
       remote: (node) => node.listOffsets(partitions),

@@ -9,6 +9,7 @@
  * - Retriable errors are retried with backoff, at whichever node leads by then. `BACKLOG_FULL` is not, because the caller must slow down.
  * - The error of a call that changes something always has an `outcome`. It is `failed` only if no attempt can have taken effect.
  * - A call is forwarded at most once.
+ * - A forwarded attempt ends when its node is fenced or loses the leadership, because a hung node keeps its connections open.
  * - An error has no leader hint. The hint is about the partition of the routed call, which may not be the one that the client requested.
  */
 import type { MetadataView } from '../../controller/metadata-view.ts'
@@ -17,6 +18,7 @@ import type { TopicPartition } from '../../protocol/ids.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { type RetryRuntime, withRetries } from '../../protocol/retry.ts'
 import { type LinkedAbort, linkAbort } from '../../runtime/abort.ts'
+import type { Timer } from '../../runtime/runtime.ts'
 import { type Access, authorize, NODE_ACCESS, type Permission } from '../access/access.ts'
 import { encodeCaller } from '../access/forwarded-caller.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
@@ -27,6 +29,9 @@ import type { Hop, RemoteNode } from './remote-node.ts'
 const ELECTION_MS = 4000
 
 const RETRY_AFTER_MS = 50
+
+/** How long a former leader has to complete a forwarded call. The outcome of the call is then known. */
+const HANDOVER_MS = 200
 
 /** How long another node may take to respond to a long poll, beyond the wait that was requested. */
 export const LONG_POLL_GRACE_MS = 5000
@@ -57,6 +62,8 @@ export interface RoutedCall<Result, Remote = unknown> {
   readonly permissions?: readonly Permission[]
   /** Timeout of one forwarded attempt. */
   readonly timeoutMs: number
+  /** The partitions that the node must lead. `toLeader` sets this itself. */
+  readonly partitions?: readonly TopicPartition[]
   local(): Result | Promise<Result>
   remote(node: RemoteNode & Remote): Promise<Result>
 }
@@ -66,6 +73,14 @@ export interface RetriedCall<Result, Remote = unknown> extends RoutedCall<Result
   readonly retryMs?: number
   /** Called when an attempt has failed but may have taken effect. */
   onIndeterminate?(): void
+}
+
+interface ForwardedCall {
+  readonly nodeId: number
+  readonly partitions: readonly TopicPartition[]
+  readonly abort: LinkedAbort
+  /** Set once one of the partitions has another leader. */
+  handover?: Timer
 }
 
 export interface RouterParts<Remote> {
@@ -85,17 +100,14 @@ export class Router<Remote = unknown> {
   /** The expected time to replace a crashed leader. A call that is retried for this long survives a failover. */
   readonly failoverMs: number
   readonly #parts: RouterParts<Remote>
-  /** Forwarded calls in flight, with the id of their node. */
-  readonly #inFlight = new Map<LinkedAbort, number>()
+  readonly #inFlight = new Set<ForwardedCall>()
   #isStopping = false
 
   constructor(parts: RouterParts<Remote>) {
     this.#parts = parts
     this.failoverMs = failoverMsOf(parts)
-    // A hung node keeps its connections open, so abort the calls to a node when it is fenced.
-    parts.view.subscribe(({ nodes }) => {
-      for (const [call, nodeId] of this.#inFlight)
-        if (nodes.get(nodeId)?.fenced !== false) call.abort(new TidemarkError('UNAVAILABLE', `node ${nodeId} has stopped responding`))
+    parts.view.subscribe(() => {
+      for (const call of this.#inFlight) this.#abortIfReplaced(call)
     })
   }
 
@@ -106,7 +118,7 @@ export class Router<Remote = unknown> {
       if (this.#leaderOf(target) === undefined) await this.#parts.catchUp.ensurePartitions(target.topic, [target])
       const leader = this.#requireLeader(target)
       try {
-        return await this.toNode(caller, leader, call)
+        return await this.toNode(caller, leader, { ...call, partitions: [target] })
       } catch (caught) {
         const error = this.explain(target, TidemarkError.from(caught))
         if (error.outcome === 'indeterminate') {
@@ -201,17 +213,28 @@ export class Router<Remote = unknown> {
       : new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   }
 
+  #abortIfReplaced(call: ForwardedCall): void {
+    const { view, runtime } = this.#parts
+    const { nodeId, partitions, abort } = call
+    const end = (): void => abort.abort(new TidemarkError('UNAVAILABLE', `node ${nodeId} has stopped responding`))
+    if (view.image.nodes.get(nodeId)?.fenced !== false) end()
+    else if (partitions.some((partition) => (this.#leaderOf(partition) ?? nodeId) !== nodeId))
+      call.handover ??= runtime.timers.after(HANDOVER_MS, end)
+  }
+
   async #forward<Result>({ access, clientId, signal }: Caller, nodeId: number, call: RoutedCall<Result, Remote>): Promise<Result> {
     const { connect, view } = this.#parts
     const abort = linkAbort(call.kind === 'read' ? signal : undefined)
-    this.#inFlight.set(abort, nodeId)
+    const forwarded: ForwardedCall = { nodeId, partitions: call.partitions ?? [], abort }
+    this.#inFlight.add(forwarded)
     try {
       const caller = encodeCaller(access, clientId, view.image.version)
       return await call.remote(connect({ nodeId, caller, timeoutMs: call.timeoutMs, signal: abort.signal }))
     } catch (error) {
       throw TidemarkError.is(abort.signal.reason) ? abort.signal.reason : error
     } finally {
-      this.#inFlight.delete(abort)
+      this.#inFlight.delete(forwarded)
+      forwarded.handover?.cancel()
       abort.release()
     }
   }

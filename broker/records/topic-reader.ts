@@ -209,6 +209,7 @@ export class TopicReader {
       const results = await router.toNode({ access, clientId, signal }, leader, {
         kind: 'read',
         permissions: [['read', 'topic', this.#topic.name]],
+        partitions: request.partitions,
         timeoutMs: request.maxWaitMs + LONG_POLL_GRACE_MS,
         local: () => this.#fetchLocally(request, signal),
         remote: async (node) => this.#hold(await node.fetch(request)),

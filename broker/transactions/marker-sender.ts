@@ -16,6 +16,9 @@ export type MarkerSenderDeps = WriteMarkersDeps &
 /** A delivery logs a warning after this many attempts, which take about half a minute. */
 const WARN_AT_ATTEMPT = 80
 
+/** A participant, and the partition whose leader receives its marker. */
+type Located = Target & { readonly participant: Participant }
+
 interface Failure {
   readonly participant: Participant
   readonly error: TidemarkError
@@ -60,7 +63,7 @@ export class MarkerSender {
 
   async #attempt(marker: Marker, participants: readonly Participant[]): Promise<Failure[]> {
     const unlocated: Failure[] = []
-    const locate = async (participant: Participant): Promise<(Target & { readonly participant: Participant })[]> => {
+    const locate = async (participant: Participant): Promise<Located[]> => {
       try {
         const target = participant.kind === 'partition' ? participant : await (await this.#broker.markerReceiver(participant)).locate()
         return [{ ...target, participant }]
@@ -70,24 +73,17 @@ export class MarkerSender {
       }
     }
     const byLeader = this.#broker.router.byLeader((await Promise.all(participants.map(locate))).flat())
-    const failures = await Promise.all(
-      Array.from(byLeader, ([nodeId, targets]) =>
-        this.#toLeader(
-          marker,
-          nodeId,
-          targets.map(({ participant }) => participant),
-        ),
-      ),
-    )
+    const failures = await Promise.all(Array.from(byLeader, ([nodeId, targets]) => this.#toLeader(marker, nodeId, targets)))
     return unlocated.concat(...failures)
   }
 
-  async #toLeader(marker: Marker, nodeId: number, led: readonly Participant[]): Promise<Failure[]> {
+  async #toLeader(marker: Marker, nodeId: number, led: readonly Located[]): Promise<Failure[]> {
     // The results are in the order of the request, which groups the participants.
-    const participants = fromParticipantSets(toParticipantSets(led))
+    const participants = fromParticipantSets(toParticipantSets(led.map(({ participant }) => participant)))
     try {
       const errors = await this.#broker.router.toNode(THIS_NODE, nodeId, {
         kind: 'idempotent',
+        partitions: led,
         timeoutMs: MARKER_TIMEOUT_MS + LONG_POLL_GRACE_MS,
         local: () => writeMarkers(this.#broker, marker, participants),
         remote: (node) => node.writeMarkers(marker, participants),

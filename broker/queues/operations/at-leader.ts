@@ -110,6 +110,7 @@ async function findOffsetsAtLeaders(
         .toNode(context, leader, {
           kind: 'read',
           permissions: entries.map(({ topic }) => ['describe', 'topic', topic]),
+          partitions: entries,
           timeoutMs: TIMEOUT_MS,
           local: () => findOffsets(broker, entries),
           remote: (node) => node.listOffsets(entries),

@@ -51,8 +51,8 @@ function setUp(leader = 2) {
     await time.advance(60_000)
     return result
   }
-  const failOver = (): void => {
-    nodes.set(partition.leader, { fenced: true })
+  const failOver = (fenced = true): void => {
+    nodes.set(partition.leader, { fenced })
     partition.leader = 3
     changed(view.image, {} as never)
   }
@@ -142,6 +142,20 @@ it('stops waiting for a node once it is fenced', async () => {
     outcomes.push(await call(kind, [hang, 'from the new leader']))
   }
   expect(outcomes).toEqual(['from the new leader', { code: 'UNAVAILABLE', outcome: 'indeterminate' }])
+})
+
+it.each([
+  [100, 'from the former leader'],
+  [500, 'from the new leader'],
+])('waits only briefly for a former leader that is not fenced, and that responds after %s ms', async (delayMs, expected) => {
+  const { call, time, failOver } = setUp()
+  const slow = ({ signal }: Hop): Promise<string> =>
+    new Promise((resolve, reject) => {
+      time.after(1000 + delayMs, () => resolve('from the former leader'))
+      signal.addEventListener('abort', () => reject(error('CANCELLED')))
+    })
+  time.after(1000, () => failOver(false))
+  expect(await call('idempotent', [slow, 'from the new leader'])).toBe(expected)
 })
 
 it('does not retry on a node that is stopping', async () => {
