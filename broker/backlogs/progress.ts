@@ -2,6 +2,7 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import { sqsGroupOf } from '../../protocol/queue-rules.ts'
+import { allOf } from '../../runtime/concurrently.ts'
 import { fetchOffsets, type GroupsDeps, type RemoteGroups } from '../groups/operations/groups.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { type ListQueuesDeps, listQueues } from '../queues/list-queues.ts'
@@ -41,6 +42,7 @@ export async function fetchProgress(broker: ProgressDeps, { name, topicId, confi
   const named = config.backlogGroups
     .split(',')
     .map(async (group) => [group, queues.get(group) ?? (await committedProgress(broker, group, topicId))] as const)
+  await allOf(named)
   return new Map(await Promise.all(named))
 }
 

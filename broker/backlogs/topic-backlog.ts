@@ -1,6 +1,7 @@
 /** Keeps measuring the partitions of one topic that this node leads. The closer they are to the limit, the more often it does so. */
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { BACKOFF_MAX_MS } from '../../protocol/retry.ts'
 import { allOf } from '../../runtime/concurrently.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { LastingError } from '../limits/lasting-error.ts'
@@ -22,6 +23,7 @@ export class TopicBacklog {
   #partitions = new Map<Partition, PartitionBacklog>()
   #next: { readonly timer: Timer; readonly delayMs: number } | undefined
   #measuring: Promise<void> | undefined
+  #failureCount = 0
   #isClosed = false
 
   constructor(broker: ProgressDeps, topicId: string) {
@@ -43,19 +45,25 @@ export class TopicBacklog {
   }
 
   measureSoon(): void {
-    this.#schedule(URGENT_MS)
+    this.#schedule(this.#withBackoff(URGENT_MS))
   }
 
   /** Starts a measurement unless one is running, and waits for it. Never rejects. */
   measure(): Promise<void> {
     this.#measuring ??= this.#measure()
       .then(
-        () => this.error.clear(),
-        (error: unknown) => this.error.failed(TidemarkError.from(error)),
+        () => {
+          this.#failureCount = 0
+          this.error.clear()
+        },
+        (error: unknown) => {
+          this.#failureCount++
+          this.error.failed(TidemarkError.from(error))
+        },
       )
       .then(() => {
         this.#measuring = undefined
-        this.#schedule(this.#partitions.values().some(isHalfFull) ? HALF_FULL_MS : IDLE_MS)
+        this.#schedule(this.#withBackoff(this.#partitions.values().some(isHalfFull) ? HALF_FULL_MS : IDLE_MS))
       })
     return this.#measuring
   }
@@ -63,6 +71,11 @@ export class TopicBacklog {
   close(): void {
     this.#isClosed = true
     this.#next?.timer.cancel()
+  }
+
+  /** Doubles the delay with each failure, up to a limit. Without jitter, so that repeated calls do not restart the timer. */
+  #withBackoff(delayMs: number): number {
+    return Math.max(delayMs, Math.min(BACKOFF_MAX_MS, URGENT_MS * 2 ** this.#failureCount))
   }
 
   #schedule(delayMs: number): void {

@@ -1,5 +1,6 @@
 /** Collects the queues of the cluster from their coordinators. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { allOf } from '../../runtime/concurrently.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
@@ -40,6 +41,7 @@ async function listOnce(
     if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'cannot list queues: some have no coordinator at the moment')
     const { queues, filters, loadedShards } = await router.toNode<QueueListing>(THIS_NODE, nodeId, {
       kind: 'read',
+      partitions: led,
       timeoutMs: TIMEOUT_MS,
       local: () => coordinator.list(group, topicId),
       remote: (node) => node.listQueues(group, topicId),
@@ -51,6 +53,8 @@ async function listOnce(
       })
     return { queues, filters }
   })
+  // Wait for all nodes even if one has failed. Otherwise each retry would add a request to a slow one.
+  await allOf(lists)
   const listings = await Promise.all(lists)
   const queues = listings.flatMap((listing) => listing.queues)
   const filters = new Map(listings.flatMap((listing) => listing.filters).map((one) => [`${one.topicId} ${one.group}`, one]))

@@ -7,7 +7,7 @@
  * apply settlements.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { sleep } from '../../protocol/retry.ts'
+import { backoffMs, sleep } from '../../protocol/retry.ts'
 import type { Clock, Log, Random, Timer, Timers } from '../../runtime/runtime.ts'
 import type { Deadlines } from '../limits/deadlines.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
@@ -51,8 +51,8 @@ const COORDINATOR_WAIT_MS = 10_000
  */
 const ROUND_IDS = 2 ** 48
 
-/** Backoff after an error without `retryAfterMs`. */
-const RETRY_MS = 50
+/** The maximum backoff between coordinator requests. It is short, because it adds to the time for which a failover stalls the jobs. */
+const RETRY_BACKOFF_MAX_MS = 250
 
 /** Errors after which a coordinator request is retried. Its result is unknown, and a retry will soon reach a working coordinator. */
 const RETRIED_CODES: ReadonlySet<string> = new Set([
@@ -491,9 +491,9 @@ export class PartitionQueue {
     calls: readonly PendingCall[],
     request: RoundRequest,
   ): Promise<{ readonly response: RoundResponse; readonly sentMs: number }> {
-    const { decide, clock, timers } = this.#parts
+    const { decide, clock, timers, random } = this.#parts
     let untilMs: number | undefined
-    for (;;) {
+    for (let attempt = 1; ; attempt++) {
       const sentMs = clock.monotonic()
       for (const call of calls) call.sentCount++
       try {
@@ -506,7 +506,7 @@ export class PartitionQueue {
         untilMs ??= clock.monotonic() + COORDINATOR_WAIT_MS
         if (!RETRIED_CODES.has(error.code) || clock.monotonic() > untilMs || this.#isClosed) throw error
         this.#onCoordinatorUnavailable(error)
-        await sleep(error.retryAfterMs ?? RETRY_MS, timers)
+        await sleep(backoffMs(attempt, random, error.retryAfterMs, RETRY_BACKOFF_MAX_MS), timers)
       }
     }
   }

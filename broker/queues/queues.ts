@@ -62,6 +62,8 @@ export class Queues {
   readonly jobs: JobResolver
   readonly deduplicator: Deduplicator
   readonly holds: ResultHolds
+  /** The queues with a call of `#wakeLeader` in flight, and whether another is due after it. */
+  readonly #wakeUps = new Map<string, 'sent' | 'due'>()
   readonly #dependencyWaits: DependencyWaits
   readonly retentionGuard: RetentionGuard
   readonly #broker: QueuesDeps
@@ -87,7 +89,7 @@ export class Queues {
     const deadLetters = new DeadLetterWriter(broker)
     const parts = { nodeId, runtime, time, view, catchUp, partitions, topic, settings, deadLetters, isUpToDate, graceMs }
     const resultsTopic = new ResultsTopic(broker)
-    const wakeLeader = (queueId: QueueId): void => this.#wakeLeader(queueId)
+    const wakeLeader = (queueId: QueueId): void => void this.#wakeLeader(queueId)
     this.coordinator = new QueueCoordinator({
       ...parts,
       resultsTopic,
@@ -269,10 +271,22 @@ export class Queues {
     })
   }
 
-  /** Notifies the partition leader that a key may be unblocked. If that fails, the leader finds out when it next calls the coordinator. */
-  #wakeLeader(queueId: QueueId): void {
+  /**
+   * Notifies the partition leader that a key may be unblocked, with at most one call in flight per queue. If that fails, the leader finds
+   * out when it next calls the coordinator.
+   */
+  async #wakeLeader(queueId: QueueId): Promise<void> {
     const topic = this.#broker.view.image.topicNamesById.get(queueId.topicId)
-    if (topic !== undefined) void refreshLeader(this.#sharedDeps, { ...queueId, topic }, queueId.partition, { keepsPosition: true })
+    if (topic === undefined) return
+    const key = queueKey(queueId)
+    const isInFlight = this.#wakeUps.has(key)
+    this.#wakeUps.set(key, 'due')
+    if (isInFlight) return
+    while (this.#wakeUps.get(key) === 'due') {
+      this.#wakeUps.set(key, 'sent')
+      await refreshLeader(this.#sharedDeps, { ...queueId, topic }, queueId.partition, { keepsPosition: true })
+    }
+    this.#wakeUps.delete(key)
   }
 
   /**
