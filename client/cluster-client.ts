@@ -2,9 +2,11 @@
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { DescribeTopicsResponse } from '../protocol/gen/tidemark/v1/cluster.ts'
+import type { TopicPartition } from '../protocol/ids.ts'
 import { formatAddress } from '../protocol/addresses.ts'
 import { ChangeQueue } from './admin/change-queue.ts'
 import { KnownNodes } from './known-nodes.ts'
+import { LeaderWatch, type WatchedRequests, type Witness } from './leader-watch.ts'
 import { backoffMs, sleep, type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
 import { type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata.ts'
 import { Tracing } from './tracing/tracing.ts'
@@ -15,12 +17,25 @@ import { Warnings } from './warnings.ts'
 
 export type { PartitionLeader, TopicInfo } from './topic-metadata.ts'
 
+/** A partition that a pending request is for. */
+export interface RequestTarget extends TopicPartition {
+  /** The request was deliberately sent to a follower. */
+  readonly isFollowerRead?: boolean
+}
+
 export interface CallControl {
   readonly signal?: AbortSignal | undefined
   /** The timeout of the whole call, including retries. Default: the client's request timeout. */
   readonly timeoutMs?: number
   /** The timeout of one attempt, after which the next node is tried. It doubles each time that a node times out. */
   readonly attemptTimeoutMs?: number
+  /**
+   * Marks a quick call that is safe to repeat, and on which other requests wait. Its attempts have a short timeout, and are abandoned when the
+   * client switches to another node.
+   */
+  readonly isLookup?: boolean
+  /** Marks a call that is safe to repeat and may take long. An attempt is abandoned when its node stops responding to other requests too. */
+  readonly isRepeatable?: boolean
   /** The maximum backoff, unless the node requests a longer one. Default: `BACKOFF_MAX_MS`. */
   readonly backoffMaxMs?: number
   /** See `CallOptions.isChange`. */
@@ -38,10 +53,10 @@ export interface CallControl {
 /** The default timeout of one attempt, after which the next node is tried. */
 const ATTEMPT_TIMEOUT_MS = 10_000
 /**
- * The timeout of one metadata request. It is short because nodes serve metadata from memory, or within a second if they have to query the
+ * The timeout of one attempt of a lookup. It is short because nodes serve lookups from memory, or within a second if they have to query the
  * controller.
  */
-const METADATA_ATTEMPT_TIMEOUT_MS = 1500
+const LOOKUP_ATTEMPT_TIMEOUT_MS = 1500
 
 /** Errors after which another node may succeed. */
 const NODE_FAILURES: ReadonlySet<ErrorCode> = new Set([
@@ -63,6 +78,7 @@ export class ClusterClient {
   readonly tracing: Tracing
   readonly warnings: Warnings
   readonly slice: TimeSlice
+  readonly watch: LeaderWatch
   /** Called when a transaction fails before it starts to commit, so that no enlistment is notified. */
   readonly earlyFailureListeners: Set<() => void> = new Set()
   readonly #nodes: KnownNodes
@@ -92,6 +108,7 @@ export class ClusterClient {
     this.warnings = new Warnings(parts.runtime.clock, parts.emitWarning)
     this.slice = new TimeSlice(parts.runtime)
     this.#nodes = new KnownNodes(parts.bootstrap)
+    this.watch = new LeaderWatch(parts.runtime, parts.transport, this.#nodes)
     this.#metadata = new TopicMetadata(
       this.runtime.clock,
       (names, create) => this.#describe(names, create),
@@ -126,7 +143,7 @@ export class ClusterClient {
     this.#checkOpen()
     const { clock } = this.runtime
     const deadlineMs = clock.monotonic() + (control.timeoutMs ?? this.requestTimeoutMs)
-    const attemptTimeoutMs = control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS
+    const attemptTimeoutMs = control.attemptTimeoutMs ?? (control.isLookup === true ? LOOKUP_ATTEMPT_TIMEOUT_MS : ATTEMPT_TIMEOUT_MS)
     const { signal, release } = linkAbort(control.signal, this.closed)
     let nextAddress = control.nodeId === undefined ? undefined : this.#nodes.addressOf(control.nodeId)
     /** The attempt timeout for each node that has timed out. It doubles after every timeout, so that a slow node can eventually respond. */
@@ -138,8 +155,10 @@ export class ClusterClient {
         const timeoutMs = Math.max(1, Math.min(extendedTimeoutsMs.get(address) ?? attemptTimeoutMs, deadlineMs - clock.monotonic()))
         control.onAttempt?.()
         try {
-          const options = { timeoutMs, signal, isChange: control.isChange }
-          const response = await untilAborted(this.connection(address).call(name, request, options), signal)
+          const send = (own: AbortSignal): Promise<UnaryCalls[Name][1]> =>
+            untilAborted(this.connection(address).call(name, request, { timeoutMs, signal: own, isChange: control.isChange }), own)
+          const hasMoved = this.#abandonmentOf(address, control)
+          const response = await (hasMoved === undefined ? send(signal) : this.watch.during({ address, hasMoved }, signal, send))
           check(response)
           return response
         } catch (caught) {
@@ -242,6 +261,27 @@ export class ClusterClient {
     this.#metadata.updateLeader(topic, partition, error)
   }
 
+  /** Whether the node at `address` has stopped serving one of the partitions. Calls `targets` again after the lookup, which takes time. */
+  async hasMoved(witness: Witness, address: string, targets: () => readonly RequestTarget[]): Promise<boolean> {
+    await this.#metadata.updateFrom(witness, new Set(targets().map(({ topic }) => topic)))
+    return targets().some(({ topic, partition, isFollowerRead }) => {
+      const leader = this.lastKnownTopic(topic)?.partitions[partition]
+      if (leader?.address === undefined || leader.address === address) return false
+      return isFollowerRead !== true || leader.isr?.every((nodeId) => this.#nodes.addressOf(nodeId) !== address) === true
+    })
+  }
+
+  /** Makes one attempt of a call to the leader of `targets`. Rejects with `UNAVAILABLE` if that node is unresponsive and gets replaced. */
+  callAt<Result>(
+    address: string,
+    targets: readonly TopicPartition[],
+    parent: AbortSignal | undefined,
+    send: (connection: Connection, signal: AbortSignal) => Promise<Result>,
+  ): Promise<Result> {
+    const hasMoved = (witness: Witness): Promise<boolean> => this.hasMoved(witness, address, () => targets)
+    return this.watch.during({ address, hasMoved }, parent, (signal) => untilAborted(send(this.connection(address), signal), signal))
+  }
+
   /**
    * Records whether a response had a newer metadata version. This is used to switch away from a node whose metadata never advances, because
    * that node may be cut off from the cluster.
@@ -257,8 +297,15 @@ export class ClusterClient {
 
   close(): void {
     this.#closed.abort(new TidemarkError('CLOSED'))
+    this.watch.close()
     this.transport.close()
     this.warnings.flush()
+  }
+
+  /** The condition under which an attempt of `call` is abandoned before its timeout. */
+  #abandonmentOf(address: string, { isLookup, isRepeatable }: CallControl): WatchedRequests['hasMoved'] | undefined {
+    if (isLookup === true && address === this.#nodes.preferred) return () => address !== this.#nodes.preferred
+    return isRepeatable === true ? this.watch.whenSilent(address, this.#metadataVersion) : undefined
   }
 
   async #describe(names: readonly string[], create: readonly string[]): Promise<DescribeTopicsResponse> {
@@ -266,7 +313,7 @@ export class ClusterClient {
     const response = await this.call(
       'describeTopics',
       { ...metadataRequest(names, create), asOfVersion },
-      { attemptTimeoutMs: METADATA_ATTEMPT_TIMEOUT_MS },
+      { isLookup: true },
       (candidate) => this.#checkFreshness(candidate),
     )
     this.#nodes.learn(response.nodes)

@@ -3,6 +3,7 @@ import { formatAddress } from '../protocol/addresses.ts'
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { ClusterClient } from './cluster-client.ts'
+import type { Witness } from './leader-watch.ts'
 import { untilAborted, withRetries } from '../protocol/retry.ts'
 import type { UnaryCalls } from './transport/transport.ts'
 import { withAnySignal } from '../runtime/abort.ts'
@@ -43,6 +44,8 @@ export class GroupCalls {
   readonly group: string
   readonly #client: ClusterClient
   #address: string | undefined
+  /** The coordinator according to the newest metadata that a witness has reported. The address is undefined if there is none. */
+  #witnessed: { readonly metadataVersion: number; readonly address?: string | undefined } = { metadataVersion: 0 }
 
   constructor(client: ClusterClient, group: string) {
     this.#client = client
@@ -84,18 +87,35 @@ export class GroupCalls {
     const address = this.#address ?? (await this.#find(signal, timeoutMs))
     this.#address = address
     try {
-      const response = await untilAborted(this.#client.connection(address).call(name, request, { timeoutMs, signal }), signal)
+      const hasMoved = (witness: Witness): Promise<boolean> => this.#hasMoved(witness, address)
+      const response = await this.#client.watch.during({ address, hasMoved }, signal, (own) =>
+        untilAborted(this.#client.connection(address).call(name, request, { timeoutMs, signal: own }), own),
+      )
       check(response)
       return response
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      if (!signal.aborted && REDISCOVERY_ERRORS.has(error.code)) this.#address = hintOf(error)
+      if (!signal.aborted && REDISCOVERY_ERRORS.has(error.code)) {
+        this.#address = hintOf(error)
+        // The next coordinator may be newer than the witnessed one.
+        this.#witnessed = { metadataVersion: 0 }
+      }
       throw error
     }
   }
 
+  async #hasMoved(witness: Witness, address: string): Promise<boolean> {
+    const { metadataVersion } = witness
+    if (metadataVersion > this.#witnessed.metadataVersion) {
+      const [found] = (await witness.call('findCoordinators', { groups: [this.group] })).coordinators
+      if (metadataVersion > this.#witnessed.metadataVersion)
+        this.#witnessed = { metadataVersion, address: found?.host ? formatAddress(found.host, found.port) : undefined }
+    }
+    return (this.#witnessed.address ?? address) !== address
+  }
+
   async #find(signal: AbortSignal, timeoutMs: number): Promise<string> {
-    const { coordinators } = await this.#client.call('findCoordinators', { groups: [this.group] }, { signal, timeoutMs })
+    const { coordinators } = await this.#client.call('findCoordinators', { groups: [this.group] }, { signal, timeoutMs, isLookup: true })
     // Count each lookup as a response without new metadata. Repeated lookups suggest that the node keeps returning an outdated coordinator,
     // and this eventually makes the client switch to another node.
     this.#client.recordMetadataProgress(false)

@@ -18,7 +18,7 @@ const NO_PROGRESS_STEP_MAX_MS = 2000
 
 export class KnownNodes {
   readonly bootstrap: readonly string[]
-  #discovered: readonly string[] = []
+  #discovered: readonly string[]
   readonly #addresses = new Map<number, string>()
   #preferred: string
   /** Monotonic time of the last response. */
@@ -29,11 +29,22 @@ export class KnownNodes {
   /** `bootstrap` must contain at least one address. The first one is the initially preferred node. */
   constructor(bootstrap: readonly string[]) {
     this.bootstrap = bootstrap
+    this.#discovered = bootstrap
     this.#preferred = bootstrap[0] as string
   }
 
   get preferred(): string {
     return this.#preferred
+  }
+
+  /** The addresses of the cluster's nodes. Until `learnAll`, the bootstrap addresses stand in for them. */
+  get discovered(): readonly string[] {
+    return this.#discovered
+  }
+
+  prefer(address: string): void {
+    this.#preferred = address
+    this.#noProgressMs = 0
   }
 
   /** The advertised address of a discovered node. */

@@ -88,10 +88,13 @@ async function describeOnLeaders(
   }
   const send = async ([address, partitions]: readonly [string, readonly number[]]): Promise<void> => {
     try {
-      const call = client.connection(address).call('describeLogs', { topics: [info.name] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
+      const targets = partitions.map((partition) => ({ topic: info.name, partition }))
+      const response = await client.callAt(address, targets, signal, (connection, own) =>
+        connection.call('describeLogs', { topics: [info.name] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal: own }),
+      )
       // The response describes all of the node's replicas of the topic. Use only the partitions that this node leads. A new leader's result
       // is usable only once it knows its high watermark.
-      const results = new Map((await untilAborted(call, signal)).partitions.map((log) => [log.partition, log]))
+      const results = new Map(response.partitions.map((log) => [log.partition, log]))
       for (const partition of partitions) {
         const result = results.get(partition)
         if (result === undefined)
@@ -141,7 +144,9 @@ export function callLeader<Result>(
   const { signal } = control
   return retrying(client, topic, control, async () => {
     const node = leaderAddress(await untilAborted(client.refresh(topic), signal), partition)
-    return untilAborted(send(client.connection(node), { timeoutMs: ATTEMPT_TIMEOUT_MS, signal }), signal)
+    return client.callAt(node, [{ topic, partition }], signal, (connection, own) =>
+      send(connection, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal: own }),
+    )
   })
 }
 

@@ -1,30 +1,28 @@
 /**
  * The cache of topic metadata: partitions and their leaders.
  *
- * Metadata is refreshed on demand, not periodically: after a leader change error, when a response reports more partitions, and before a
- * record is rejected based on cached data. Refreshes in the same event loop turn share a request. Deleted topics are evicted when the cache
- * has grown.
+ * Metadata is refreshed on demand, not periodically: after a leader change error, when a response reports more partitions, before a
+ * record is rejected based on cached data, and while requests are overdue (`leader-watch.ts`). Refreshes in the same event loop turn share a
+ * request. Deleted topics are evicted when the cache has grown.
  */
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { partitionLeaderOf, TidemarkError } from '../protocol/errors.ts'
-import type {
-  DescribeTopicsRequest,
-  DescribeTopicsResponse,
-  NodeDescription,
-  TopicDescription,
-} from '../protocol/gen/tidemark/v1/cluster.ts'
+import type { DescribeTopicsRequest, DescribeTopicsResponse, TopicDescription } from '../protocol/gen/tidemark/v1/cluster.ts'
 import { FIELDS_MAX } from '../protocol/request-bounds.ts'
 import type { PartitionerName } from '../protocol/topic-config.ts'
 import type { Clock } from '../runtime/runtime.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { formatAddress } from '../protocol/addresses.ts'
 import { batchRecordsMax } from '../protocol/backlog.ts'
+import type { Witness } from './leader-watch.ts'
 import { inRequests } from './transport/transport.ts'
 
 export interface PartitionLeader {
   /** The address of the leader. Undefined while there is none. */
   readonly address: string | undefined
   readonly leaderEpoch: number
+  /** The ids of the in-sync replicas. Unknown without a metadata response. */
+  readonly isr?: readonly number[]
   /** Set if this leader comes from the hint in an error: the leader according to the last metadata response. */
   readonly beforeHint?: PartitionLeader
 }
@@ -39,6 +37,8 @@ export interface TopicInfo {
   /** The maximum number of records in a batch. Set only if the topic has a backlog limit. */
   readonly batchRecordsMax?: number | undefined
   readonly partitions: readonly PartitionLeader[]
+  /** The metadata version of the node that reported this. */
+  readonly metadataVersion: number
   /** Monotonic times at which this metadata was requested and received. */
   readonly requestedAtMs: number
   readonly receivedAtMs: number
@@ -145,6 +145,18 @@ export class TopicMetadata {
     return running === undefined ? this.refresh(name) : running.then(() => this.since(name, sinceMs))
   }
 
+  /** Fetches the cached topics from `witness` if its metadata is newer, without waiting for a refresh that is in flight. */
+  async updateFrom(witness: Witness, names: Iterable<string>): Promise<void> {
+    const isOlder = (name: string, version: number): boolean => (this.#topics.get(name)?.metadataVersion ?? version) < version
+    const outdated = [...names].filter((name) => isOlder(name, witness.metadataVersion))
+    for (const part of inRequests(outdated, NAMES_MAX)) {
+      const requestedAtMs = this.#clock.monotonic()
+      const response = await witness.call('describeTopics', metadataRequest(part))
+      for (const [index, name] of part.entries())
+        if (isOlder(name, response.metadataVersion)) this.#store(name, response.topics[index], response, requestedAtMs)
+    }
+  }
+
   /** Adds partitions to the cached topic, so that keys are partitioned by the new count. Their leaders are fetched later. */
   updatePartitionCount(name: string, partitionCount: number, topicId?: Buffer): void {
     const info = this.#topics.get(name)
@@ -185,7 +197,7 @@ export class TopicMetadata {
         (response) => {
           for (const [index, [name, { resolve, reject }]] of part.entries()) {
             try {
-              resolve(this.#store(name, response.topics[index], response.nodes, requestedAtMs))
+              resolve(this.#store(name, response.topics[index], response, requestedAtMs))
             } catch (error) {
               reject(error)
             }
@@ -198,7 +210,7 @@ export class TopicMetadata {
     }
   }
 
-  #store(name: string, description: TopicDescription | undefined, nodes: readonly NodeDescription[], requestedAtMs: number): TopicInfo {
+  #store(name: string, description: TopicDescription | undefined, response: DescribeTopicsResponse, requestedAtMs: number): TopicInfo {
     if (description === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(name)}`)
     if (description.error !== undefined) {
       this.#topics.delete(name)
@@ -207,7 +219,7 @@ export class TopicMetadata {
     }
     // Every topic has at least one partition, so the response is invalid.
     if (description.partitions.length === 0) throw new TidemarkError('UNAVAILABLE', `a node returned no partitions for topic ${name}`)
-    const info = mergeMetadata(this.#topics.get(name), infoOf(description, nodes, requestedAtMs, this.#clock.monotonic()))
+    const info = mergeMetadata(this.#topics.get(name), infoOf(description, response, requestedAtMs, this.#clock.monotonic()))
     this.#topics.set(name, info)
     this.#stale.delete(name)
     if (this.#topics.size >= this.#evictAtSize) void this.#evictDeleted()
@@ -244,7 +256,12 @@ function mergeMetadata(known: TopicInfo | undefined, received: TopicInfo): Topic
   return { ...received, partitions: [...received.partitions.map(newerLeader), ...known.partitions.slice(received.partitions.length)] }
 }
 
-function infoOf(description: TopicDescription, nodes: readonly NodeDescription[], requestedAtMs: number, receivedAtMs: number): TopicInfo {
+function infoOf(
+  description: TopicDescription,
+  { nodes, metadataVersion }: DescribeTopicsResponse,
+  requestedAtMs: number,
+  receivedAtMs: number,
+): TopicInfo {
   const addresses = new Map(nodes.map((node) => [node.nodeId, formatAddress(node.host, node.port)]))
   const backlogMax = Number(description.configs['backlog.max.records'])
   return {
@@ -253,7 +270,8 @@ function infoOf(description: TopicDescription, nodes: readonly NodeDescription[]
     partitioner: description.partitioner as PartitionerName,
     maxMessageBytes: description.maxMessageBytes,
     batchRecordsMax: backlogMax > 0 ? batchRecordsMax(backlogMax) : undefined,
-    partitions: description.partitions.map(({ leader, leaderEpoch }) => ({ address: addresses.get(leader), leaderEpoch })),
+    partitions: description.partitions.map(({ leader, leaderEpoch, isr }) => ({ address: addresses.get(leader), leaderEpoch, isr })),
+    metadataVersion,
     requestedAtMs,
     receivedAtMs,
   }

@@ -60,6 +60,10 @@ export class FetchStream {
         for (const request of requests) for (const pending of request.pending) events.onLost(pending, error)
         events.onDone()
       },
+      targetsOf: ({ pending }) =>
+        pending
+          .filter((entry) => entry.partition.pending === entry)
+          .map(({ partition: { topic, partition, follower } }) => ({ topic, partition, isFollowerRead: follower !== undefined })),
       nextCheckMs: () => {
         const deadlinesMs = [...this.#requests.pendingRequests.values()].map(({ deadlineMs }) => deadlineMs)
         return Math.min(...deadlinesMs) - client.runtime.clock.monotonic()

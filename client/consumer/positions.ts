@@ -206,8 +206,9 @@ async function listOnNode(
   signal: AbortSignal | undefined,
 ): Promise<TidemarkError | undefined> {
   const request = { partitions: group.map((entry) => ({ target, ...entry })) }
-  const call = client.connection(address).call('listOffsets', request, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
-  const { partitions } = await untilAborted(call, signal)
+  const { partitions } = await client.callAt(address, group, signal, (connection, own) =>
+    connection.call('listOffsets', request, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal: own }),
+  )
   const results = new Map(partitions.map((result) => [keyOf(result), result]))
   let failure: TidemarkError | undefined
   for (const entry of group) {

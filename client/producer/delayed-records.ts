@@ -153,7 +153,7 @@ export class DelayedRecords {
     const remainingMs = (): number =>
       Math.max(1, (records[0] as PendingRecord).createdMs + this.#settings.deliveryTimeoutMs - clock.monotonic())
     topic.producer ??= {
-      id: (await this.#client.call('initProducer', {}, { signal, timeoutMs: remainingMs() })).producerId,
+      id: (await this.#client.call('initProducer', {}, { signal, timeoutMs: remainingMs(), isLookup: true })).producerId,
       nextSequence: 0,
     }
     const { producer } = topic

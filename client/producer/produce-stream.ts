@@ -26,9 +26,6 @@ export interface BatchEvents {
   lost(sent: SentBatch, error: TidemarkError): void
 }
 
-/** Called repeatedly while the node is slow to respond, because the leader may have changed. */
-type OnUnresponsive = (sent: readonly SentBatch[]) => void
-
 interface ProduceRequest extends SentRequest {
   readonly sent: readonly SentBatch[]
   readonly bytes: number
@@ -40,8 +37,6 @@ const WIRE_ACKS: Readonly<Record<Acks, WireAcks>> = { all: WireAcks.ALL, leader:
 const RESPONSE_GRACE_MS = 5000
 /** The lowest supported network bandwidth. A request's timeout is extended by the time to transfer the request at this rate. */
 const BYTES_PER_SECOND_MIN = 16 * 1024
-/** The time without a response after which the producer checks whether the partition has a new leader. */
-const UNRESPONSIVE_AFTER_MS = 500
 
 /**
  * The maximum size of a request with several batches, because nodes buffer whole requests and reject those that are too large. A request
@@ -53,7 +48,6 @@ export class ProduceStream {
   readonly #client: ClusterClient
   readonly #address: string
   readonly #settings: ProducerSettings
-  readonly #onUnresponsive: OnUnresponsive
   readonly #requests: RequestStream<ProduceRequest, ProduceRequestMessage, ProduceResponseMessage>
   /**
    * Monotonic time of the last response to the oldest pending request. The next request's timeout starts no earlier, because on a slow link
@@ -61,18 +55,21 @@ export class ProduceStream {
    */
   #headCompletedMs = 0
 
-  constructor(client: ClusterClient, address: string, settings: ProducerSettings, onUnresponsive: OnUnresponsive) {
+  constructor(client: ClusterClient, address: string, settings: ProducerSettings) {
     this.#client = client
     this.#address = address
     this.#settings = settings
-    this.#onUnresponsive = onUnresponsive
     this.#requests = new RequestStream(client, address, (connection, stream) => connection.openProduce(stream), {
       onResponse: (request, response) => this.#onResponse(request, response),
       onLost: (requests, error) => {
         for (const request of requests) for (const sent of request.sent) sent.events.lost(sent, error)
       },
-      nextCheckMs: () => this.#nextCheckMs(),
-      checkTimeouts: () => this.#checkTimeouts(),
+      targetsOf: ({ sent }) => sent.map(({ queue }) => queue),
+      // The next request may be smaller than the oldest, and time out earlier.
+      nextCheckMs: () => Math.min(this.#remainingMs, RESPONSE_GRACE_MS),
+      checkTimeouts: () => {
+        if (this.#remainingMs <= 0) this.#requests.timeOut()
+      },
     })
   }
 
@@ -94,11 +91,6 @@ export class ProduceStream {
 
   isIdle(nowMs: number): boolean {
     return this.#requests.isIdle(nowMs)
-  }
-
-  /** Stops waiting for responses and reports all pending batches as lost. */
-  abandon(error: TidemarkError): void {
-    this.#requests.abandon(error)
   }
 
   close(): void {
@@ -142,25 +134,11 @@ export class ProduceStream {
     }
   }
 
-  #nextCheckMs(): number {
-    const { waitedMs, timeoutMs } = this.#oldestWait()
-    return waitedMs < UNRESPONSIVE_AFTER_MS ? UNRESPONSIVE_AFTER_MS - waitedMs : Math.min(UNRESPONSIVE_AFTER_MS, timeoutMs - waitedMs)
-  }
-
-  #checkTimeouts(): void {
-    const { waitedMs, timeoutMs } = this.#oldestWait()
-    if (waitedMs >= timeoutMs) this.#requests.timeOut()
-    else if (waitedMs >= UNRESPONSIVE_AFTER_MS)
-      this.#onUnresponsive([...this.#requests.pendingRequests.values()].flatMap(({ sent }) => sent))
-  }
-
-  /** How long the oldest request has been waiting for its response, and its timeout. */
-  #oldestWait(): { readonly waitedMs: number; readonly timeoutMs: number } {
+  /** The time until the oldest request times out. */
+  get #remainingMs(): number {
     const { sentMs, bytes } = this.#oldest as ProduceRequest
-    return {
-      waitedMs: this.#client.runtime.clock.monotonic() - Math.max(sentMs, this.#headCompletedMs),
-      timeoutMs: this.#settings.requestTimeoutMs + RESPONSE_GRACE_MS + (1000 * bytes) / BYTES_PER_SECOND_MIN,
-    }
+    const timeoutMs = this.#settings.requestTimeoutMs + RESPONSE_GRACE_MS + (1000 * bytes) / BYTES_PER_SECOND_MIN
+    return Math.max(sentMs, this.#headCompletedMs) + timeoutMs - this.#client.runtime.clock.monotonic()
   }
 
   get #oldest(): ProduceRequest | undefined {

@@ -1,5 +1,4 @@
-/** One produce stream per node. Streams open on demand, and are abandoned when their node stops responding and loses its leadership. */
-import { TidemarkError } from '../../protocol/errors.ts'
+/** One produce stream per node. Streams open on demand. */
 import type { ClusterClient } from '../cluster-client.ts'
 import { ProduceStream, type SentBatch } from './produce-stream.ts'
 import type { ProducerSettings } from './settings.ts'
@@ -20,7 +19,7 @@ export class ProduceStreams {
     let stream = this.#streams.get(address)
     if (stream === undefined) {
       this.#closeIdle()
-      stream = new ProduceStream(this.#client, address, this.#settings, (pending) => this.#checkForNewLeaders(address, pending))
+      stream = new ProduceStream(this.#client, address, this.#settings)
       this.#streams.set(address, stream)
     }
     stream.send(sent)
@@ -40,24 +39,5 @@ export class ProduceStreams {
       stream.close()
       this.#streams.delete(address)
     }
-  }
-
-  /** Refreshes the metadata when a node is unresponsive, and abandons its stream if one of the partitions has a new leader. */
-  #checkForNewLeaders(address: string, sent: readonly SentBatch[]): void {
-    const topics = new Set(sent.map(({ queue }) => queue.topic))
-    Promise.all([...topics].map((topic) => this.#client.refresh(topic))).then(
-      () => {
-        const hasMoved = sent.some(({ queue, batch }) => {
-          const leader = this.#client.knownTopic(queue.topic)?.partitions[queue.partition]?.address
-          return leader !== undefined && leader !== address && queue.inFlight.includes(batch)
-        })
-        if (!hasMoved) return
-        this.#streams
-          .get(address)
-          ?.abandon(new TidemarkError('UNAVAILABLE', `${address} is not responding, and the partition has a new leader`))
-      },
-      // Ignore a failed refresh. The produce request still has its own timeout.
-      () => {},
-    )
   }
 }

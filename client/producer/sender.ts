@@ -195,7 +195,7 @@ export class Sender {
    * id before.
    */
   async #newIdentity(): Promise<SequenceState> {
-    this.#producerId ??= this.#client.call('initProducer', {}).then(({ producerId }) => producerId)
+    this.#producerId ??= this.#client.call('initProducer', {}, { isLookup: true }).then(({ producerId }) => producerId)
     const pendingId = this.#producerId
     try {
       return { id: await pendingId, epoch: 0, nextSequence: 0, isKnown: false }

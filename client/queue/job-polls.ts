@@ -135,7 +135,12 @@ export class JobPolls {
     const request = { ...this.#queue, ...selectJobs(waits.map(({ job }) => job)), maxWaitMs, finishedOnly: !wantsProgress }
     const timeoutMs = maxWaitMs + RESPONSE_GRACE_MS
     try {
-      const { jobs } = await this.#client.call('describeJobs', request, { timeoutMs, attemptTimeoutMs: timeoutMs, signal })
+      const { jobs } = await this.#client.call('describeJobs', request, {
+        timeoutMs,
+        attemptTimeoutMs: timeoutMs,
+        isRepeatable: true,
+        signal,
+      })
       const byKey = new Map(jobs.map((job) => [job.id ?? job.offset, job]))
       return (wait) => deliver(wait, byKey.get(wait.job))
     } catch (caught) {

@@ -76,7 +76,7 @@ export class RequestScheduler {
     this.mayPrefetch = settings.limits.startIntervalMs === 0 && settings.limits.concurrency === 0
     this.#ordering = encodeOrdering(settings.ordering !== 'none', policyOf(settings.filter, settings.ordering, settings.limits))
     this.#id = client.runtime.random.bytes(16).toString('base64url')
-    this.#streams = new WorkStreams(client, {
+    this.#streams = new WorkStreams(client, settings.topic, {
       onResponse: (request, response) => this.#onResponse(request, response),
       onLost: (request, error) => this.#onLost(request, error),
     })

@@ -23,11 +23,13 @@ type Stream = RequestStream<InFlightRequest, WorkRequest, WorkResponse>
 
 export class WorkStreams {
   readonly #client: ClusterClient
+  readonly #topic: string
   readonly #events: WorkStreamEvents
   readonly #streams = new Map<string, Stream>()
 
-  constructor(client: ClusterClient, events: WorkStreamEvents) {
+  constructor(client: ClusterClient, topic: string, events: WorkStreamEvents) {
     this.#client = client
+    this.#topic = topic
     this.#events = events
   }
 
@@ -58,6 +60,7 @@ export class WorkStreams {
       onLost: (requests, error) => {
         for (const request of requests) this.#events.onLost(request, error)
       },
+      targetsOf: ({ partition: { partition } }) => [{ topic: this.#topic, partition }],
       nextCheckMs: () => TIMEOUT_CHECK_MS,
       checkTimeouts: () => {
         const nowMs = clock.monotonic()

@@ -84,6 +84,11 @@ export class CoordinatorCalls {
 
   #end(commit: boolean, participants: ParticipantSet[], control: CallControl): Promise<EndTransactionResponse> {
     const request = { ...this.identity, commit, participants }
-    return this.#client.call('endTransaction', request, { ...control, nodeId: this.#nodeId, attemptTimeoutMs: END_ATTEMPT_TIMEOUT_MS })
+    return this.#client.call('endTransaction', request, {
+      ...control,
+      nodeId: this.#nodeId,
+      attemptTimeoutMs: END_ATTEMPT_TIMEOUT_MS,
+      isRepeatable: true,
+    })
   }
 }

@@ -2,11 +2,13 @@
  * Multiplexes requests to one node over a stream, and matches responses by correlation id.
  *
  * The stream opens on the first request. If it breaks or is abandoned, all pending requests fail together and the next request reopens it.
- * The owner implements the timeout policy; this class only runs the timer.
+ * It is abandoned when an overdue request has a new leader (`leader-watch.ts`). The owner implements the timeout policy; this class only
+ * runs the timer.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer } from '../../runtime/runtime.ts'
-import type { ClusterClient } from '../cluster-client.ts'
+import type { ClusterClient, RequestTarget } from '../cluster-client.ts'
+import type { WatchedRequests } from '../leader-watch.ts'
 import type { Connection, MessageStream, StreamEvents } from './transport.ts'
 
 /** A stream that is idle for this long can be closed when another one is opened. */
@@ -26,6 +28,8 @@ export interface RequestStreamOwner<Request, Response> {
   onResponse(request: Request, response: Response): void
   /** No response will arrive for these requests. The node may have executed them. */
   onLost(requests: readonly Request[], error: TidemarkError): void
+  /** The partitions for which the response is still needed. */
+  targetsOf(request: Request): readonly RequestTarget[]
   /** The delay until the next call to `checkTimeouts`. Called only while requests are pending. A new request does not shorten it. */
   nextCheckMs(): number
   /** Checks the pending requests, and calls `timeOut` if one is overdue. */
@@ -39,6 +43,7 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
   readonly #owner: RequestStreamOwner<Request, Response>
   /** The requests that await a response, by correlation id, in the order in which they were sent. */
   readonly #pendingRequests = new Map<number, Request>()
+  readonly #watched: WatchedRequests
   #stream: MessageStream<Out> | undefined
   #nextId = 1
   #usedMs = 0
@@ -54,6 +59,13 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
     this.#address = address
     this.#open = open
     this.#owner = owner
+    const targets = (): RequestTarget[] => [...this.#pendingRequests.values()].flatMap((request) => owner.targetsOf(request))
+    this.#watched = {
+      address,
+      sentMs: () => this.#pendingRequests.values().next().value?.sentMs ?? Number.POSITIVE_INFINITY,
+      hasMoved: (witness) => client.hasMoved(witness, address, targets),
+      abandon: (error) => this.abandon(error),
+    }
   }
 
   get pendingRequests(): ReadonlyMap<number, Request> {
@@ -72,6 +84,7 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
   send(request: Request, message: Out): void {
     this.#usedMs = request.sentMs
     this.#pendingRequests.set(request.correlationId, request)
+    this.#client.watch.add(this.#watched)
     this.#stream ??= this.#open(this.#client.connection(this.#address), {
       message: (response) => this.#receive(response),
       closed: (error) => this.#failPending(error),
@@ -100,12 +113,14 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
   close(): void {
     this.#stream?.close()
     this.#timer?.cancel()
+    this.#client.watch.delete(this.#watched)
   }
 
   #receive(response: Response): void {
     const request = this.#pendingRequests.get(response.correlationId)
     if (request === undefined) return
     this.#pendingRequests.delete(response.correlationId)
+    if (this.#pendingRequests.size === 0) this.#client.watch.delete(this.#watched)
     this.#owner.onResponse(request, response)
   }
 
@@ -113,6 +128,7 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
     this.#stream = undefined
     const lost = [...this.#pendingRequests.values()]
     this.#pendingRequests.clear()
+    this.#client.watch.delete(this.#watched)
     // A retry opens a new stream, so treat every stream error as retriable, except for authentication failures.
     const keepsRetriability = error.retriable || error.code === 'UNAUTHENTICATED'
     const retriable = keepsRetriability ? error : new TidemarkError(error.code, error.message, { cause: error, retriable: true })

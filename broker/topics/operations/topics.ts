@@ -17,6 +17,8 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { topicCollisionKey } from '../../../protocol/names.ts'
 import { ambiguityRefusal } from '../../../protocol/setting-spellings.ts'
+import { sleep } from '../../../protocol/retry.ts'
+import { linkAbort, routineAbort } from '../../../runtime/abort.ts'
 import { type Access, CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -28,7 +30,7 @@ import { settingsOwner, targetRefusal } from '../dead-letter-target.ts'
 
 export type TopicsDeps = Pick<
   PartitionServices,
-  'catchUp' | 'checkServing' | 'config' | 'controller' | 'controllerId' | 'partitions' | 'view'
+  'catchUp' | 'checkServing' | 'config' | 'controller' | 'controllerId' | 'onStop' | 'partitions' | 'runtime' | 'view'
 >
 
 export interface DeletionDeps extends TopicsDeps {
@@ -99,9 +101,9 @@ export async function describeTopics(
   request: DescribeTopicsRequest,
 ): Promise<TopicDescriptions> {
   broker.checkServing()
-  if (request.maxWaitMs > 0) {
-    const timeoutMs = Math.min(request.maxWaitMs, METADATA_WAIT_MAX_MS)
-    await broker.view.waitForVersion(request.afterVersion, { timeoutMs, signal: context.signal })
+  if (request.maxWaitMs > 0 && broker.view.image.version <= request.afterVersion) {
+    await waitForNewerMetadata(context, broker, request)
+    broker.checkServing()
   }
   // A client that lists all topics treats a missing topic as deleted, so the list must be current.
   if (request.all || request.current) {
@@ -124,6 +126,21 @@ export async function describeTopics(
   const leaders = new Set(topics.flatMap(({ topic }) => topic?.partitions.map(({ leader }) => leader) ?? []))
   const nodes = [...image.nodes.values()].filter((node) => leaders.has(node.nodeId)).map(addressedFor(broker, context))
   return { metadataVersion: image.version, topics, nodes }
+}
+
+/**
+ * Parks a metadata long poll. Every idle consumer may have one, so it must neither delay a shutdown nor use `MetadataView.waitForVersion`,
+ * whose limited capacity the nodes need for themselves. The limits on connections and their streams bound these polls.
+ */
+async function waitForNewerMetadata(context: RequestContext, broker: TopicsDeps, request: DescribeTopicsRequest): Promise<void> {
+  const { signal, abort, release } = linkAbort(context.signal)
+  const end = (): void => abort(routineAbort())
+  const unsubscribe = broker.view.subscribe(({ version }) => {
+    if (version > request.afterVersion) end()
+  })
+  const unwatchStop = broker.onStop(end)
+  await sleep(Math.min(request.maxWaitMs, METADATA_WAIT_MAX_MS), broker.runtime.timers, signal).catch(() => {})
+  for (const cleanUp of [release, unsubscribe, unwatchStop]) cleanUp()
 }
 
 /** Creates topics, and resolves once this node's replicas of them are open for reads and writes. */

@@ -40,7 +40,7 @@ beforeEach(() => {
     bootstrap: ['node:1'],
     requestTimeoutMs: 1000,
   })
-  requests = new RequestStream(client, 'node:1', open, { onResponse, onLost, nextCheckMs: () => 100, checkTimeouts })
+  requests = new RequestStream(client, 'node:1', open, { onResponse, onLost, targetsOf: () => [], nextCheckMs: () => 100, checkTimeouts })
 })
 
 describe('a request stream', () => {
