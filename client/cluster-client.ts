@@ -145,7 +145,7 @@ export class ClusterClient {
     const deadlineMs = clock.monotonic() + (control.timeoutMs ?? this.requestTimeoutMs)
     const attemptTimeoutMs = control.attemptTimeoutMs ?? (control.isLookup === true ? LOOKUP_ATTEMPT_TIMEOUT_MS : ATTEMPT_TIMEOUT_MS)
     const { signal, release } = linkAbort(control.signal, this.closed)
-    let nextAddress = control.nodeId === undefined ? undefined : this.#nodes.addressOf(control.nodeId)
+    let nextAddress = control.nodeId === undefined ? undefined : this.#nodes.shortcutTo(control.nodeId, clock.monotonic())
     /** The attempt timeout for each node that has timed out. It doubles after every timeout, so that a slow node can eventually respond. */
     const extendedTimeoutsMs = new Map<string, number>()
     try {

@@ -15,12 +15,15 @@ const NO_PROGRESS_MAX_MS = 10_000
  * seconds switches nodes only about once a minute.
  */
 const NO_PROGRESS_STEP_MAX_MS = 2000
+/** How long an unresponsive node gets no requests that another node can forward. */
+const AVOID_MS = 60_000
 
 export class KnownNodes {
   readonly bootstrap: readonly string[]
   #discovered: readonly string[]
   readonly #addresses = new Map<number, string>()
   #preferred: string
+  #avoided: { readonly address: string; readonly untilMs: number } | undefined
   /** Monotonic time of the last response. */
   #lastResponseMs = 0
   /** How long the preferred node has returned no new metadata. */
@@ -42,9 +45,17 @@ export class KnownNodes {
     return this.#discovered
   }
 
-  prefer(address: string): void {
-    this.#preferred = address
+  /** Records that requests to `address` were abandoned, and switches to a node that has just responded. */
+  abandoned(address: string, responsive: string, nowMs: number): void {
+    this.#avoided = { address, untilMs: nowMs + AVOID_MS }
+    this.#preferred = responsive
     this.#noProgressMs = 0
+  }
+
+  /** The address for a request that a node serves best but any node can forward. Undefined if it is unknown or was just abandoned. */
+  shortcutTo(nodeId: number, nowMs: number): string | undefined {
+    const address = this.addressOf(nodeId)
+    return this.#avoided !== undefined && this.#avoided.address === address && nowMs < this.#avoided.untilMs ? undefined : address
   }
 
   /** The advertised address of a discovered node. */

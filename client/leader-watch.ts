@@ -167,9 +167,9 @@ export class LeaderWatch {
     for (;;) {
       const request = { ...metadataRequest([]), afterVersion: witness.metadataVersion, maxWaitMs: POLL_WAIT_MS }
       const { metadataVersion } = await witness.call('describeTopics', request, witness.metadataVersion === 0 ? 0 : POLL_WAIT_MS)
+      this.#newestVersion = Math.max(this.#newestVersion, metadataVersion)
       await sleep(HANDOVER_MS, timers, signal)
       witness.metadataVersion = metadataVersion
-      this.#newestVersion = Math.max(this.#newestVersion, metadataVersion)
       void this.#check(witness)
       await sleep(POLL_BACKOFF_MS, timers, signal)
     }
@@ -195,7 +195,7 @@ export class LeaderWatch {
       for (const requests of [...this.#watched]) {
         if (!this.#isOverdue(requests) || !(await requests.hasMoved(witness)) || !this.#watched.has(requests)) continue
         // The retry looks up its leader, which must not wait for the unresponsive node or get older metadata.
-        this.#nodes.prefer(witness.address)
+        this.#nodes.abandoned(requests.address, witness.address, this.#runtime.clock.monotonic())
         requests.abandon(new TidemarkError('UNAVAILABLE', `${requests.address} is not responding, and another node has taken over`))
       }
     } catch {

@@ -35,7 +35,7 @@ export class ProducerPool {
     if (idle !== undefined && this.#client.runtime.clock.monotonic() - idle.sinceMs < IDLE_MAX_MS) return idle.producer
     this.discardIdle()
     try {
-      return await this.#client.call('initTransactions', { timeoutMs: 0 }, { signal })
+      return await this.#client.call('initTransactions', { timeoutMs: 0 }, { signal, isRepeatable: true })
     } catch (caught) {
       this.release(undefined)
       const error = TidemarkError.from(caught)

@@ -1,5 +1,5 @@
 /** Connected clients leave a frozen or unreachable node as soon as it is replaced, and add no load to a node that is only slow. */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import type { SimClient } from '../cluster.ts'
 import type { CallMessage } from '../network.ts'
@@ -70,7 +70,7 @@ function keepWriting(s: Scenario, jobs: Jobs, nodeId: number): void {
 
 describe.each(['frozen', 'unreachable'] as const)('when the leader that also serves its metadata is %s', (fault) => {
   it.each(CLIENTS)('$name continues within $withinMs ms of the election', ({ coordinator, withinMs, start }) =>
-    withJobs({}, async (s, jobs) => {
+    withJobs({ config: { sessionTimeoutMs: 1000, heartbeatIntervalMs: 200 } }, async (s, jobs) => {
       const nodeIds = await placeLeader(s)
       keepWriting(s, jobs, nodeIds[1])
       let count = 0
@@ -122,24 +122,24 @@ it('a producer sends nothing more while its leader is only slow', () =>
     await s.cluster.run(sent)
   }))
 
-it('a node that is cut off from the cluster does not draw a group member away from the new coordinator', async () => {
-  // The witnesses are chosen at random.
-  for (const seed of [1, 2, 3])
-    await withJobs({ seed }, async (s, jobs) => {
-      const nodeIds = await placeLeader(s)
-      void s.cluster
-        .openClient('c', nodeIds[1])
-        .tm.consumer(TOPIC, { group: 'g', start: 'latest' })
-        .run(() => {})
-      await s.advance(1000)
-      await jobs.place(CONSUMER_OFFSETS_TOPIC, 0, nodeIds)
-      s.cut(nodeIds[0], nodeIds.slice(1))
-      await s.advance(5000)
-      const paths = countRequests(s)
-      await s.advance(4000)
-      expect(paths.filter((path) => path.includes('FindCoordinators'))).toEqual([])
+it('a node that is cut off from the cluster does not draw group members away from the new coordinator', () =>
+  withJobs({}, async (s, jobs) => {
+    const nodeIds = await placeLeader(s)
+    await s.cluster.run(jobs.app.client.call('findCoordinators', { groups: ['g'] }))
+    await jobs.place(CONSUMER_OFFSETS_TOPIC, 0, nodeIds)
+    s.cut(nodeIds[0], nodeIds.slice(1))
+    await s.advance(3000)
+    // Each client chooses its witnesses at random.
+    const spies = Array.from({ length: 8 }, (_, at) => {
+      const { tm, client } = s.cluster.openClient(`m${at}`, nodeIds[1])
+      void tm.consumer(TOPIC, { group: `g${at}`, start: 'latest' }).run(() => {})
+      return vi.spyOn(client, 'call')
     })
-})
+    await s.advance(500)
+    for (const spy of spies) spy.mockClear()
+    await s.advance(4000)
+    expect(spies.flatMap(({ mock }) => mock.calls).filter(([name]) => name === 'findCoordinators')).toEqual([])
+  }))
 
 it('a metadata long poll does not delay the shutdown of a node', () =>
   withJobs({}, async (s) => {

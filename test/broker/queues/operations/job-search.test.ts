@@ -77,8 +77,8 @@ it('tries the next partition while a leader is silent, and never returns more jo
   expect(await sweep(1, { jobs: 1, delayMs: 1000 }, { jobs: 1 })).toMatchObject({ jobs: [[1, LEASE_MS - 1]], tookMs: 251, released: [0] })
 })
 
-it('never returns a job whose lease expired on the way', async () => {
-  expect(await sweep(1, { jobs: 1, delayMs: LEASE_MS })).toMatchObject({ jobs: [], released: [] })
+it('releases a job whose lease expired on the way, instead of returning it', async () => {
+  expect(await sweep(1, { jobs: 1, delayMs: LEASE_MS })).toMatchObject({ jobs: [], released: [0] })
 })
 
 it('names partitions that may respond later, and fails permanently only if it has no jobs', async () => {
