@@ -220,7 +220,11 @@ export function decodeDeleteRecordsRequest({ partitions }: DeleteRecordsRequest)
 
 export function encodeDeleteRecordsResults(results: readonly DeleteRecordsResult[]): DeleteRecordsResponse {
   return {
-    partitions: results.map(({ error, logStartOffset = 0, ...rest }) => ({ ...rest, error: toPartitionErrorDetail(error), logStartOffset })),
+    partitions: results.map(({ error, logStartOffset = 0, ...rest }) => ({
+      ...rest,
+      error: toPartitionErrorDetail(error),
+      logStartOffset,
+    })),
   }
 }
 

@@ -101,7 +101,8 @@ export function decodeWorkResponse(
 }
 
 export function encodeWorkResponse(correlationId: number, result: JobResponse | TidemarkError): WorkResponse {
-  if (TidemarkError.is(result)) return { correlationId, error: toPartitionErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
+  if (TidemarkError.is(result))
+    return { correlationId, error: toPartitionErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
   const { jobs, lost, blocked, cancelled, waitedMs, warning = '' } = result
   return {
     correlationId,
