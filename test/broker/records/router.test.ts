@@ -51,8 +51,8 @@ function setUp(leader = 2) {
     await time.advance(60_000)
     return result
   }
-  const failOver = (): void => {
-    nodes.set(partition.leader, { fenced: true })
+  const failOver = (fenced = true): void => {
+    nodes.set(partition.leader, { fenced })
     partition.leader = 3
     changed(view.image, {} as never)
   }
@@ -144,8 +144,29 @@ it('stops waiting for a node once it is fenced', async () => {
   expect(outcomes).toEqual(['from the new leader', { code: 'UNAVAILABLE', outcome: 'indeterminate' }])
 })
 
+it.each([
+  [100, 'from the former leader'],
+  [500, 'from the new leader'],
+])('waits only briefly for a former leader that is not fenced, and that responds after %s ms', async (delayMs, expected) => {
+  const { call, time, failOver } = setUp()
+  const slow = ({ signal }: Hop): Promise<string> =>
+    new Promise((resolve, reject) => {
+      time.after(1000 + delayMs, () => resolve('from the former leader'))
+      signal.addEventListener('abort', () => reject(error('CANCELLED')))
+    })
+  time.after(1000, () => failOver(false))
+  expect(await call('idempotent', [slow, 'from the new leader'])).toBe(expected)
+})
+
 it('does not retry on a node that is stopping', async () => {
   const { call, router } = setUp()
   router.stopRetrying()
   expect(await call('read', [error('UNAVAILABLE'), 'retried'])).toMatchObject({ code: 'UNAVAILABLE' })
+})
+
+it.each([1, 2])('removes the leader hint from an error of node %s', async (leader) => {
+  const fail = (): Promise<never> =>
+    Promise.reject(new TidemarkError('NOT_LEADER', undefined, { leader: { nodeId: 3, leaderEpoch: 9, host: 'n3', port: 9092 } }))
+  const call = setUp(leader).router.toLeader(THIS_NODE, TARGET, { kind: 'idempotent', timeoutMs: 1000, local: fail, remote: fail })
+  await expect(call).rejects.toMatchObject({ code: 'NOT_LEADER', leader: undefined })
 })
