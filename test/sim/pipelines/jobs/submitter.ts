@@ -89,7 +89,7 @@ export class Submitter {
     // An outage can outlast the timeout of a transaction.
     const hasTimedOut = code === 'DELIVERY_TIMED_OUT' && message.includes('transaction') && outcome === 'indeterminate'
     const isExpected =
-      retriable || hasTimedOut || code === 'BACKLOG_FULL' || code.includes('TRANSACTION') || message.includes('the job would expire')
+      retriable || hasTimedOut || code === 'BACKLOG_FULL' || code === 'TRANSACTION_ABORTED' || message.includes('the job would expire')
     if (!isExpected) this.#verdict.fail('add-refused', `${jobs.at(-1)?.name}: ${code}: ${message}`)
   }
 
