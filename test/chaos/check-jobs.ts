@@ -12,10 +12,8 @@ interface Delivery {
   readonly attempt: number
   readonly receivedMs: number
   readonly lease: HttpLease | undefined
-  /**
-   * Whether this delivery may have finished the job. False if an HTTP worker returned the job for a retry, or its acknowledgement was
-   * rejected.
-   */
+  readonly isRetried: boolean
+  /** Whether this delivery may have finished the job. False if the worker retried the job, or its acknowledgement definitely failed. */
   mayBeFinished: boolean
   /** When the acknowledgement succeeded. */
   doneMs: number | undefined
@@ -39,8 +37,8 @@ export function checkJobs(history: readonly Entry[]): Anomaly[] {
     if (entry.op !== 'job') continue
     const id = `${entry.process} ${entry.id}`
     if (entry.type === 'invoke') {
-      const { process, at, attempt, lease, t: receivedMs } = entry
-      const given: Delivery = { process, at, attempt, receivedMs, lease, mayBeFinished: lease?.isRetried !== true, doneMs: undefined }
+      const { process, at, attempt, lease, isRetried = false, t: receivedMs } = entry
+      const given: Delivery = { process, at, attempt, receivedMs, lease, isRetried, mayBeFinished: !isRetried, doneMs: undefined }
       const place = entry.at.join('@')
       const others = byPlace.get(place) ?? []
       anomalies.push(...others.flatMap((other) => conflictOf(other, given)))
@@ -55,7 +53,7 @@ export function checkJobs(history: readonly Entry[]): Anomaly[] {
         anomalies.push({ kind: 'double-lease', what: `${nameOf(later)} had been given when ${nameOf(done)} was done` })
     } else if (entry.type === 'fail') {
       const failed = byId.get(id)
-      if (failed?.lease !== undefined) failed.mayBeFinished = false
+      if (failed !== undefined) failed.mayBeFinished = false
     }
   }
   return anomalies
@@ -66,8 +64,8 @@ function conflictOf(other: Delivery, given: Delivery): Anomaly[] {
     return [{ kind: 'repeated-job', what: `${nameOf(other)} was done, and then ${nameOf(given)} was given` }]
   if (other.attempt === given.attempt) return [{ kind: 'double-lease', what: `there is ${nameOf(other)} and ${nameOf(given)}` }]
   const [earlier, later] = other.attempt < given.attempt ? [other, given] : [given, other]
-  const { lease } = earlier
-  if (lease === undefined || lease.isRetried) return []
+  const { lease, isRetried } = earlier
+  if (lease === undefined || isRetried) return []
   const remainingMs = lease.requestedMs + lease.leaseMs - later.receivedMs
   if (remainingMs <= 0) return []
   return [

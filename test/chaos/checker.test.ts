@@ -9,7 +9,7 @@ import { ANOMALOUS_FEATURES, VALID_FEATURES } from './features/sample-histories.
 import { HistoryFile, readHistory } from './history.ts'
 import { ANOMALOUS_HTTP, VALID_HTTP } from './sample-http-histories.ts'
 import { ANOMALOUS_TRANSACTIONS, VALID_TRANSACTIONS } from './sample-transaction-histories.ts'
-import { begun, clean, ANOMALOUS } from './sample-histories.ts'
+import { begun, clean, ANOMALOUS, VALID_JOBS } from './sample-histories.ts'
 import type { Writing } from './writing.ts'
 
 const ALL_ANOMALOUS = { ...ANOMALOUS, ...ANOMALOUS_HTTP, ...ANOMALOUS_TRANSACTIONS, ...ANOMALOUS_FEATURES }
@@ -40,6 +40,7 @@ describe('a history', () => {
 })
 
 describe.each([
+  ['library workers', VALID_JOBS, {}],
   ['HTTP clients', VALID_HTTP, ANOMALOUS_HTTP],
   ['transactions', VALID_TRANSACTIONS, ANOMALOUS_TRANSACTIONS],
   ['the other features', VALID_FEATURES, ANOMALOUS_FEATURES],

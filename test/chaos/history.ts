@@ -38,8 +38,6 @@ export interface HttpLease {
   /** When the request was sent. The lease lasts at least `leaseMs` from then. */
   readonly requestedMs: number
   readonly leaseMs: number
-  /** Whether the worker returns the job for a retry, which ends the lease early, instead of acknowledging it. */
-  readonly isRetried: boolean
 }
 
 /** One record of a transfer. The amounts of a transfer add up to zero. */
@@ -132,6 +130,8 @@ export type Happened =
       readonly id: number
       readonly at: At
       readonly attempt: number
+      /** Whether the worker returns the job for a retry, which ends the lease early, instead of acknowledging it. */
+      readonly isRetried?: boolean
       readonly lease?: HttpLease
     }
   | { readonly op: 'job'; readonly type: 'ok'; readonly id: number }

@@ -44,9 +44,17 @@ async function work(life: Life, requests: HttpRequests): Promise<void> {
       const { partition, offset, attempt, leaseMs, receipt } = job
       const held = { ...job, id: nextId() }
       const draw = attempt === 1 ? requests.chance() : 1
-      const lease = { requestedMs, leaseMs, isRetried: draw < RETRY_SHARE }
-      history.write({ op: 'job', type: 'invoke', id: held.id, at: [partition, offset], attempt, lease })
-      if (lease.isRetried) void requests.json(`${PATH}/retry`, { body: JSON.stringify({ receipt, after: '200ms' }) })
+      const isRetried = draw < RETRY_SHARE
+      history.write({
+        op: 'job',
+        type: 'invoke',
+        id: held.id,
+        at: [partition, offset],
+        attempt,
+        isRetried,
+        lease: { requestedMs, leaseMs },
+      })
+      if (isRetried) void requests.json(`${PATH}/retry`, { body: JSON.stringify({ receipt, after: '200ms' }) })
       else if (draw < RETRY_SHARE + LATE_SHARE) void sleep(leaseMs + LATE_BY_MS).then(() => acknowledge(life, requests, [held]))
       else prompt.push(held)
     }

@@ -51,6 +51,13 @@ function twoSent(): Writing {
   return begun().sent('p.1', 'a', [0, 0]).sent('p.1', 'b', [0, 1])
 }
 
+export const VALID_JOBS: Readonly<Record<string, () => Writing>> = {
+  'an acknowledgement with an unknown outcome': () => ofWorkers().given('w.1', 0, 1).didNot('w.1', 'info').final(A),
+  'redelivery after a failed acknowledgement': () =>
+    ofWorkers().given('w.1', 0, 1).didNot('w.1', 'fail').given('x.1', 0, 2).did('x.1').final(A),
+  'redelivery after a retry': () => ofWorkers().given('w.1', 0, 1, true).given('x.1', 0, 2).did('x.1').final(A),
+}
+
 /** A valid history with every kind of failure that faults may cause. */
 export function clean(): Writing {
   const writing = twoSent()
@@ -275,7 +282,12 @@ export const ANOMALOUS: Readonly<Partial<Record<AnomalyKind, readonly (() => Wri
     () => ofWorkers().given('w.1', 0, 1).given('x.1', 0, 2).did('w.1').final(A),
   ],
   'repeated-job': [() => ofWorkers().given('w.1', 0, 1).did('w.1').given('x.1', 0, 2).final(A)],
-  'lost-job': [() => ofWorkers().sent('p.1', 'b', [0, 1]).given('w.1', 0, 1).did('w.1').final(A, B)],
+  'lost-job': [
+    () => ofWorkers().sent('p.1', 'b', [0, 1]).given('w.1', 0, 1).did('w.1').final(A, B),
+    // The job is not delivered again after a failed acknowledgement, or after a retry.
+    () => ofWorkers().given('w.1', 0, 1).didNot('w.1', 'fail').final(A),
+    () => ofWorkers().given('w.1', 0, 1, true).final(A),
+  ],
   'realtime-lag': [
     // A reader or a group catches up only after more than a minute without faults, or only when the next fault starts.
     () =>

@@ -57,7 +57,8 @@ class HttpHistory extends Writing {
       id: 1,
       at: [0, 0],
       attempt,
-      lease: { requestedMs, leaseMs: LEASE_MS, isRetried },
+      isRetried,
+      lease: { requestedMs, leaseMs: LEASE_MS },
     })
   }
 

@@ -11,9 +11,9 @@ const AGAIN_EVERY = 20
 
 export async function work({ tm, history, stop, nextId }: TidemarkLife): Promise<void> {
   const open = new Set<Promise<void>>()
-  const settle = async (id: number, job: ReceivedJob<Buffer, Buffer>): Promise<void> => {
+  const settle = async (id: number, job: ReceivedJob<Buffer, Buffer>, isRetried: boolean): Promise<void> => {
     try {
-      if (job.attempt === 1 && id % AGAIN_EVERY === 0) await job.retry({ after: '200ms' })
+      if (isRetried) await job.retry({ after: '200ms' })
       else {
         await job.ack()
         history.write({ op: 'job', type: 'ok', id })
@@ -26,8 +26,9 @@ export async function work({ tm, history, stop, nextId }: TidemarkLife): Promise
   const jobs = tm.queue(TOPIC, { group: CREW }).receive({ max: JOBS_AT_ONCE, lease: LEASE, attempts: ATTEMPTS, signal: stop })
   for await (const job of jobs) {
     const id = nextId()
-    history.write({ op: 'job', type: 'invoke', id, at: [job.partition, Number(job.offset)], attempt: job.attempt })
-    const settled: Promise<void> = settle(id, job).finally(() => open.delete(settled))
+    const isRetried = job.attempt === 1 && id % AGAIN_EVERY === 0
+    history.write({ op: 'job', type: 'invoke', id, at: [job.partition, Number(job.offset)], attempt: job.attempt, isRetried })
+    const settled: Promise<void> = settle(id, job, isRetried).finally(() => open.delete(settled))
     open.add(settled)
     if (open.size >= JOBS_AT_ONCE) await Promise.race(open)
     // Simulates the work.

@@ -55,13 +55,18 @@ export class Writing {
   }
 
   /** A worker receives its first job. */
-  given(process: string, offset: number, attempt: number): this {
-    return this.say(process, { op: 'job', type: 'invoke', id: 1, at: [0, offset], attempt })
+  given(process: string, offset: number, attempt: number, isRetried = false): this {
+    return this.say(process, { op: 'job', type: 'invoke', id: 1, at: [0, offset], attempt, isRetried })
   }
 
   /** The worker's acknowledgement succeeds. */
   did(process: string): this {
     return this.say(process, { op: 'job', type: 'ok', id: 1 })
+  }
+
+  /** The worker's acknowledgement definitely fails (`fail`), or has an unknown outcome (`info`). */
+  didNot(process: string, type: 'fail' | 'info'): this {
+    return this.say(process, { op: 'job', type, id: 1, error: type === 'fail' ? 'INVALID_RECORD_STATE' : 'REQUEST_TIMED_OUT' })
   }
 
   /** Adds an offset query and its response for partition 0. Without `offset`, the response omits the partition. */

@@ -20,7 +20,14 @@ const CHECKS: Readonly<Record<Workload, (history: readonly Entry[]) => WorkloadR
   acl: checkAcl,
 }
 
-export function checkFeatures(history: readonly Entry[]): {
+/** The time after a recovery in which a request that a node signed with a wrong clock can still fail. */
+const SKEW_LINGERS_MS = 15_000
+
+/** `mainHistory` provides the faults. */
+export function checkFeatures(
+  history: readonly Entry[],
+  mainHistory: readonly Entry[],
+): {
   readonly anomalies: readonly Anomaly[]
   readonly counts: Readonly<Record<string, Counts>>
 } {
@@ -28,7 +35,7 @@ export function checkFeatures(history: readonly Entry[]): {
   return {
     anomalies: [
       ...results.flatMap(({ workload, anomalies }) => anomalies.map(({ kind, what }) => ({ kind, what: `${workload}: ${what}` }))),
-      ...history.flatMap(checkError),
+      ...history.flatMap((entry) => checkError(entry, mainHistory)),
     ],
     counts: Object.fromEntries(results.map(({ workload, counts }) => [workload, counts])),
   }
@@ -44,10 +51,17 @@ function checkAcl(history: readonly Entry[]): WorkloadResult {
 }
 
 /** The clients send only valid requests, so an error must be retriable or the timeout of a send. */
-function checkError(entry: Entry): Anomaly[] {
+function checkError(entry: Entry, mainHistory: readonly Entry[]): Anomaly[] {
   if (entry.op === 'die') return [{ kind: 'wrong-error', what: `${entry.process} ended with ${entry.error}` }]
   if (!('error' in entry) || entry.error === 'DELIVERY_TIMED_OUT' || ERRORS[entry.error as ErrorCode]?.retriable) return []
   // S3 rejects the signatures of a node whose clock a fault has moved.
-  if ('why' in entry && entry.why?.includes('RequestTimeTooSkewed')) return []
+  if ('why' in entry && entry.why?.includes('RequestTimeTooSkewed') && isDuringClockFault(entry.t, mainHistory)) return []
   return [{ kind: 'wrong-error', what: `${entry.process} got ${entry.error}${'why' in entry ? `: ${entry.why}` : ''}` }]
+}
+
+function isDuringClockFault(atMs: number, history: readonly Entry[]): boolean {
+  const fault = history.findLast((entry) => entry.op === 'fault' && entry.kind.endsWith('clock') && entry.t <= atMs)
+  if (fault === undefined) return false
+  const recovery = history.find(({ op, t }) => op === 'whole' && t > fault.t)
+  return recovery === undefined || atMs <= recovery.t + SKEW_LINGERS_MS
 }

@@ -25,6 +25,13 @@ const archiveRead = (start: number, ...records: readonly Seen[]): Happened[] => 
 ]
 const archive = (...parts: readonly (Happened | Happened[])[]): (() => Writing) =>
   historyOf('archive', TIERED, ...parts, final('a', 'b', 'c'))
+/** The store rejects a node's signature, some time after the cluster has recovered from a fault. */
+const skewAfter = (kind: string, afterMs: number) => (): Writing =>
+  archive()()
+    .say('nemesis.1', { op: 'fault', kind, target: 'node-1' })
+    .say('nemesis.1', { op: 'whole' })
+    .wait(afterMs)
+    .say(historyNameOf('archive', 'client.1'), { op: 'error', error: 'INVALID_CONFIG', why: 'RequestTimeTooSkewed' })
 const restored = (digest: string): Happened => ({ op: 'restored', subject: 'topic t', records: 3, original: 'x', restored: digest })
 
 const INPUTS: readonly RouteInput[] = [
@@ -70,6 +77,7 @@ const contents = (source: 'table' | 'events' | 'log', value?: string): Happened 
 
 export const VALID_FEATURES: Readonly<Record<string, () => Writing>> = {
   'an intact archive': archive(archiveRead(1, [1, 'b'], [2, 'c']), { op: 'verified', bytes: 1, problems: [] }, restored('x')),
+  'a rejected signature right after a clock fault': skewAfter('clock', 1000),
   'an outage of the store': archive({ op: 'error', error: 'ARCHIVE_UNAVAILABLE', why: '' }),
   'the copies of a route': route(A, C),
   'copies in any order across target partitions': route(['t/0/3', 'c', 1], A),
@@ -123,6 +131,11 @@ export const ANOMALOUS_FEATURES = {
     historyOf('table', write('a'), write(null), contents('log', 'a')),
   ],
   'acl-bypass': [historyOf('acl', { op: 'forbidden', isDenied: false })],
-  'wrong-error': [archive({ op: 'error', error: 'ARCHIVE_CORRUPT', why: '' }), historyOf('table', { op: 'die', error: 'INTERNAL' })],
+  'wrong-error': [
+    archive({ op: 'error', error: 'ARCHIVE_CORRUPT', why: '' }),
+    historyOf('table', { op: 'die', error: 'INTERNAL' }),
+    skewAfter('kill', 1000),
+    skewAfter('clock', 20_000),
+  ],
   'idle-workload': [() => new Writing().say('nemesis.1', { op: 'all-features' })],
 } satisfies Partial<Record<AnomalyKind, readonly (() => Writing)[]>>
