@@ -44,6 +44,8 @@ export const ANOMALIES = {
   'server-error': 'an HTTP response has status 500',
   'realtime-lag': 'a consumer has not received a record long after its acknowledgement, in a healthy cluster',
   stall: 'no progress after all faults were healed',
+  'degraded-service': 'clients stall or stay slow during a lasting fault of one node or link',
+  'wrong-health': 'health or readiness does not identify the node with a lasting fault',
   'unexpected-end': 'a process exited without being stopped, or not as requested',
   'wrong-error': 'a client or an operation failed with an error that no fault explains',
 } as const

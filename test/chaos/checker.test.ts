@@ -8,11 +8,12 @@ import { check } from './checker.ts'
 import { ANOMALOUS_FEATURES, VALID_FEATURES } from './features/sample-histories.ts'
 import { HistoryFile, readHistory } from './history.ts'
 import { ANOMALOUS_HTTP, VALID_HTTP } from './sample-http-histories.ts'
+import { ANOMALOUS_LASTING, VALID_LASTING } from './sample-lasting-histories.ts'
 import { ANOMALOUS_TRANSACTIONS, VALID_TRANSACTIONS } from './sample-transaction-histories.ts'
 import { begun, clean, ANOMALOUS, VALID_JOBS } from './sample-histories.ts'
 import type { Writing } from './writing.ts'
 
-const ALL_ANOMALOUS = { ...ANOMALOUS, ...ANOMALOUS_HTTP, ...ANOMALOUS_TRANSACTIONS, ...ANOMALOUS_FEATURES }
+const ALL_ANOMALOUS = { ...ANOMALOUS, ...ANOMALOUS_HTTP, ...ANOMALOUS_TRANSACTIONS, ...ANOMALOUS_FEATURES, ...ANOMALOUS_LASTING }
 
 describe('a history', () => {
   it('with only permitted failures, duplicates and kills has no anomaly', () => {
@@ -44,6 +45,7 @@ describe.each([
   ['HTTP clients', VALID_HTTP, ANOMALOUS_HTTP],
   ['transactions', VALID_TRANSACTIONS, ANOMALOUS_TRANSACTIONS],
   ['the other features', VALID_FEATURES, ANOMALOUS_FEATURES],
+  ['a lasting fault', VALID_LASTING, ANOMALOUS_LASTING],
 ])('a history of %s', (_name, valid, anomalous) => {
   it.each(Object.entries(valid))('has no anomaly with %s', (_, history) => {
     expect(check(history().entries).anomalies).toEqual([])

@@ -10,6 +10,7 @@ import { checkJobs } from './check-jobs.ts'
 import { checkKafkaCommits } from './check-kafka-commits.ts'
 import { checkKept } from './check-retention.ts'
 import { checkLag } from './check-lag.ts'
+import { checkLasting } from './check-lasting.ts'
 import { checkLooks } from './check-observed-offsets.ts'
 import { checkOrder } from './check-order.ts'
 import { checkProgress } from './check-progress.ts'
@@ -81,6 +82,7 @@ export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
       ...checkChanges(history),
       ...checkProgress(history, sends, stallMs),
       ...checkLag(history, stallMs),
+      ...checkLasting(entries, sends),
       ...checkErrors(history),
       ...checkEnds(history),
       ...http.anomalies,

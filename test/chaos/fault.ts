@@ -1,5 +1,6 @@
 /** The interface that each kind of fault in a chaos run implements. */
 import type { Chance } from '../support/random.ts'
+import type { Expectation } from './history.ts'
 import type { World } from './world.ts'
 
 export interface Scene {
@@ -12,6 +13,8 @@ export interface Scene {
 /** An injected fault. `target` describes what it affected, and `end` undoes it after the network and the processes have been restored. */
 export interface Begun {
   readonly target: string
+  /** Set for a lasting fault. */
+  readonly expected?: Expectation
   readonly end?: () => Promise<void> | void
 }
 

@@ -40,6 +40,25 @@ export interface HttpLease {
   readonly leaseMs: number
 }
 
+/** What must hold during a lasting fault, besides progress. */
+export interface Expectation {
+  /** The faulty node, or both ends of the faulty link. */
+  readonly suspects: readonly number[]
+  /** The code of the health warning that must name a suspect. */
+  readonly warning?: string
+  /** The suspect must fail `/readyz`. */
+  readonly isUnready?: boolean
+  /** The limit for the median latency of writes. */
+  readonly medianMaxMs?: number
+}
+
+/** A node's responses to `/readyz` and `/healthz`. */
+export interface NodeReport {
+  readonly nodeId: number
+  readonly isReady: boolean
+  readonly warnings: readonly { readonly code: string; readonly message: string }[]
+}
+
 /** One record of a transfer. The amounts of a transfer add up to zero. */
 export type Posting = readonly [account: number, amount: number]
 
@@ -166,6 +185,9 @@ export type Happened =
   | { readonly op: 'fault'; readonly kind: string; readonly target: string }
   /** A fault that had no effect, because its target was down or there was nothing to cut. */
   | { readonly op: 'miss'; readonly kind: string }
+  /** A lasting fault is in effect from now until the `heal` entry. */
+  | ({ readonly op: 'lasting'; readonly kind: string } & Expectation)
+  | { readonly op: 'health'; readonly reports: readonly NodeReport[] }
   | { readonly op: 'heal' }
   /** A node's disk is replaced with an empty one. */
   | { readonly op: 'replace'; readonly target: string }

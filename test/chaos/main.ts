@@ -3,7 +3,7 @@
  *
  *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
  *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
- *     [--transactions 0] [--all-features] [--racks] [--cores 4]
+ *     [--transactions 0] [--all-features] [--racks] [--cores 4] [--lasting]
  *
  * `--network proxy`, the default, needs no privileges; `namespaces` injects packet-level faults and needs root.
  * `--roles split`: three dedicated controllers and three dedicated brokers.
@@ -12,6 +12,7 @@
  * `--racks`: consumers read from the replica in their rack.
  * `--transactions 1`: adds the transaction workload.
  * `--all-features`: implies `--auth` and transactions, adds the workloads in `features/`, and has defaults that fit two cores.
+ * `--lasting`: injects one long fault at a time (`lasting-faults.ts`), and checks progress and health during it.
  * Runs until both `--minutes` and `--faults` are reached. Prints a table, writes `result.json` next to the histories, and exits with status 1
  * if there is an anomaly.
  */
@@ -33,6 +34,7 @@ import { S3_SERVER_MISSING, type S3Server, startS3Server } from '../support/s3-s
 import { countOf, flagsOf, knownOf, refuse } from '../../scripts/flags.ts'
 import { HistoryFile, KAFKA_LIBRARIES, type Latest, type Seen } from './history.ts'
 import { drainHttpTopic, growHttpTopic } from './http-topic.ts'
+import { delayableDisk, LASTING_FAULTS } from './lasting-faults.ts'
 import { MACHINE_FAULTS, SINGLE_NODE_KINDS } from './machine-faults.ts'
 import { NamespaceNetwork } from './namespaces.ts'
 import { Nemesis } from './nemesis.ts'
@@ -47,7 +49,7 @@ const { values: flags } = flagsOf({
     minutes: { type: 'string', default: '0' },
     faults: { type: 'string', default: '0' },
     seed: { type: 'string', default: '1' },
-    kinds: { type: 'string', default: FAULTS.map(({ kind }) => kind).join() },
+    kinds: { type: 'string' },
     out: { type: 'string' },
     network: { type: 'string', default: 'proxy' },
     roles: { type: 'string', default: 'combined' },
@@ -55,6 +57,7 @@ const { values: flags } = flagsOf({
     auth: { type: 'boolean', default: false },
     'all-features': { type: 'boolean', default: false },
     racks: { type: 'boolean', default: false },
+    lasting: { type: 'boolean', default: false },
     producers: { type: 'string' },
     readers: { type: 'string' },
     members: { type: 'string' },
@@ -87,6 +90,8 @@ if (hasAllFeatures && flags.network !== 'proxy')
 const cores = countOf('cores', flags.cores)
 const hasMachines = nodeCountFor(cores) > 1
 if (hasMachines && (flags.roles !== 'combined' || flags.network !== 'proxy')) refuse('--cores needs --roles combined and --network proxy')
+if (flags.lasting && (hasMachines || flags.roles !== 'combined' || flags.network !== 'proxy'))
+  refuse('--lasting needs --roles combined, --network proxy and one node per machine')
 const seed = countOf('seed', flags.seed)
 const faultCount = countOf('faults', flags.faults)
 const { http: httpClients, transactions: transactionClients } = counts
@@ -96,16 +101,13 @@ knownOf('roles', [flags.roles], ['combined', 'split'])
 const libraries = knownOf('library', flags.libraries.split(','), KAFKA_LIBRARIES)
 /** The suite name for the recorded results: `chaos`, or a variant such as `chaos-namespaces` or `chaos-split`. */
 const suite = ['chaos', flags.network, flags.roles, ...(hasAllFeatures ? ['all-features'] : []), ...(flags.racks ? ['racks'] : [])]
-  .concat(hasMachines ? ['machines'] : [])
+  .concat(hasMachines ? ['machines'] : [], flags.lasting ? ['lasting'] : [])
   .filter((word) => word !== 'proxy' && word !== 'combined')
   .join('-')
 const directory = resolve(flags.out ?? mkdtempSync(join(tmpdir(), `tidemark-chaos-${seed}-`)))
 const skipped = new Map<string, string>()
-let kinds = knownOf(
-  'fault',
-  flags.kinds.split(','),
-  FAULTS.map(({ kind }) => kind),
-)
+const allKinds = (flags.lasting ? LASTING_FAULTS : FAULTS).map(({ kind }) => kind)
+let kinds = knownOf('fault', flags.kinds?.split(',') ?? allKinds, allKinds)
 
 function skip(kind: string, why: string): void {
   skipped.set(kind, why)
@@ -132,9 +134,12 @@ async function run(): Promise<void> {
     if (why !== undefined) skip('disk-full', why)
     else process.on('exit', () => unmountSmallDisk(directory))
   }
-  if (kinds.includes('clock') && movableClock(join(directory, 'clock')) === undefined) skip('clock', 'needs libfaketime')
-  const environment = (nodeId: number): Record<string, string> =>
-    kinds.includes('clock') ? (movableClock(clockFile(directory, nodeId)) ?? {}) : {}
+  const clockKind = flags.lasting ? 'lasting-clock' : 'clock'
+  if (kinds.includes(clockKind) && movableClock(join(directory, 'clock')) === undefined) skip(clockKind, 'needs libfaketime')
+  const environment = (nodeId: number): Record<string, string> => ({
+    ...(kinds.includes(clockKind) && movableClock(clockFile(directory, nodeId))),
+    ...(flags.lasting && delayableDisk(directory, nodeId)),
+  })
   const store = await startStore()
   const crowd = {
     ...counts,
@@ -144,6 +149,7 @@ async function run(): Promise<void> {
     cores,
     store,
     hasRacks: flags.racks,
+    hasLastingFaults: flags.lasting,
   }
   const auth = flags.auth || hasAllFeatures ? prepareAuthentication(directory) : undefined
   const world = await World.begin(directory, network, crowd, environment, auth)
@@ -189,7 +195,7 @@ async function startStore(): Promise<S3Server | undefined> {
 }
 
 async function injectFaults(world: World, auth: Authentication | undefined, log: (text: string) => void): Promise<void> {
-  const nemesis = new Nemesis(world, { seed, kinds, minutes, faults: faultCount, patienceMs: PATIENCE_MS })
+  const nemesis = new Nemesis(world, { seed, kinds, isLasting: flags.lasting, minutes, faults: faultCount, patienceMs: PATIENCE_MS })
   const trouble = await nemesis.whole()
   if (trouble !== undefined) throw new Error(`it does not even begin: ${trouble}`)
   await checkNetwork(world)

@@ -1,7 +1,8 @@
 /**
  * Schedules faults from a seed. A run is a sequence of periods. A quarter of the periods are quiet: they have no faults, and all consumers
  * must catch up. The others have a single fault or a storm (several rounds of simultaneous faults), drawn from a rotating subset of the
- * fault kinds. After each period, all faults are healed and the cluster must recover.
+ * fault kinds. After each period, all faults are healed and the cluster must recover. In a run with lasting faults, each period has the
+ * next of those faults.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { between, type Chance, pick, pickWeighted, streamOf } from '../support/random.ts'
@@ -11,12 +12,14 @@ import { replaceIfLost } from './disk-faults.ts'
 import type { Begun, Fault } from './fault.ts'
 import { FAULTS, heal, holdMs, restart, restoreReplicas } from './faults.ts'
 import { LiveFollowers } from './followers.ts'
+import { healthReports, holdLasting, LASTING_FAULTS } from './lasting-faults.ts'
 import { until, type World } from './world.ts'
 
 export interface Plan {
   readonly seed: number
   /** The kinds of faults to draw from. */
   readonly kinds: readonly string[]
+  readonly isLasting: boolean
   /** The run ends when both `minutes` and `faults` are reached. */
   readonly minutes: number
   readonly faults: number
@@ -54,7 +57,7 @@ export class Nemesis {
     this.#world = world
     this.#plan = plan
     this.#chance = streamOf(plan.seed, 'nemesis')
-    this.#faults = FAULTS.filter(({ kind }) => plan.kinds.includes(kind))
+    this.#faults = [...FAULTS, ...LASTING_FAULTS].filter(({ kind }) => plan.kinds.includes(kind))
     this.#followers = new LiveFollowers(world.histories)
   }
 
@@ -66,9 +69,15 @@ export class Nemesis {
     let subset: readonly Fault[] = []
     for (let period = 0; performance.now() < endMs || this.count < this.#plan.faults; period++) {
       if (period % subsetPeriods === 0) subset = this.#subset()
-      const took = this.#chance() < QUIET ? await this.#quiet() : await this.#period(subset)
+      const took = await this.#next(period, subset)
       say(`${this.count} faults: ${took}`)
     }
+  }
+
+  #next(period: number, subset: readonly Fault[]): Promise<string> {
+    if (!this.#plan.isLasting) return this.#chance() < QUIET ? this.#quiet() : this.#period(subset)
+    const fault = this.#faults[(this.#plan.seed + period) % this.#faults.length] as Fault
+    return this.#period([{ ...fault, hitsController: this.#chance() < 0.5 }])
   }
 
   /** How many subsets have included each kind of fault. A new subset takes the least-used kinds. */
@@ -108,7 +117,9 @@ export class Nemesis {
         const one = await this.#begin(fault)
         if (one !== undefined) begun.push({ kind: fault.kind, ...one })
       }
-      await sleep(holdMs(this.#chance, this.#world.sessionMs))
+      const expected = begun[0]?.expected
+      if (expected === undefined) await sleep(holdMs(this.#chance, this.#world.sessionMs))
+      else await holdLasting(this.#world, first.kind, expected)
     }
     heal(this.#world)
     await Promise.all(begun.map(async ({ end }) => end?.()))
@@ -153,6 +164,13 @@ export class Nemesis {
     return begun
   }
 
+  /** The next lasting fault must not begin before the previous victim is readmitted. */
+  async #degradation(): Promise<string | undefined> {
+    if (!this.#plan.isLasting) return undefined
+    const warnings = (await healthReports(this.#world)).flatMap((report) => report.warnings)
+    return warnings.find(({ code }) => code === 'NODE_DEGRADED' || code === 'CLOCK_OFF')?.message
+  }
+
   /** Waits until all replicas are in sync and every partition has accepted a write. On timeout, returns a description of the problem. */
   async whole(): Promise<string | undefined> {
     const world = this.#world
@@ -162,7 +180,7 @@ export class Nemesis {
       await replaceIfLost(world)
       // Restart exited processes on every check, because a node may exit some time after its disk was full.
       restart(world)
-      trouble = await world.trouble()
+      trouble = (await world.trouble()) ?? (await this.#degradation())
       if (trouble !== undefined) {
         await restoreReplicas(world)
         return false

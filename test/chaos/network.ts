@@ -41,6 +41,8 @@ export interface Network {
    * cut.
    */
   cut(from: readonly string[], to: readonly string[]): number
+  /** Drops the traffic of the connections that `clients` open to a node. The node's own connections still work. Only the proxy can do this. */
+  drop?(clients: readonly string[], node: string): void
   /** Slows all links in both directions. */
   slow(delayMs: number, bytesPerSecond: number): void
   /** Applies a fault to the picked connections, and returns their number. */

@@ -31,6 +31,8 @@ export class Link {
   }
 }
 
+export type Passage = Pick<Link, 'passes'>
+
 function closed(socket: net.Socket): Promise<void> {
   return new Promise((resolve) => {
     if (socket.destroyed) resolve()
@@ -46,7 +48,7 @@ export class Pipe {
   /** Resolves when both ends are closed. */
   readonly ended: Promise<unknown>
 
-  constructor(near: net.Socket, far: net.Socket, there: Link, back: Link) {
+  constructor(near: net.Socket, far: net.Socket, there: Passage, back: Passage) {
     this.#sockets = [near, far]
     // `once(socket, 'close')` is not used, because it rejects if the socket emits an error before it closes.
     this.ended = Promise.all([near, far].map((socket) => closed(socket)))
@@ -69,7 +71,7 @@ export class Pipe {
   }
 
   /** Forwards data and end-of-stream from `from` to `to`, in order. */
-  #carry(from: net.Socket, to: net.Socket, link: Link): void {
+  #carry(from: net.Socket, to: net.Socket, link: Passage): void {
     let way = Promise.resolve()
     const next = (step: () => Promise<void> | void): void => {
       way = way.then(step).catch(() => {})

@@ -10,7 +10,7 @@ import { once } from 'node:events'
 import net from 'node:net'
 import { GATE } from './gate.ts'
 import type { Hit, Network, Place } from './network.ts'
-import { Link, Pipe } from './pipe.ts'
+import { Link, type Passage, Pipe } from './pipe.ts'
 
 /** Maximum length of the line that a process sends first on a proxied connection: the target port and a newline. */
 const TARGET_BYTES_MAX = 6
@@ -21,6 +21,8 @@ export class ProxyNetwork implements Network {
   readonly #nodeOfPort = new Map<number, string>()
   readonly #gates = new Map<string, net.Server>()
   readonly #links = new Map<string, Link>()
+  /** By `client > node`. Each is cut while the connections that the client opens to the node are dropped. */
+  readonly #firewalls = new Map<string, Link>()
   readonly #pipes = new Set<Pipe>()
   readonly #sockets = new Set<net.Socket>()
   /** Connection counts by `source > destination`. */
@@ -61,6 +63,17 @@ export class ProxyNetwork implements Network {
     return open.length
   }
 
+  drop(clients: readonly string[], node: string): void {
+    for (const client of clients) this.#firewall(client, node).cut()
+  }
+
+  #firewall(client: string, node: string): Link {
+    const name = `${client} > ${node}`
+    const link = this.#firewalls.get(name) ?? new Link()
+    this.#firewalls.set(name, link)
+    return link
+  }
+
   slow(delayMs: number, bytesPerSecond: number): void {
     for (const link of this.#links.values()) Object.assign(link, { delayMs, bytesPerSecond })
   }
@@ -76,7 +89,7 @@ export class ProxyNetwork implements Network {
   }
 
   heal(): void {
-    for (const link of this.#links.values()) link.heal()
+    for (const link of [...this.#links.values(), ...this.#firewalls.values()]) link.heal()
   }
 
   silent(names: readonly string[]): readonly string[] {
@@ -96,7 +109,9 @@ export class ProxyNetwork implements Network {
     const port = await targetOf(socket)
     const node = this.#nodeOfPort.get(port)
     if (node === undefined) throw new Error(`${name} wants to go to port ${port}, where no node is`)
-    const [there, back] = [this.link(name, node), this.link(node, name)]
+    const firewall = this.#firewall(name, node)
+    const filtered = (link: Link): Passage => ({ passes: (bytes) => link.passes(bytes).then(() => firewall.passes(0)) })
+    const [there, back] = [filtered(this.link(name, node)), filtered(this.link(node, name))]
     await there.passes(0)
     await back.passes(0)
     if (socket.destroyed) return

@@ -31,7 +31,10 @@ import {
 
 export const GROUPS = ['by-hand', 'auto'] as const
 const SESSION_MS = 2000
-/** With all features, a node that is busy with recovery would miss the short timeouts, and each fencing would cause more recovery work. */
+/**
+ * With all features, a node that is busy with recovery would miss the short timeouts, and each fencing would cause more recovery work. With
+ * lasting faults, the short timeouts would remove a slow node that the default ones keep.
+ */
 const RELAXED_SESSION_MS = 6000
 export const REPLICAS = 3
 
@@ -86,6 +89,7 @@ export interface Crowd {
   readonly cores: number
   /** The object store. With it, the run also has the archive, routes, a schedule and the feature clients. */
   readonly store: S3Server | undefined
+  readonly hasLastingFaults: boolean
 }
 
 export class World {
@@ -98,11 +102,16 @@ export class World {
   readonly admin: Tidemark
   readonly groups: readonly string[]
   readonly store: S3Server | undefined
+  /** The session timeout of the nodes. */
+  readonly sessionMs: number
   /** Nodes with a corrupt file, which they may not have read yet. */
   readonly damaged = new Set<number>()
 
   private constructor(
-    parts: Pick<World, 'cluster' | 'network' | 'clients' | 'nemesis' | 'histories' | 'directory' | 'admin' | 'groups' | 'store'>,
+    parts: Pick<
+      World,
+      'cluster' | 'network' | 'clients' | 'nemesis' | 'histories' | 'directory' | 'admin' | 'groups' | 'store' | 'sessionMs'
+    >,
   ) {
     this.cluster = parts.cluster
     this.network = parts.network
@@ -113,6 +122,7 @@ export class World {
     this.admin = parts.admin
     this.groups = parts.groups
     this.store = parts.store
+    this.sessionMs = parts.sessionMs
   }
 
   /** Starts the nodes and clients. `environment` returns additional variables for each node. */
@@ -136,22 +146,26 @@ export class World {
     const receiver = crowd.http > 0 ? await placeReceiver(network) : undefined
     const { store } = crowd
     if (store !== undefined) network.listens(STORE, Number(new URL(store.endpoint).port))
+    const isRelaxed = store !== undefined || crowd.hasLastingFaults
     const settings = {
       ...NODE_SETTINGS,
       TIDEMARK_CORES: String(crowd.cores),
       ...auth?.settings,
-      ...(store && { ...RELAXED_TIMEOUTS, ...archiveSettings(store) }),
+      ...(isRelaxed && RELAXED_TIMEOUTS),
+      ...(store && archiveSettings(store)),
       ...(receiver && { TIDEMARK_PUSH_ALLOW: receiver.address }),
     }
     const cluster = await ClusterProcess.prepare(join(directory, 'nodes'), hosts, settings)
     if (crowd.controllers > 0) splitRoles(cluster)
     for (const [at, node] of cluster.nodes.entries()) {
       for (let index = 0; index < nodeCountFor(crowd.cores); index++) network.listens(nameOfNode(at + 1), node.port + index)
+      const parts = [environment(at + 1), places[at]?.environment]
       node.environment = {
         ...node.environment,
         ...(crowd.hasRacks && { TIDEMARK_RACK: `rack-${at}` }),
-        ...environment(at + 1),
-        ...places[at]?.environment,
+        ...parts[0],
+        ...parts[1],
+        NODE_OPTIONS: parts.flatMap((part) => part?.['NODE_OPTIONS'] ?? []).join(' '),
       }
       node.wrapper = places[at]?.through ?? []
       watch(nameOfNode(at + 1), node)
@@ -179,16 +193,12 @@ export class World {
       watch(client.name, client)
       client.start()
     }
-    return new World({ cluster, network, clients, nemesis, histories, directory, admin, groups, store })
+    const sessionMs = isRelaxed ? RELAXED_SESSION_MS : SESSION_MS
+    return new World({ cluster, network, clients, nemesis, histories, directory, admin, groups, store, sessionMs })
   }
 
   node(nodeId: number): NodeProcess {
     return this.cluster.nodes[nodeId - 1] as NodeProcess
-  }
-
-  /** The session timeout of the nodes. */
-  get sessionMs(): number {
-    return this.store === undefined ? SESSION_MS : RELAXED_SESSION_MS
   }
 
   get nodeIds(): readonly number[] {
