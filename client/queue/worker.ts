@@ -8,7 +8,7 @@
  * - A lease starts when the node responded, not when the response was read, because the response may have been delayed or this process may
  *   have stalled.
  */
-import { TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { JobOutcome, type JobTransaction, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { validJobHeaders } from '../../protocol/job-headers.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
@@ -350,7 +350,7 @@ export class Worker {
       return
     }
     this.#lose(lease, 'expired on the node')
-    settlement.reject(this.#lostError(lease, ''))
+    settlement.reject(withOutcome(this.#lostError(lease, ''), mayBeApplied && endsLease(outcome) ? 'indeterminate' : 'failed'))
   }
 
   /**
