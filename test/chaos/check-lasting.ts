@@ -62,13 +62,14 @@ function checkLatency({ t, medianMaxMs }: Lasting, endMs: number, sends: Sends):
 }
 
 /** Reports each kind of wrong health report once. */
-function checkHealth({ warning, suspects, isUnready }: Lasting, entries: readonly Entry[]): Anomaly[] {
+function checkHealth({ warning, suspects, mayLoseSession, isUnready }: Lasting, entries: readonly Entry[]): Anomaly[] {
   const problems = new Set<string>()
   // A warning starts with its subject. Its evidence can mention other nodes.
   const subjectOf = (message: string): number => Number(/node (\d+)/.exec(message)?.[1])
-  for (const { reports } of entries.filter((entry) => entry.op === 'health')) {
+  for (const { reports, fenced } of entries.filter((entry) => entry.op === 'health')) {
     const all = reports.flatMap(({ warnings }) => warnings)
-    if (warning !== undefined && !all.some(({ code, message }) => code === warning && suspects.includes(subjectOf(message))))
+    const isDown = mayLoseSession === true && suspects.some((nodeId) => fenced.includes(nodeId))
+    if (warning !== undefined && !isDown && !all.some(({ code, message }) => code === warning && suspects.includes(subjectOf(message))))
       problems.add(`no ${warning} warning named it`)
     for (const { nodeId, isReady, warnings } of reports) {
       if (suspects.includes(nodeId)) {

@@ -46,6 +46,8 @@ export interface Expectation {
   readonly suspects: readonly number[]
   /** The code of the health warning that must name a suspect. */
   readonly warning?: string
+  /** The fault may block the heartbeats of a suspect. If it is fenced, the warning is not required. */
+  readonly mayLoseSession?: boolean
   /** The suspect must fail `/readyz`. */
   readonly isUnready?: boolean
   /** The limit for the median latency of writes. */
@@ -187,7 +189,7 @@ export type Happened =
   | { readonly op: 'miss'; readonly kind: string }
   /** A lasting fault is in effect from now until the `heal` entry. */
   | ({ readonly op: 'lasting'; readonly kind: string } & Expectation)
-  | { readonly op: 'health'; readonly reports: readonly NodeReport[] }
+  | { readonly op: 'health'; readonly reports: readonly NodeReport[]; readonly fenced: readonly number[] }
   | { readonly op: 'heal' }
   /** A node's disk is replaced with an empty one. */
   | { readonly op: 'replace'; readonly target: string }

@@ -55,7 +55,10 @@ function onLink(name: string, inject: (world: World, victim: number, peer: numbe
   const begin = ({ world, victim, chance }: Scene): Begun => {
     const peer = pick(chance, peersOf(world, victim))
     inject(world, victim, peer)
-    return { target: `${nameOfNode(victim)} to ${nameOfNode(peer)}`, expected: { ...DEGRADED, suspects: [victim, peer] } }
+    return {
+      target: `${nameOfNode(victim)} to ${nameOfNode(peer)}`,
+      expected: { ...DEGRADED, mayLoseSession: true, suspects: [victim, peer] },
+    }
   }
   return { kind: `lasting-${name}`, weight: 1, alone: true, begin }
 }
@@ -90,7 +93,9 @@ export async function holdLasting(world: World, kind: string, expected: Expectat
   world.nemesis.write({ op: 'lasting', kind, ...expected })
   for (const untilMs = performance.now() + HOLD_MS; performance.now() < untilMs; ) {
     await sleep(HEALTH_EVERY_MS)
-    world.nemesis.write({ op: 'health', reports: await healthReports(world) })
+    const described = world.admin.admin.describeCluster({ timeoutMs: HEALTH_TIMEOUT_MS }).catch(() => undefined)
+    const [reports, cluster] = await Promise.all([healthReports(world), described])
+    world.nemesis.write({ op: 'health', reports, fenced: cluster?.nodes.flatMap(({ nodeId, alive }) => (alive ? [] : [nodeId])) ?? [] })
   }
 }
 

@@ -1,6 +1,6 @@
 /** The chaos run that CI performs. */
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { runChaos } from './short-run.ts'
+import { CROWD, runChaos } from './short-run.ts'
 
 /** The fault kinds of the short run. It excludes the faults that need root or an extra library, and the slowest ones. */
 const KINDS = [
@@ -9,7 +9,7 @@ const KINDS = [
 ].join()
 
 it('three nodes survive twenty faults without a client-visible anomaly', async () => {
-  const played = await runChaos(20, 134, KINDS, '--kafka', '1', '--libraries', 'kafkajs', '--auth')
+  const played = await runChaos(20, 134, KINDS, ...CROWD, '--kafka', '1', '--libraries', 'kafkajs', '--auth')
   // The failure cases whose ids are in the test title are covered only if these faults were injected.
   expect(played).toEqual(expect.arrayContaining(['pause-controller', 'kill', 'replace', 'split', 'not-transitive']))
 }, 600_000)
@@ -18,5 +18,5 @@ it('three nodes survive restarts of the whole cluster with a damaged disk', asyn
   // The results of this run must not replace those of the longer one.
   vi.stubEnv('TIDEMARK_FIGURES', undefined)
   onTestFinished(() => void vi.unstubAllEnvs())
-  expect(await runChaos(4, 1, 'restart-damaged', '--kafka', '0', '--auth')).toContain('restart-damaged')
+  expect(await runChaos(4, 1, 'restart-damaged', ...CROWD, '--kafka', '0', '--auth')).toContain('restart-damaged')
 }, 600_000)

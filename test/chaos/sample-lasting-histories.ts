@@ -21,7 +21,9 @@ function lasting({ expected, report, latencyMs = 10, stalled }: Variation): () =
     writing.say('nemesis.1', { op: 'lasting', kind: 'slow', suspects: [2], warning: 'NODE_DEGRADED', medianMaxMs: 250, ...expected })
     for (let offset = 0; offset < 4; offset++) {
       const runs = (client: Variation['stalled']): boolean => offset === 0 || stalled !== client
-      writing.wait(10_000).say('nemesis.1', { op: 'health', reports: [{ nodeId: 1, isReady: true, warnings: [degraded(2)], ...report }] })
+      writing
+        .wait(10_000)
+        .say('nemesis.1', { op: 'health', fenced: [2], reports: [{ nodeId: 1, isReady: true, warnings: [degraded(2)], ...report }] })
       if (!runs('producer')) continue
       const id = writing.begin('p.1', `v${offset}`)
       writing.wait(latencyMs).say('p.1', { op: 'send', type: 'ok', id, at: [0, offset] })
@@ -36,6 +38,7 @@ function lasting({ expected, report, latencyMs = 10, stalled }: Variation): () =
 export const VALID_LASTING: Readonly<Record<string, () => Writing>> = {
   'progress and a warning that names the node': lasting({}),
   'a warning that names the other end of a link': lasting({ expected: { suspects: [3, 2] } }),
+  'a fenced end of a link, without a warning': lasting({ expected: { mayLoseSession: true }, report: { warnings: [] } }),
   'an isolated node that is not ready': lasting({ expected: { isUnready: true }, report: { nodeId: 2, isReady: false } }),
 }
 

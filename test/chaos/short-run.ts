@@ -9,7 +9,7 @@ import type { HttpCounts } from './check-http.ts'
 import { HTTP_PARTITIONS } from './topics.ts'
 import { root } from '../../scripts/tools.ts'
 
-const CROWD = ['--producers', '2', '--readers', '1', '--members', '2', '--workers', '2', '--http', '1', '--rate', '25']
+export const CROWD = ['--producers', '2', '--readers', '1', '--members', '2', '--workers', '2', '--http', '1', '--rate', '25']
 
 interface Result {
   readonly faults: number
@@ -22,19 +22,7 @@ interface Result {
 /** Performs a chaos run and checks its result. Returns the kinds of faults that had an effect, which must be more than half of `kinds`. */
 export async function runChaos(faults: number, seed: number, kinds: string, ...more: readonly string[]): Promise<readonly string[]> {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-chaos-ci-'))
-  const options = [
-    'test/chaos/main.ts',
-    '--faults',
-    `${faults}`,
-    '--seed',
-    `${seed}`,
-    '--kinds',
-    kinds,
-    ...CROWD,
-    ...more,
-    '--out',
-    directory,
-  ]
+  const options = ['test/chaos/main.ts', '--faults', `${faults}`, '--seed', `${seed}`, '--kinds', kinds, ...more, '--out', directory]
   const run = await promisify(execFile)(process.execPath, ['--disable-warning=ExperimentalWarning', ...options], { cwd: root }).catch(
     (failed: { readonly stdout: string; readonly stderr: string }) => failed,
   )

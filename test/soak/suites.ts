@@ -32,6 +32,7 @@ export const SUITES: readonly Suite[] = [
   },
   simulation('simulation-long', 40, '--once --fault-ms 30000'),
   simulation('simulation-shipped', 25, '--once --fault-ms 120000 --calm 3 --shipped'),
+  simulation('simulation-lasting', 10, '--once --lasting'),
   {
     name: 'damage',
     minSeconds: 40,
@@ -50,6 +51,8 @@ export const SUITES: readonly Suite[] = [
   chaos('chaos', 1, '--auth'),
   // In a shorter run, a workload may complete no operation, which is an anomaly.
   { ...chaos('chaos-all-features', 3, '--all-features'), whyUnavailable: () => (findWeed() === undefined ? S3_SERVER_MISSING : undefined) },
+  // A period takes about a minute, and longer if the victim is on probation.
+  chaos('chaos-lasting', 3, '--lasting --auth --producers 2 --readers 1 --members 2 --workers 2 --kafka 1 --http 1 --rate 25'),
   chaos('chaos-machines', 1, '--cores 4'),
   chaos('chaos-racks', 1, '--racks'),
   chaos('chaos-split', 1, '--roles split'),
