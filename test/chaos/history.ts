@@ -38,8 +38,27 @@ export interface HttpLease {
   /** When the request was sent. The lease lasts at least `leaseMs` from then. */
   readonly requestedMs: number
   readonly leaseMs: number
-  /** Whether the worker returns the job for a retry, which ends the lease early, instead of acknowledging it. */
-  readonly isRetried: boolean
+}
+
+/** What must hold during a lasting fault, besides progress. */
+export interface Expectation {
+  /** The faulty node, or both ends of the faulty link. */
+  readonly suspects: readonly number[]
+  /** The code of the health warning that must name a suspect. */
+  readonly warning?: string
+  /** The fault may block the heartbeats of a suspect. If it is fenced, the warning is not required. */
+  readonly mayLoseSession?: boolean
+  /** The suspect must fail `/readyz`. */
+  readonly isUnready?: boolean
+  /** The limit for the median latency of writes. */
+  readonly medianMaxMs?: number
+}
+
+/** A node's responses to `/readyz` and `/healthz`. */
+export interface NodeReport {
+  readonly nodeId: number
+  readonly isReady: boolean
+  readonly warnings: readonly { readonly code: string; readonly message: string }[]
 }
 
 /** One record of a transfer. The amounts of a transfer add up to zero. */
@@ -132,6 +151,8 @@ export type Happened =
       readonly id: number
       readonly at: At
       readonly attempt: number
+      /** Whether the worker returns the job for a retry, which ends the lease early, instead of acknowledging it. */
+      readonly isRetried?: boolean
       readonly lease?: HttpLease
     }
   | { readonly op: 'job'; readonly type: 'ok'; readonly id: number }
@@ -166,6 +187,9 @@ export type Happened =
   | { readonly op: 'fault'; readonly kind: string; readonly target: string }
   /** A fault that had no effect, because its target was down or there was nothing to cut. */
   | { readonly op: 'miss'; readonly kind: string }
+  /** A lasting fault is in effect from now until the `heal` entry. */
+  | ({ readonly op: 'lasting'; readonly kind: string } & Expectation)
+  | { readonly op: 'health'; readonly reports: readonly NodeReport[]; readonly fenced: readonly number[] }
   | { readonly op: 'heal' }
   /** A node's disk is replaced with an empty one. */
   | { readonly op: 'replace'; readonly target: string }
