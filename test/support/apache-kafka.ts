@@ -12,6 +12,8 @@ interface KafkaOptions {
   readonly java: readonly string[]
   /** Additional lines for server.properties. */
   readonly settings: readonly string[]
+  /** Returns the port to advertise for a port that a node listens on, such as that of a relay. By default, it is the same port. */
+  readonly advertise?: (port: number, nodeId: number) => Promise<number>
 }
 
 interface PreparedBroker {
@@ -30,19 +32,23 @@ export async function prepareKafka(libraries: string, directory: string, options
 export async function prepareKafkaCluster(
   libraries: string,
   directories: readonly string[],
-  { java, settings }: KafkaOptions,
+  { java, settings, advertise = async (port) => port }: KafkaOptions,
 ): Promise<PreparedBroker[]> {
   const nodes = await Promise.all(
-    directories.map(async (directory) => ({ directory, port: await freePort(), controller: await freePort() })),
+    directories.map(async (directory, at) => {
+      const [port, controller] = [await freePort(), await freePort()]
+      const advertised = { port: await advertise(port, at + 1), controller: await advertise(controller, at + 1) }
+      return { directory, port, controller, advertised }
+    }),
   )
   const classes = ['-cp', join(libraries, '*')]
-  return nodes.map(({ directory, port, controller }, at) => {
+  return nodes.map(({ directory, port, controller, advertised }, at) => {
     const lines = [
       'process.roles=broker,controller',
       `node.id=${at + 1}`,
-      `controller.quorum.voters=${nodes.map((node, index) => `${index + 1}@127.0.0.1:${node.controller}`).join(',')}`,
+      `controller.quorum.voters=${nodes.map((node, index) => `${index + 1}@127.0.0.1:${node.advertised.controller}`).join(',')}`,
       `listeners=PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controller}`,
-      `advertised.listeners=PLAINTEXT://127.0.0.1:${port}`,
+      `advertised.listeners=PLAINTEXT://127.0.0.1:${advertised.port},CONTROLLER://127.0.0.1:${advertised.controller}`,
       'controller.listener.names=CONTROLLER',
       `log.dirs=${join(directory, 'data')}`,
       `offsets.topic.replication.factor=${nodes.length}`,
