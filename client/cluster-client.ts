@@ -263,7 +263,8 @@ export class ClusterClient {
 
   /** Whether the node at `address` has stopped serving one of the partitions. Calls `targets` again after the lookup, which takes time. */
   async hasMoved(witness: Witness, address: string, targets: () => readonly RequestTarget[]): Promise<boolean> {
-    await this.#metadata.updateFrom(witness, new Set(targets().map(({ topic }) => topic)))
+    const topics = new Set(targets().map(({ topic }) => topic))
+    await this.#metadata.update(topics, witness.metadataVersion, (request) => witness.call('describeTopics', request))
     return targets().some(({ topic, partition, isFollowerRead }) => {
       const leader = this.lastKnownTopic(topic)?.partitions[partition]
       if (leader?.address === undefined || leader.address === address) return false

@@ -14,7 +14,6 @@ import type { Clock } from '../runtime/runtime.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { formatAddress } from '../protocol/addresses.ts'
 import { batchRecordsMax } from '../protocol/backlog.ts'
-import type { Witness } from './leader-watch.ts'
 import { inRequests } from './transport/transport.ts'
 
 export interface PartitionLeader {
@@ -145,13 +144,17 @@ export class TopicMetadata {
     return running === undefined ? this.refresh(name) : running.then(() => this.since(name, sinceMs))
   }
 
-  /** Fetches the cached topics from `witness` if its metadata is newer, without waiting for a refresh that is in flight. */
-  async updateFrom(witness: Witness, names: Iterable<string>): Promise<void> {
+  /** Fetches the cached topics that are older than `nodeVersion` from a node that has it, without waiting for a refresh in flight. */
+  async update(
+    names: Iterable<string>,
+    nodeVersion: number,
+    describe: (request: DescribeTopicsRequest) => Promise<DescribeTopicsResponse>,
+  ): Promise<void> {
     const isOlder = (name: string, version: number): boolean => (this.#topics.get(name)?.metadataVersion ?? version) < version
-    const outdated = [...names].filter((name) => isOlder(name, witness.metadataVersion))
+    const outdated = [...names].filter((name) => isOlder(name, nodeVersion))
     for (const part of inRequests(outdated, NAMES_MAX)) {
       const requestedAtMs = this.#clock.monotonic()
-      const response = await witness.call('describeTopics', metadataRequest(part))
+      const response = await describe(metadataRequest(part))
       for (const [index, name] of part.entries())
         if (isOlder(name, response.metadataVersion)) this.#store(name, response.topics[index], response, requestedAtMs)
     }
