@@ -10,12 +10,14 @@ import { clockFile } from './disk-faults.ts'
 import type { Begun, Fault, Scene } from './fault.ts'
 import type { Expectation, NodeReport } from './history.ts'
 import { DELAYS_FILE, type DiskDelays } from './slow-disk.ts'
-import { nameOfNode, type World } from './world.ts'
+import { nameOfNode, until, type World } from './world.ts'
 
 /** Twice the stall limit of `check-lasting.ts`. */
 const HOLD_MS = 40_000
 const HEALTH_EVERY_MS = 3000
 const HEALTH_TIMEOUT_MS = 2000
+/** Longer than the first probation of a slow disk. */
+const READMISSION_MS = 50_000
 const SLOW_FSYNC_MS = 500
 
 const DEGRADED = { warning: 'NODE_DEGRADED' } as const
@@ -33,7 +35,7 @@ export const LASTING_FAULTS: readonly Fault[] = [
   lasting('isolate', { ...DEGRADED, isUnready: true }, ({ world, victim }) => split(world, victim, peersOf(world, victim))),
   onLink('one-way', (world, victim, peer) => world.network.drop?.([nameOfNode(victim)], nameOfNode(peer))),
   onLink('link', (world, victim, peer) => split(world, victim, [peer])),
-  lasting('pause', DEGRADED, ({ world, victim }) => void world.node(victim).signal('SIGSTOP')),
+  lasting('pause', DEGRADED, ({ world, victim }) => world.node(victim).signal('SIGSTOP')),
   lasting('clock', { warning: 'CLOCK_OFF' }, ({ world, victim, chance }) => {
     const path = clockFile(world.directory, victim)
     writeFileSync(path, pick(chance, ['-7200\n', '+7200\n']))
@@ -99,8 +101,19 @@ export async function holdLasting(world: World, kind: string, expected: Expectat
   }
 }
 
+/** Waits until the suspects are readmitted. A probation doubles with each relapse, so a long one is ended by a restart, as an operator would. */
+export async function readmit(world: World, suspects: readonly number[]): Promise<void> {
+  const isReadmitted = async (): Promise<boolean> =>
+    (await healthReports(world)).every(({ warnings }) => warnings.every(({ code }) => code !== 'NODE_DEGRADED'))
+  if (await until(isReadmitted, READMISSION_MS)) return
+  for (const nodeId of suspects) {
+    await world.node(nodeId).stop('SIGTERM')
+    await world.node(nodeId).start()
+  }
+}
+
 /** The reports of the nodes that respond. The requests bypass the test network, like those of a probe on the node's machine. */
-export async function healthReports(world: World): Promise<NodeReport[]> {
+async function healthReports(world: World): Promise<NodeReport[]> {
   const reportOf = async (nodeId: number): Promise<NodeReport> => {
     const get = (path: string): Promise<Response> =>
       fetch(`http://${world.node(nodeId).address}${path}`, { signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) })

@@ -12,7 +12,7 @@ import { replaceIfLost } from './disk-faults.ts'
 import type { Begun, Fault } from './fault.ts'
 import { FAULTS, heal, holdMs, restart, restoreReplicas } from './faults.ts'
 import { LiveFollowers } from './followers.ts'
-import { healthReports, holdLasting, LASTING_FAULTS } from './lasting-faults.ts'
+import { holdLasting, LASTING_FAULTS, readmit } from './lasting-faults.ts'
 import { until, type World } from './world.ts'
 
 export interface Plan {
@@ -125,6 +125,8 @@ export class Nemesis {
     await Promise.all(begun.map(async ({ end }) => end?.()))
     const healedMs = performance.now()
     nemesis.write({ op: 'heal' })
+    const suspects = begun[0]?.expected?.suspects
+    if (suspects !== undefined) await readmit(this.#world, suspects)
     const trouble = await this.whole()
     nemesis.write(trouble === undefined ? { op: 'whole' } : { op: 'not whole', what: trouble })
     const what = begun.map(({ kind, target }) => `${kind} (${target})`).join(', ') || 'nobody was hit'
@@ -164,13 +166,6 @@ export class Nemesis {
     return begun
   }
 
-  /** The next lasting fault must not begin before the previous victim is readmitted. */
-  async #degradation(): Promise<string | undefined> {
-    if (!this.#plan.isLasting) return undefined
-    const warnings = (await healthReports(this.#world)).flatMap((report) => report.warnings)
-    return warnings.find(({ code }) => code === 'NODE_DEGRADED' || code === 'CLOCK_OFF')?.message
-  }
-
   /** Waits until all replicas are in sync and every partition has accepted a write. On timeout, returns a description of the problem. */
   async whole(): Promise<string | undefined> {
     const world = this.#world
@@ -180,7 +175,7 @@ export class Nemesis {
       await replaceIfLost(world)
       // Restart exited processes on every check, because a node may exit some time after its disk was full.
       restart(world)
-      trouble = (await world.trouble()) ?? (await this.#degradation())
+      trouble = await world.trouble()
       if (trouble !== undefined) {
         await restoreReplicas(world)
         return false
