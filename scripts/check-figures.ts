@@ -15,6 +15,8 @@ interface Minimum {
 /** The minimum amount of work, such as test cases or injected faults, that each suite must complete in `.ci/run`. */
 const MINIMUMS: readonly Minimum[] = [
   { suite: 'chaos', atLeast: { faults: 20 } },
+  { suite: 'chaos-all-features', atLeast: { faults: 12 } },
+  { suite: 'chaos-lasting', atLeast: { faults: 3 } },
   { suite: 'crash-images', atLeast: { images: 20_000 } },
   { suite: 'crash-images-quorum', atLeast: { images: 2000 } },
   { suite: 'fuzzing', atLeast: { executions: 1_000_000 } },
@@ -22,6 +24,7 @@ const MINIMUMS: readonly Minimum[] = [
   { suite: 'properties', atLeast: { cases: 1_000_000 } },
   // A combined seed runs transactions, queues and the archive together.
   { suite: 'simulation', atLeast: { seeds: 300, 'combined seeds': 100 } },
+  { suite: 'simulation-lasting', atLeast: { seeds: 26 } },
   { suite: 'states-of-raft', atLeast: { states: 1_000_000 } },
   { suite: 'states-of-replicas', atLeast: { states: 800_000 } },
 ]

@@ -24,7 +24,7 @@ describe('the figures of .ci/run', () => {
   }
   const missedOf = (suite: string, figures: Figures): string[] => {
     noteFigures(suite, figures)
-    return check().lines.filter((line) => line.startsWith(`TOO LITTLE ${suite}`))
+    return check().lines.filter((line) => line.startsWith(`TOO LITTLE ${suite}:`))
   }
 
   it('are shown beside what they are to reach', () => {
