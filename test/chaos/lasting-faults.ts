@@ -35,7 +35,7 @@ export const LASTING_FAULTS: readonly Fault[] = [
   lasting('isolate', { ...DEGRADED, isUnready: true }, ({ world, victim }) => split(world, victim, peersOf(world, victim))),
   onLink('one-way', (world, victim, peer) => world.network.drop?.([nameOfNode(victim)], nameOfNode(peer))),
   onLink('link', (world, victim, peer) => split(world, victim, [peer])),
-  lasting('pause', DEGRADED, ({ world, victim }) => void world.node(victim).signal('SIGSTOP')),
+  lasting('pause', DEGRADED, ({ world, victim }) => world.node(victim).signal('SIGSTOP')),
   lasting('clock', { warning: 'CLOCK_OFF' }, ({ world, victim, chance }) => {
     const path = clockFile(world.directory, victim)
     writeFileSync(path, pick(chance, ['-7200\n', '+7200\n']))
