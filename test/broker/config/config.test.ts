@@ -209,12 +209,33 @@ describe('the settings table', () => {
       flags: { 'tls.cert': 'a', 'tls.key': 'b', 'auth.oidc_issuer': 'https://login.example.com', 'auth.oidc_audience': 'c' },
     })
     expect(entries.map(({ key }) => key)).toEqual(Object.keys(NODE_SETTINGS))
-    const { machine: _machine, ambiguousDurations, limits, groups, queues, transactions, archive, auth, tls = {}, ...rest } = config
+    const {
+      machine: _machine,
+      ambiguousDurations,
+      stallTimeoutMs,
+      limits,
+      groups,
+      queues,
+      transactions,
+      archive,
+      auth,
+      tls = {},
+      ...rest
+    } = config
     expect(ambiguousDurations).toEqual([])
+    expect(stallTimeoutMs).toBe(1000)
     const { oidc = {}, ...ownAuth } = auth
     const values = [limits, groups, queues, transactions, archive, ownAuth, oidc, tls, rest].flatMap((part) => Object.values(part))
     expect(values).toHaveLength(entries.length)
     expect(values.some((value) => Number.isNaN(value))).toBe(false)
+  })
+
+  it.each<[Record<string, string>, number]>([
+    [{ session_timeout: '6s' }, 6000],
+    [{ election_timeout: '3s' }, 3000],
+    [{ election_timeout: '300ms' }, 1000],
+  ])('with %o, a node is demoted after a pause of %i ms', (flags, stallTimeoutMs) => {
+    expect(loadNodeConfig({ flags }).config.stallTimeoutMs).toBe(stallTimeoutMs)
   })
 
   it.each<[Record<string, string>, RegExp]>([
