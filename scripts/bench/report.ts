@@ -89,7 +89,7 @@ export const PAGE_REPORTS = ['queues', 'job-results', 'single-jobs', 'sqs', 'cel
 export type PageReport = (typeof PAGE_REPORTS)[number]
 
 /** Stores a complete run in docs/benchmarks/. */
-export function publish(name: PageReport | 'scale', report: Machine): void {
+export function publish(name: PageReport | 'scale' | 'degraded', report: Machine): void {
   writeReport(publishedPath(name), report)
   // The file is committed, and lint checks its format.
   if (!runTool('biome', 'format', '--write', publishedPath(name))) process.exitCode = 1

@@ -40,7 +40,7 @@ for (let round = 0; round < rounds; round++)
   for (const { checkout, results } of turns(subjects, round))
     await inDirectory(async (directory) => {
       const directories = [1, 2, 3].map((nodeId) => join(directory, `node-${nodeId}`))
-      const cluster = await JavaCluster.start(await tidemarkNodes(directories, [], checkout), client)
+      const cluster = await JavaCluster.start(await tidemarkNodes(directories, {}, checkout), client)
       try {
         await measure(cluster, (name, value) => results.set(name, [...(results.get(name) ?? []), value]))
       } finally {

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { prepareKafka, prepareKafkaCluster } from '../../../test/support/apache-kafka.ts'
 import { valuesOf } from '../workload.ts'
-import { type Client, type Launch, outputOf, type Peer, ServerProcess } from './peer.ts'
+import { type Client, type ClusterOptions, type Launch, outputOf, type Peer, ServerProcess } from './peer.ts'
 
 const libraries = join(import.meta.dirname, 'kafka')
 const classes = ['-cp', join(libraries, '*')]
@@ -39,11 +39,11 @@ export const kafka: Peer = {
 }
 
 /** Prepares a cluster with default settings and one node in each of `directories`. */
-export async function kafkaNodes(directories: readonly string[]): Promise<Launch[]> {
+export async function kafkaNodes(directories: readonly string[], { environment = [], ...options }: ClusterOptions = {}): Promise<Launch[]> {
   for (const directory of directories) mkdirSync(directory, { recursive: true })
   const settings = ['log.segment.delete.delay.ms=0']
-  const nodes = await prepareKafkaCluster(libraries, directories, { java: [...JAVA, ...BROKER_HEAP], settings })
-  return nodes.map(({ port, command }) => ({ port, start: () => new ServerProcess(...command) }))
+  const nodes = await prepareKafkaCluster(libraries, directories, { java: [...JAVA, ...BROKER_HEAP], settings, ...options })
+  return nodes.map(({ port, command }) => ({ port, start: () => new ServerProcess('env', ...environment, ...command) }))
 }
 
 /** A Java program of this directory that reads commands from standard input. It runs for the whole benchmark, so that it is warm. */

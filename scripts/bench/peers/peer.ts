@@ -22,6 +22,14 @@ export interface Launch {
   start(): ServerProcess
 }
 
+/** Changes to the nodes of a cluster, for injecting faults. */
+export interface ClusterOptions {
+  /** Environment variables, as `NAME=value` entries. */
+  readonly environment?: readonly string[]
+  /** Returns the port to advertise for a port that a node listens on. By default, it is the same port. */
+  readonly advertise?: (port: number, nodeId: number) => Promise<number>
+}
+
 export interface Load {
   readonly recordBytes: number
   readonly batchBytes: number

@@ -59,7 +59,7 @@ async function trace(directory: string): Promise<Trace> {
   const file = join(directory, 'delays')
   const environment = [`TAIL_PROBE_FILE=${file}`, `NODE_OPTIONS=--import=${import.meta.resolve('./tail-probe.ts')}`]
   const directories = [1, 2, 3].map((nodeId) => join(directory, `node-${nodeId}`))
-  const cluster = await JavaCluster.start(await tidemarkNodes(directories, environment), new JavaProgram('ClusterLoad.java'))
+  const cluster = await JavaCluster.start(await tidemarkNodes(directories, { environment }), new JavaProgram('ClusterLoad.java'))
   try {
     const settings = [`durability=${values.durability}`, `segment.bytes=${SEGMENT_BYTES}`, `retention.bytes=${SEGMENT_BYTES / 8}`]
     await cluster.createTopic('tail', partitions, settings)

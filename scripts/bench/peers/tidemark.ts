@@ -7,7 +7,7 @@ import { freePort } from '../../../test/support/node-process.ts'
 import { root } from '../../tools.ts'
 import { fill } from '../workload.ts'
 import type { Library } from './node-client.ts'
-import { type Launch, type Peer, ServerProcess } from './peer.ts'
+import { type ClusterOptions, type Launch, type Peer, ServerProcess } from './peer.ts'
 
 const READY_TIMEOUT_MS = 60_000
 
@@ -38,17 +38,19 @@ export async function untilReady(port: number): Promise<void> {
   while (!(await fetch(`http://127.0.0.1:${port}/readyz`, { signal })).ok) await sleep(10)
 }
 
-/** Prepares a cluster with default settings and one node in each of `directories`. `environment` has `NAME=value` entries. */
+/** Prepares a cluster with default settings and one node in each of `directories`. */
 export async function tidemarkNodes(
   directories: readonly string[],
-  environment: readonly string[] = [],
+  { environment = [], advertise = async (port) => port }: ClusterOptions = {},
   checkout: string = root,
 ): Promise<Launch[]> {
   const ports = await Promise.all(directories.map(() => freePort()))
-  const voters = ports.map((port, at) => `${at + 1}@127.0.0.1:${port}`).join(',')
-  return ports.map((port, at) =>
-    launchOf(checkout, port, directories[at] as string, `TIDEMARK_NODE_ID=${at + 1}`, `TIDEMARK_VOTERS=${voters}`, ...environment),
-  )
+  const advertised = await Promise.all(ports.map(async (port, at) => `127.0.0.1:${await advertise(port, at + 1)}`))
+  const voters = advertised.map((address, at) => `${at + 1}@${address}`).join(',')
+  return ports.map((port, at) => {
+    const settings = [`TIDEMARK_NODE_ID=${at + 1}`, `TIDEMARK_VOTERS=${voters}`, `TIDEMARK_ADVERTISE=${advertised[at]}`]
+    return launchOf(checkout, port, directories[at] as string, ...settings, ...environment)
+  })
 }
 
 function launchOf(checkout: string, port: number, directory: string, ...environment: readonly string[]): Launch {
