@@ -85,7 +85,7 @@ function slowFsync(delayMs: number): Fault {
         environment: [`LD_PRELOAD=${library}`, `SLOW_FSYNC_DIRECTORY=${directory}`],
         measure(trial) {
           for (const pid of trial.pids) writeFileSync(join(directory, String(pid)), String(delayMs))
-          return observeLatency(trial, nowMs())
+          return observeLatency(trial, nowMs(), delayMs)
         },
       }
     },
@@ -151,7 +151,7 @@ function untilNextJob(jobs: readonly Sample[]): Sample[] {
 }
 
 /** Observes until the time limit, so that a relapse counts. A pending write counts with its age. */
-async function observeLatency({ client, limitMs }: Trial, faultMs: number): Promise<Measurements> {
+async function observeLatency({ client, limitMs }: Trial, faultMs: number, delayMs: number): Promise<Measurements> {
   await sleep(limitMs + STALLED_MS)
   const { writes } = await client.samples()
   const observedMs = nowMs()
@@ -167,10 +167,13 @@ async function observeLatency({ client, limitMs }: Trial, faultMs: number): Prom
   let recoveryMs: number | null = null
   for (let offsetMs = limitMs - WINDOW_MS; offsetMs >= 0 && p90From(offsetMs) < RECOVERY_FACTOR * beforeMs; offsetMs -= WINDOW_STEP_MS)
     recoveryMs = offsetMs
+  // If the threshold is high enough to hide one slow fsync, it cannot show a recovery.
+  const isConclusive = RECOVERY_FACTOR * beforeMs < beforeMs + delayMs
+  if (!isConclusive) console.error('the p90 before the fault is too high to measure a recovery; use an idle machine')
   return {
     'p90 before': beforeMs,
     'p90 in the first 5 s': p90From(0),
     'p90 in the last 5 s': p90From(limitMs - WINDOW_MS),
-    'time until p90 stays below three times its earlier value': recoveryMs,
+    ...(isConclusive && { 'time until p90 stays below three times its earlier value': recoveryMs }),
   }
 }
