@@ -34,7 +34,7 @@ export interface SteadyClient {
   /** The leader of each partition. */
   leaders(): Promise<number[]>
   samples(): Promise<{ readonly writes: readonly Sample[]; readonly jobs: readonly Sample[] }>
-  close(): unknown
+  close(): void
 }
 
 /** The machine's monotonic clock, which Java's `System.nanoTime` reads too. */
