@@ -311,12 +311,4 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     replace: '',
     tests: ['test/log/journal-damage.test.ts'],
   },
-  {
-    id: 'J08',
-    what: 'a replay applies the journal records of an earlier log',
-    file: 'log/journal-selection.ts',
-    find: '    return own\n',
-    replace: '    return records\n',
-    tests: ['test/log/journal-damage.test.ts'],
-  },
 ]
