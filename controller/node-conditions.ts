@@ -78,7 +78,7 @@ export class NodeConditions {
   evidence(image: MetadataImage): Map<number, Degradation> {
     const evidence = new Map<number, Degradation>()
     for (const { from, to, blamed } of this.#brokenLinks(image))
-      evidence.set(blamed.nodeId, { cause: 'broken-link', evidence: `node ${from.nodeId} cannot reach node ${to.nodeId}` })
+      evidence.set(blamed.nodeId, { cause: 'broken-link', evidence: `node ${from.nodeId} could not reach node ${to.nodeId}` })
     for (const node of image.nodes.values()) {
       const own = this.#evidenceOf(node)
       if (own !== undefined) evidence.set(node.nodeId, own)
@@ -88,12 +88,12 @@ export class NodeConditions {
 
   #evidenceOf(node: NodeMetadata): Degradation | undefined {
     const { unreachableSinceMs, isStale, slow, syncMs, suspectedAtMs } = this.#of(node)
-    if (unreachableSinceMs !== undefined) return { cause: 'unreachable', evidence: 'it does not respond to the other nodes' }
-    if (isStale) return { cause: 'stale-metadata', evidence: 'it applies metadata changes later than session_timeout allows' }
+    if (unreachableSinceMs !== undefined) return { cause: 'unreachable', evidence: 'it stopped responding to the other nodes' }
+    if (isStale) return { cause: 'stale-metadata', evidence: 'it took longer than session_timeout to apply a metadata change' }
     if (slow === undefined || slow.count < SLOW_SAMPLES_MIN || slow.lastMs - slow.sinceMs < SLOW_FOR_MS) return undefined
     // A disk that has become idle yields no more samples.
     if (this.#clock.monotonic() - suspectedAtMs > SLOW_FOR_MS) return undefined
-    const evidence = `its disk is slow: an fsync takes ${syncMs} ms, compared with ${slow.othersMs} ms on the other nodes`
+    const evidence = `an fsync took ${syncMs} ms, compared with ${slow.othersMs} ms on the other nodes`
     return { cause: 'slow-disk', evidence }
   }
 

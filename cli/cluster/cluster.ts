@@ -120,7 +120,7 @@ async function placementWarnings(
 function clusterReasons(cluster: ClusterDescription, { output }: GlobalOptions): string[] {
   const down = cluster.nodes.filter((node) => !node.alive).map((node) => `node ${node.nodeId} is ${downLabel(output)}`)
   const degraded = cluster.nodes.flatMap(({ nodeId, degraded }) =>
-    degraded === undefined ? [] : `node ${nodeId} is degraded: ${degraded}`,
+    degraded === undefined ? [] : `node ${nodeId} is degraded until its probation ends (${degraded})`,
   )
   return [...(cluster.controllerId < 0 ? ['there is no active controller'] : []), ...down, ...degraded]
 }

@@ -149,7 +149,7 @@ export interface NodeInfo {
   readonly draining: boolean
   /** Set if the node's disk is full: approximately how many bytes must be freed before it accepts writes again. */
   readonly diskMissingBytes?: number | undefined
-  /** Set if the node is degraded, so that other nodes lead its partitions: what the active controller has observed. */
+  /** Set if the node is degraded, so that other nodes lead its partitions: the cause and the evidence. */
   readonly degraded?: string | undefined
   /** The version of tidemark that the node runs. */
   readonly version: string

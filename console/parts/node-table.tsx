@@ -15,7 +15,7 @@ interface Row extends Node {
 function NodeState({ node }: { readonly node: Node }) {
   if (!node.alive) return <State tone="bad">down</State>
   if (node.diskMissingBytes !== undefined) return <State tone="bad">disk full, {bytes(node.diskMissingBytes)} needed</State>
-  if (node.degraded !== undefined) return <State tone="bad">degraded: {node.degraded}</State>
+  if (node.degraded !== undefined) return <State tone="bad">degraded ({node.degraded})</State>
   if (node.shuttingDown) return <State tone="warn">stopping</State>
   return node.draining ? <State tone="warn">draining</State> : <State tone="good">up</State>
 }

@@ -22,6 +22,11 @@ export function mayDemote(image: MetadataImage, node: NodeMetadata): boolean {
   return 2 * machineCount(degraded) < machineCount(peers)
 }
 
+/** The cause and the evidence of a node's demotion, for operators. Undefined if the node is not degraded. */
+export function demotionReasonOf({ degradation }: NodeMetadata): string | undefined {
+  return degradation && `${degradation.cause}: ${degradation.evidence}`
+}
+
 /** Marks a node as degraded, and moves its leadership and ISR memberships in the same batch. */
 export function demote(image: MetadataImage, node: NodeMetadata, degradation: Degradation): MetadataRecord[] {
   const demoted = { ...node, degradation }

@@ -182,7 +182,7 @@ describe('a slow disk', () => {
     rig.run(SLOW_FOR_MS, { 3: { syncMs: 200 } })
     expect(rig.degraded).toEqual([])
     rig.run(1000, { 3: { syncMs: 200 } })
-    expect(rig.node(3).degradation?.evidence).toBe('its disk is slow: an fsync takes 200 ms, compared with 2 ms on the other nodes')
+    expect(rig.node(3).degradation?.evidence).toBe('an fsync took 200 ms, compared with 2 ms on the other nodes')
   })
 
   it.each([

@@ -39,7 +39,7 @@ it('a leader whose disk hangs is bypassed, reported by every node, and rejoins a
 
     const { nodes } = await cluster.tm.admin.describeCluster()
     expect(nodes.filter(({ degraded }) => degraded !== undefined)).toMatchObject([{ nodeId: slow.nodeId, alive: true }])
-    const finding = { code: 'NODE_DEGRADED', message: expect.stringMatching(`^node ${slow.nodeId} is degraded: its disk is slow`) }
+    const finding = { code: 'NODE_DEGRADED', message: expect.stringMatching(`^node ${slow.nodeId} is degraded .*slow-disk: an fsync took`) }
     for (const node of cluster.nodes) {
       const health = await fetch(cluster.url('/healthz', node), { headers: { ...cluster.user?.headers } })
       expect(await health.json()).toMatchObject({ warnings: [finding], ...(node === slow && { status: 'unhealthy', reasons: [finding] }) })

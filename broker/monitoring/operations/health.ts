@@ -1,5 +1,6 @@
 /** Computes the node's readiness, health problems and warnings. */
 import { machinesIn } from '../../../controller/machines.ts'
+import { demotionReasonOf } from '../../../controller/metadata/degradation.ts'
 import type { NodeMetadata } from '../../../controller/metadata/image.ts'
 import { requiredIsrSize } from '../../../controller/metadata/lookup.ts'
 import { formatTimeSpan, isoOf } from '../../../protocol/times.ts'
@@ -133,7 +134,9 @@ function claimReasons(broker: HealthDeps): HealthReason[] {
 
 /** A degraded node is unhealthy. Every node also lists it in its warnings, because the degraded one may be unable to report itself. */
 function degradedFindings(nodes: Iterable<NodeMetadata | undefined>): HealthReason[] {
-  const messages = [...nodes].flatMap((node) => (node?.degradation ? `node ${node.nodeId} is degraded: ${node.degradation.evidence}` : []))
+  const messages = [...nodes].flatMap((node) =>
+    node?.degradation ? `node ${node.nodeId} is degraded until its probation ends (${demotionReasonOf(node)})` : [],
+  )
   return listedWarnings('NODE_DEGRADED', messages, (message) => message, 'nodes are degraded')
 }
 

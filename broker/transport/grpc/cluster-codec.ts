@@ -2,6 +2,7 @@
  * Encodes the `Cluster` responses that a broker produces itself. `controller/request-codec.ts` covers the calls that the active controller
  * handles.
  */
+import { demotionReasonOf } from '../../../controller/metadata/degradation.ts'
 import { featureLevelOf, releaseOf } from '../../../controller/metadata/feature-levels.ts'
 import type { NodeMetadata, PartitionMetadata } from '../../../controller/metadata/image.ts'
 import { listedConfigs } from '../../../controller/metadata/topic-defaults.ts'
@@ -72,7 +73,7 @@ function encodeNode(node: NodeMetadata): NodeDescription {
     directoryId: node.directoryId,
     nodeEpoch: node.nodeEpoch,
     diskMissingBytes: node.diskMissingBytes,
-    degraded: node.degradation?.evidence,
+    degraded: demotionReasonOf(node),
   }
 }
 
