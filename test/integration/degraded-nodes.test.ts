@@ -20,14 +20,13 @@ function interceptSyncs({ files }: TestNode, hung: () => Promise<void> | undefin
 
 it('a leader whose disk hangs is bypassed, reported by every node, and rejoins after a restart', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
-  let hang: ReturnType<typeof createDeferred<void>> | undefined
-  let victim: TestNode | undefined
-  for (const node of cluster.nodes) interceptSyncs(node, () => (node === victim ? hang?.promise : undefined))
+  const hang = createDeferred<void>()
+  const hanging = new Set<TestNode>()
+  for (const node of cluster.nodes) interceptSyncs(node, () => (hanging.has(node) ? hang.promise : undefined))
   await cluster.createTopic('orders', { partitions: 1 })
   await send(cluster.tm, 'orders', 0, 1)
   const slow = await cluster.leaderOf('orders')
-  victim = slow
-  hang = createDeferred<void>()
+  hanging.add(slow)
   try {
     const response = await cluster.fetch('/topics/orders/records', {
       method: 'POST',
