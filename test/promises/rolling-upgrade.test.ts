@@ -139,6 +139,22 @@ async function startLevel6Load({ root, libraries, load }: Upgrade): Promise<void
   await expect.poll(async () => (await archiveOf(root)).map(({ sizeBytes }) => sizeBytes > 0)).toEqual([true, true, true])
 }
 
+/** Adds a job with the options of level 7 on the old nodes. Returns a check that the upgraded nodes run it once. */
+async function addDeduplicatedJob({ root, libraries }: Upgrade): Promise<() => Promise<void>> {
+  await root.admin.createTopic('deduplicated', { partitions: 1, replicas: 3 })
+  const open = async (connectAs: Connect) => (await connectAs(APP)).queue('deduplicated', { group: 'g', results: 'string' })
+  const id = await (await open(libraries.old)).add('before', { dedupe: 'once' })
+  return async () => {
+    const queue = await open(libraries.new)
+    const duplicate = await queue.add('after', { dedupe: 'once' })
+    const done = new AbortController()
+    const working = queue.work(({ value }) => String(value), { signal: done.signal })
+    expect([await queue.result(id), await queue.result(duplicate)]).toEqual(['before', 'before'])
+    done.abort()
+    await working
+  }
+}
+
 async function archiveOf({ admin }: Tidemark) {
   return (await admin.archive.status({ topics: [TOPIC] })).topics.flatMap(({ partitions }) => partitions)
 }
@@ -214,6 +230,7 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
   try {
     await startLoad(upgrade)
     if (hasLevel6) await startLevel6Load(upgrade)
+    const expectJobRunsOnce = from.clusterLevel >= 7 ? await addDeduplicatedJob(upgrade) : undefined
     await expectProgress(upgrade, 'no upgraded node')
 
     // The active controller goes last, so the other nodes register with a controller of the old version.
@@ -231,6 +248,7 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
     }
     await expectNothingLost(upgrade)
     if (hasLevel6) await expectExactCopies(upgrade)
+    await expectJobRunsOnce?.()
   } catch (error) {
     // This shows whether a worker is only behind, or its jobs are gone.
     console.error(JSON.stringify(await root.admin.queues.describe({ topic: TOPIC }).catch(String)))
