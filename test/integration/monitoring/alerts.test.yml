@@ -55,6 +55,7 @@ tests:
         values: 1 stale
     alert_rule_test:
       - { alertname: TidemarkNodeUnhealthy, eval_time: 1m, exp_alerts: [] }
+      - { alertname: TidemarkNodeDegraded, eval_time: 0m, exp_alerts: [] }
       - alertname: TidemarkNodeDegraded
         eval_time: 1m
         exp_alerts:
