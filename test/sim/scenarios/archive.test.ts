@@ -237,7 +237,8 @@ describe('an outage of the store', () => {
 
 describe('deleting records', () => {
   it('is visible when DeleteRecords returns, even if the metadata of the leader is stale', () =>
-    playArchived({}, async (s) => {
+    // With a shorter session timeout, the leader would be demoted for its stale metadata.
+    playArchived({ config: { sessionTimeoutMs: 10_000 } }, async (s) => {
       const [leader] = await placeAwayFromController(s)
       s.acceptDeletion()
       await sendToArchive(s, 5)
