@@ -222,7 +222,8 @@ class ImageDraft {
     const before = this.#nodesNow().get(record.nodeId)
     invariant(record.nodeEpoch > (before?.nodeEpoch ?? 0), `node ${record.nodeId} registers with a higher node epoch than before`)
     const kept = { draining: before?.draining ?? false, moveThrottle: before?.moveThrottle }
-    this.#setNode({ ...record, fenced: true, shuttingDown: false, ...kept, diskMissingBytes: undefined, changedVersion: version })
+    const healthy = { diskMissingBytes: undefined, degradation: undefined }
+    this.#setNode({ ...record, fenced: true, shuttingDown: false, ...kept, ...healthy, changedVersion: version })
   }
 
   #setNodeState({ nodeId, nodeEpoch, changedVersion = 0, ...state }: NodeStateRecord, version: number): void {
