@@ -1,6 +1,9 @@
 /** How the settings of a topic apply to the leases of one of its queues. */
 import type { TopicConfig } from './topic-config.ts'
 
+/** The maximum number of jobs that a retired worker id can keep. */
+export const RECEIVED_OFFSETS_MAX = 200_000
+
 export interface LeaseRules {
   /** The last holder of a lease can settle or extend the job until it is leased again. */
   readonly allowsLateSettlement: boolean

@@ -14,7 +14,7 @@ import { applyKeying, recheck } from './policies/keying.ts'
 import { restoreSuperseded, supersedeReturned } from './policies/latest.ts'
 import type { QueueRecord, QueueState, Round, RoundAnswer } from './queue-state.ts'
 import type { LeaderInfo, RoundRequest, RoundResponse, WorkerCall } from './round.ts'
-import { blockedError, endBackoffs, expireDueJobs, leaseLostError, settle } from './settle-jobs.ts'
+import { blockedError, endBackoffs, expireDueJobs, leaseLostError, releaseUndelivered, settle } from './settle-jobs.ts'
 import { isWebhookWorker } from './webhook-queues.ts'
 
 export interface RoundContext extends IntakeLimits, LeaseContext {
@@ -63,6 +63,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
       return settle(draft, worker, settlement, request.logStartOffset, nowMs, rules)
     }),
   )
+  if (request.calls.some(({ retirement }) => retirement)) releaseUndelivered(draft, request.calls, nowMs, rules)
   if (request.calls.some(({ retryNow }) => retryNow)) endBackoffs(draft)
   if (request.policy !== undefined) applyKeying(draft, request.policy)
   supersedeReturned(draft)

@@ -57,7 +57,7 @@ export interface JobResponse {
   readonly warning?: string | undefined
 }
 
-/** Whether the call settles jobs or ends backoffs. False for a call that only requests jobs. */
-export function changesQueue({ settlements, retryNow }: WorkerCall): boolean {
-  return settlements.length > 0 || retryNow === true
+/** Whether the call settles or releases jobs, or ends backoffs. False for a call that only requests jobs. */
+export function changesQueue({ settlements, retryNow, retirement }: WorkerCall): boolean {
+  return settlements.length > 0 || retryNow === true || retirement !== undefined
 }

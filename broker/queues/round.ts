@@ -1,4 +1,5 @@
 /** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
+import type { Retirement } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { Ordering } from '../../protocol/queue-policy.ts'
 import type { ProducerEpoch } from '../transactions/markers.ts'
 import type { ScannedRange } from './intake.ts'
@@ -49,6 +50,8 @@ export interface WorkerCall {
   readonly retryNow?: boolean
   /** True if the worker reports results, so that the queue must also store the outcomes of failed jobs. */
   readonly reportsResults?: boolean | undefined
+  /** Releases the worker's jobs that it has not received. It leases no more under this id. */
+  readonly retirement?: Retirement | undefined
   readonly worker: string
   readonly settlements: readonly Settlement[]
   readonly wanted: LeaseRequest

@@ -5,7 +5,7 @@ import { afterExpiry, afterReject, afterRelease, afterRetry, clearsSuspicion } f
 import type { Draft } from './draft.ts'
 import { finishOverdue } from './options/option-decisions.ts'
 import { type Job, type QueueState, transactionKey } from './queue-state.ts'
-import type { Settlement } from './round.ts'
+import type { Settlement, WorkerCall } from './round.ts'
 import { isWebhookWorker } from './webhook-queues.ts'
 
 /** Maximum number of leases and backoffs that one decision expires. */
@@ -85,6 +85,14 @@ export function settle(
       break
   }
   return undefined
+}
+
+/** Releases the jobs that were leased to retired worker ids but not received. One pass serves all workers that a failover has affected. */
+export function releaseUndelivered(draft: Draft, calls: readonly WorkerCall[], nowMs: number, rules: LeaseRules): void {
+  const received = new Map(calls.flatMap(({ worker, retirement }) => (retirement ? [[worker, new Set(retirement.received)] as const] : [])))
+  for (const [offset, { state, worker }] of draft.jobs())
+    if (state === 'leased' && received.get(worker)?.has(offset) === false)
+      settle(draft, worker, { offset, attempt: 0, outcome: { kind: 'return' } }, 0, nowMs, rules)
 }
 
 export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number, rules: LeaseRules): void {

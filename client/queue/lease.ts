@@ -5,8 +5,10 @@ import type { JobOutcome, JobTransaction } from '../../protocol/gen/tidemark/v1/
 import type { JobHeaders } from '../../protocol/job-headers.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Operation } from '../tracing/operation.ts'
+import type { Delivery } from './lease-holder.ts'
 
 export class Lease {
+  readonly delivery: Delivery
   readonly partition: number
   readonly attempt: number
   readonly record: RecordView
@@ -47,7 +49,8 @@ export class Lease {
   isAborted = false
   readonly #abortController = new AbortController()
 
-  constructor(parts: Pick<Lease, 'partition' | 'attempt' | 'record' | 'options' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {
+  constructor(parts: Pick<Lease, 'delivery' | 'partition' | 'attempt' | 'record' | 'options' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {
+    this.delivery = parts.delivery
     this.partition = parts.partition
     this.attempt = parts.attempt
     this.record = parts.record
@@ -71,6 +74,11 @@ export class Lease {
     if (expiresMs === undefined || this.attempt !== 1) return false
     const overdueMs = clock.now() - expiresMs
     return overdueMs >= 0 && overdueMs < clock.monotonic() - this.arrivedMs
+  }
+
+  /** Records that the node has confirmed the end of the lease. */
+  markSettled(): void {
+    this.delivery.holder.recordSettled(this.delivery)
   }
 
   abort(reason: TidemarkError): void {

@@ -5,10 +5,10 @@
  *   available. The other is a long poll for jobs.
  * - The number of jobs that the application can accept is divided among the partitions that have jobs, in round-robin order. Long polls may
  *   return a few more jobs than that.
+ * - After a request for jobs has failed, the next one retires the worker id of that partition (`lease-holder.ts`).
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { REQUEST_RESULT_BYTES_MAX } from '../../protocol/job-results.ts'
 import { policyOf } from '../../protocol/queue-policy.ts'
 import { encodeOrdering, explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
 import { backoffMs, cancelled } from '../../protocol/retry.ts'
@@ -30,7 +30,6 @@ const MAX_WAIT_MS = 30_000
 const RESPONSE_GRACE_MS = 30_000
 /** The worker backs off if a long poll returns empty within this time. */
 const MIN_POLL_MS = 100
-const SETTLEMENTS_PER_REQUEST = 1000
 /** Maximum size of prefetched jobs, across all partitions. */
 const PREFETCH_BYTES_MAX = 16 * 1024 * 1024
 /** A partition whose leader takes longer to respond no longer holds back the queues of lower priority. */
@@ -174,7 +173,7 @@ export class RequestScheduler {
 
   #addPartitions(count: number): void {
     for (let partition = this.#partitions.length; partition < count; partition++)
-      this.#partitions.push(new QueuePartition(partition, this.#settings.hasPriority === true))
+      this.#partitions.push(new QueuePartition(partition, this.#id, this.#settings.hasPriority === true))
     this.schedule()
   }
 
@@ -186,7 +185,10 @@ export class RequestScheduler {
     const { startIntervalMs, concurrency } = this.#settings.limits
     if (isRunning && (startIntervalMs >= MIN_POLL_MS || concurrency > 0) && this.#events.capacity() <= 0)
       for (const partition of this.#partitions) partition.mustLeave = partition.parked !== undefined && partition.immediate === undefined
-    const free = this.#partitions.filter(({ isSuspended, immediate }) => !isSuspended && immediate === undefined)
+    // Requests under a retired id lease no jobs.
+    for (const one of this.#partitions)
+      if (one.isFree && one.nextHolder !== one.holder && (isRunning || !one.isSettled)) this.#send(one, 0, false)
+    const free = this.#partitions.filter(({ isFree }) => isFree)
     const eager = free.filter((one) => one.unsent.length > 0 || one.mustLeave || (one.hasMore && capacity > 0))
     const idle = free.filter((one) => !eager.includes(one) && one.parked === undefined)
     // A partition with a long poll in flight receives its jobs through that poll.
@@ -223,15 +225,18 @@ export class RequestScheduler {
       return false
     }
     const sentMs = this.#client.runtime.clock.monotonic()
-    const settlements = partition.unsent.splice(0, fittingCount(partition.unsent)).filter(isStillWanted)
+    const holder = partition.nextHolder
+    const isRetiring = holder === partition.retiring
+    const isLeaving = isRetiring || (partition.mustLeave && holder === partition.holder)
+    const settlements = partition.takeSettlements(holder).filter(isStillWanted)
     const timeoutMs = isParked ? MAX_WAIT_MS + RESPONSE_GRACE_MS : Math.max(2000, leaseMs / 3)
     const request = this.#streams.send(
-      { partition, address, sentMs, settlements, maxJobs, isParked, deadlineMs: sentMs + timeoutMs },
+      { partition, holder, isRetiring, address, sentMs, settlements, maxJobs, isParked, deadlineMs: sentMs + timeoutMs },
       {
         group,
         topic,
         partition: partition.partition,
-        worker: this.#id,
+        worker: holder.id,
         settlements: settlements.map(({ lease, outcome, afterMs, reason, isStart, transaction }) => ({
           offset: lease.record.offset,
           attempt: lease.attempt,
@@ -255,11 +260,14 @@ export class RequestScheduler {
         retryNow: false,
         reportsStart: true,
         reportsResults: this.#settings.results !== undefined,
-        leaving: partition.mustLeave,
+        leaving: isLeaving,
+        retirement: isRetiring ? holder.retirement : undefined,
       },
     )
-    if (partition.mustLeave) partition.left = partition.parked
-    partition.mustLeave = false
+    if (isLeaving) {
+      partition.left = partition.parked
+      partition.mustLeave = false
+    }
     if (isParked) partition.parked = request
     else {
       partition.immediate = request
@@ -286,6 +294,15 @@ export class RequestScheduler {
       this.#onRequestError(request, explainRefusedPolicy(partitionError(response.error)))
       return
     }
+    // A retirement follows every failure, so its success does not show that the partition has recovered.
+    if (request.isRetiring) partition.retiring = undefined
+    else this.#recordSuccess(request, response)
+    this.#events.onResponse(request, response)
+    this.schedule()
+  }
+
+  #recordSuccess(request: InFlightRequest, response: WorkResponse): void {
+    const { partition } = request
     partition.failingSinceMs = undefined
     const isTooSoon =
       request.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - request.sentMs < MIN_POLL_MS
@@ -296,8 +313,6 @@ export class RequestScheduler {
     const isCutShort = this.#settings.limits.concurrency > 0 && (request === partition.left || request.settlements.length > 0)
     if (request.maxJobs > 0) partition.hasMore = response.jobs.length > 0 || isCutShort
     if (response.jobs.length > 0) this.#partitions = [...this.#partitions.filter((one) => one !== partition), partition]
-    this.#events.onResponse(request, response)
-    this.schedule()
   }
 
   #onLost(request: InFlightRequest, error: TidemarkError): void {
@@ -309,7 +324,9 @@ export class RequestScheduler {
    * Handles a failed request: requeues its settlements, then backs off or fails the worker. The request may have been applied even if the
    * node returned an error.
    */
-  #onRequestError({ partition, settlements }: InFlightRequest, error: TidemarkError): void {
+  #onRequestError(request: InFlightRequest, error: TidemarkError): void {
+    const { partition, settlements } = request
+    if (error.retriable && error.code !== 'BUSY') partition.retireHolderOf(request)
     for (const settlement of settlements) {
       settlement.mayBeApplied = true
       settlement.lastError = error
@@ -366,7 +383,9 @@ export class RequestScheduler {
     if (info === undefined || this.#state === 'ended') return
     for (const partition of this.#partitions) {
       const address = info.partitions[partition.partition]?.address
-      if (address !== undefined && partition.parked !== undefined && partition.parked.address !== address) partition.parked = undefined
+      if (address === undefined || partition.parked === undefined || partition.parked.address === address) continue
+      partition.retireHolderOf(partition.parked)
+      partition.parked = undefined
     }
     this.#addPartitions(info.partitions.length)
   }
@@ -374,16 +393,6 @@ export class RequestScheduler {
 
 function isAcknowledgement(outcome: JobOutcome): boolean {
   return outcome === JobOutcome.DONE || outcome === JobOutcome.DONE_IN_TRANSACTION
-}
-
-/** How many of the settlements fit into the next request. */
-function fittingCount(settlements: readonly PendingSettlement[]): number {
-  let bytes = 0
-  const count = settlements.findIndex(({ lease }, at) => {
-    bytes += (lease.result?.length ?? 0) + (lease.progress?.length ?? 0)
-    return at === SETTLEMENTS_PER_REQUEST || bytes > REQUEST_RESULT_BYTES_MAX
-  })
-  return count < 0 ? settlements.length : count
 }
 
 /** Rejects the settlement and returns false if it was withdrawn. */

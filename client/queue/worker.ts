@@ -20,7 +20,7 @@ import { waitAtMost, withRetries } from '../../protocol/retry.ts'
 import { JobDecoder } from './job-decoder.ts'
 import { encodeProgress, prepareResults, requireResultSupport } from './job-output.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
-import type { InFlightRequest, QueuePartition } from './queue-partition.ts'
+import type { InFlightRequest } from './queue-partition.ts'
 import { RequestScheduler } from './request-scheduler.ts'
 import type { WorkerSettings } from './settings.ts'
 import type { QueueName } from './types.ts'
@@ -247,6 +247,7 @@ export class Worker {
 
   /** Ends a lease because the transaction that acknowledged the job has committed. */
   committed(lease: Lease): void {
+    lease.markSettled()
     this.#endLease(lease, () => this.#leaseError(lease, 'was already settled'))
     this.schedule()
   }
@@ -296,10 +297,9 @@ export class Worker {
   }
 
   #onResponse(request: InFlightRequest, response: WorkResponse): void {
-    const { partition } = request
     if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
     this.#completeSettlements(request, response)
-    for (const job of response.jobs) this.#addLease(partition, job, request.sentMs + response.waitedMs)
+    for (const job of response.jobs) this.#addLease(request, job, request.sentMs + response.waitedMs)
   }
 
   #warn(message: string): void {
@@ -318,6 +318,7 @@ export class Worker {
     for (const settlement of settlements) {
       const { lease, outcome } = settlement
       const lost = response.lost.find(({ offset, attempt }) => offset === lease.record.offset && attempt === lease.attempt)
+      if (endsLease(outcome) && lost?.blocked !== true) lease.markSettled()
       if (lost?.cancelled === true) this.#onCancelled(settlement, sentMs)
       // An extension or a report is never blocked. Such an entry belongs to another settlement of the same lease.
       else if (lost?.blocked === true && outcome !== JobOutcome.EXTEND && outcome !== JobOutcome.PROGRESS) blocked.push(settlement)
@@ -359,11 +360,12 @@ export class Worker {
    * Starts tracking a job that the node has leased to this worker. The lease counts from `respondedMs`, the earliest time at which the node
    * can have responded.
    */
-  #addLease({ partition }: QueuePartition, { offset, attempt, leaseMs, record, suspect }: LeasedJob, respondedMs: number): void {
+  #addLease({ partition, holder }: InFlightRequest, { offset, attempt, leaseMs, record, suspect }: LeasedJob, respondedMs: number): void {
     const arrivedMs = this.#client.runtime.clock.monotonic()
     const { timestampMs, key, value, headers } = fromRecordMessage(record)
     const lease = new Lease({
-      partition,
+      delivery: holder.recordDelivery(offset),
+      partition: partition.partition,
       attempt,
       record: { offset, timestampMs, key, value, headers },
       options: validJobHeaders(headers, this.#settings.topic),
@@ -374,7 +376,8 @@ export class Worker {
     if (this.#settings.results !== undefined) lease.result = null
     this.#leases.add(lease)
     const isExcess = this.#requests.pausingCount > 0 || (!this.mayPrefetch && !suspect && this.#events.capacity() <= 0)
-    if (this.#requests.state === 'running' && !isExcess) this.#events.onJob(lease)
+    // A job that arrives for a retired id may have been released already.
+    if (this.#requests.state === 'running' && !isExcess && holder === partition.holder) this.#events.onJob(lease)
     else this.release(lease)
   }
 

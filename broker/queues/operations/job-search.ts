@@ -28,6 +28,8 @@ const HELD_BYTES_MAX = 8 * 1024 * 1024
 
 export interface ReceivedJob extends DeliveredJob {
   readonly partition: number
+  /** The worker id that holds the lease. */
+  readonly worker: string
   /** The warning of the response that contained the job. */
   readonly warning?: string | undefined
 }
@@ -35,11 +37,14 @@ export interface ReceivedJob extends DeliveredJob {
 export interface JobSource {
   /**
    * Requests jobs from the partition's leader. If `retry` is true, the request is retried during a failover. `sentMs` is the monotonic time
-   * at which the successful attempt was sent.
+   * at which the successful attempt was sent, and `worker` the id that it used.
    */
-  lease(partition: number, request: LeaseAttempt): Promise<{ readonly response: JobResponse; readonly sentMs: number }>
+  lease(
+    partition: number,
+    request: LeaseAttempt,
+  ): Promise<{ readonly response: JobResponse; readonly sentMs: number; readonly worker: string }>
   /** Releases jobs that will not be delivered to the worker. Never rejects. */
-  release(partition: number, jobs: readonly DeliveredJob[]): Promise<void>
+  release(jobs: readonly ReceivedJob[]): Promise<void>
 }
 
 export interface LeaseAttempt {
@@ -139,10 +144,16 @@ export class JobSearch {
     // Request at least two jobs, unless the worker wants only one. After a request for a single job, the coordinator assumes that the
     // worker runs nothing else, and blames that job if its lease expires.
     const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, this.#keepsExpired ? 1 : 2))
-    const { response, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
+    const { response, sentMs, worker } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
     const nowMs = this.#runtime.clock.monotonic()
     const live = this.#releaseExpired(
-      response.jobs.map((job) => ({ ...job, partition, warning: response.warning, expiresMs: sentMs + response.waitedMs + job.leaseMs })),
+      response.jobs.map((job) => ({
+        ...job,
+        partition,
+        worker,
+        warning: response.warning,
+        expiresMs: sentMs + response.waitedMs + job.leaseMs,
+      })),
       nowMs,
     )
     // A job that is suspected of crashing workers must be delivered alone, so release the jobs collected so far.
@@ -166,7 +177,7 @@ export class JobSearch {
   }
 
   #release(jobs: readonly HeldJob[]): void {
-    for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) void this.#source.release(partition, own)
+    if (jobs.length > 0) void this.#source.release(jobs)
   }
 
   #fail(error: TidemarkError): void {

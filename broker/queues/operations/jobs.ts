@@ -55,6 +55,11 @@ export interface ReceiveRequest {
   readonly reportsResults?: boolean
   /** The partitions to lease jobs from. Defaults to all partitions. */
   readonly partitions?: readonly number[]
+  /**
+   * Set if the worker id serves only this request. If a leader's response is lost, that id is retired, which releases the jobs of the
+   * response, and this function provides the next one.
+   */
+  readonly newWorkerId?: () => string
 }
 
 export interface SettleResult {
@@ -106,7 +111,7 @@ export async function receiveJobs(
     unsubscribe = view.subscribe(pollNewPartitions)
     const jobs = await search.result()
     if (!signal.aborted) return jobs
-    await Promise.all([...Map.groupBy(jobs, ({ partition }) => partition)].map(([partition, own]) => source.release(partition, own)))
+    await source.release(jobs)
     return []
   } finally {
     signal.removeEventListener('abort', end)
@@ -126,14 +131,39 @@ export function reserveJobs(broker: JobsDeps, worker: Worker, jobs: readonly Rec
   lease.resize(bytes)
   if (!isOverdrawn || !lease.isCharged) return lease
   lease.resize(0)
-  for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) releaseJobs(broker, worker, partition, own).catch(() => {})
+  void releaseReceived(broker, worker, jobs)
   throw readMemory.budget.refuse(bytes)
 }
 
-function jobSource({ access, clientId }: Caller, broker: JobsDeps, worker: Worker, wanted: ReceiveRequest): JobSource {
+/** Never rejects, because the leases expire if the release fails. The jobs of a partition are from one response, and share a worker id. */
+async function releaseReceived(broker: JobsDeps, queue: Worker, jobs: readonly ReceivedJob[]): Promise<void> {
+  const releases = Array.from(
+    Map.groupBy(jobs, (job) => job.partition),
+    ([partition, own]) => releaseJobs(broker, { ...queue, worker: (own[0] as ReceivedJob).worker }, partition, own),
+  )
+  await Promise.allSettled(releases)
+}
+
+function jobSource({ access, clientId }: Caller, broker: JobsDeps, first: Worker, wanted: ReceiveRequest): JobSource {
   const { clock } = broker.runtime
+  /** The replacements of retired worker ids, by partition. */
+  const renewed = new Map<number, Worker>()
   return {
     lease: async (partition, { max, untilMs, retry, signal }) => {
+      let worker = renewed.get(partition) ?? first
+      const onIndeterminate = (): void => {
+        if (wanted.newWorkerId === undefined) return
+        // A search makes no further request to a partition that has returned jobs, so none has been received.
+        const retiring = {
+          ...requestOf(worker, partition, NO_JOBS, 0),
+          fromEnd: wanted.fromEnd,
+          isLeaving: true,
+          retirement: { received: [] },
+        }
+        routeWork({ access: NODE_ACCESS }, broker, retiring).catch(() => {})
+        worker = { ...worker, worker: wanted.newWorkerId() }
+        renewed.set(partition, worker)
+      }
       let sentMs = 0
       const request = (): PartitionWorkRequest => {
         sentMs = clock.monotonic()
@@ -145,13 +175,13 @@ function jobSource({ access, clientId }: Caller, broker: JobsDeps, worker: Worke
         void routeWork({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NO_JOBS, 0), isLeaving: true }).catch(() => {})
       if (untilMs > 0 && (wanted.policy?.concurrency ?? 0) > 0) signal.addEventListener('abort', leave)
       try {
-        const response = await route({ access, clientId, signal }, broker, { ...worker, partition }, request, { retryMs })
-        return { response, sentMs }
+        const response = await route({ access, clientId, signal }, broker, { ...worker, partition }, request, { retryMs, onIndeterminate })
+        return { response, sentMs, worker: worker.worker }
       } finally {
         signal.removeEventListener('abort', leave)
       }
     },
-    release: (partition, jobs) => releaseJobs(broker, worker, partition, jobs).catch(() => {}),
+    release: (jobs) => releaseReceived(broker, first, jobs),
   }
 }
 

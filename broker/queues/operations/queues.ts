@@ -17,7 +17,7 @@ import {
   START_INTERVAL_MIN_MS,
   type WorkerPolicy,
 } from '../../../protocol/queue-policy.ts'
-import { leaseRulesOf } from '../../../protocol/queue-rules.ts'
+import { leaseRulesOf, RECEIVED_OFFSETS_MAX } from '../../../protocol/queue-rules.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { checkNotRouteGroup } from '../../groups/route-groups.ts'
@@ -80,6 +80,7 @@ export interface PartitionWorkRequest {
   readonly isLeaving?: boolean
   /** True if the worker reports results. See `WorkerCall`. */
   readonly reportsResults?: boolean
+  readonly retirement?: JobRequest['retirement']
 }
 
 /** A request in progress. */
@@ -211,7 +212,7 @@ export function countsEveryExpiry(
 
 /** Validates the request and applies the defaults. Throws `INVALID_REQUEST` for an invalid field. */
 function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: PartitionWorkRequest): Omit<JobRequest, 'check'> {
-  const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow } = request
+  const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow, retirement } = request
   validateGroupId(group)
   checkNotRouteGroup(view.image, group)
   if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and cannot be read as a queue`)
@@ -228,6 +229,10 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
   const resultBytes = resultBytesOf(request)
   const leaseMs = request.leaseMs || LEASE_DEFAULT_MS
   checkRange('max_jobs', maxJobs, 0, JOBS_MAX)
+  if (retirement !== undefined) {
+    if (maxJobs > 0) throw invalidRequest('a request that retires a worker id cannot lease jobs: set max_jobs to 0')
+    checkRange('the number of received jobs', retirement.received.length, 0, RECEIVED_OFFSETS_MAX)
+  }
   // A topic that this node does not know yet gets a retriable error later, which must not be preempted here.
   const leaseMinMs = countsEveryExpiry(view, request) || !view.image.topics.has(topic) ? 1 : LEASE_MIN_MS
   checkRange('lease_ms', leaseMs, leaseMinMs, LEASE_MAX_MS)
@@ -249,6 +254,7 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
     policy: request.policy && checkedPolicy(request.policy, isOrdered),
     fromEnd,
     retryNow,
+    retirement,
     isLeaving: request.isLeaving ?? false,
     reportsResults: request.reportsResults,
   }

@@ -48,6 +48,7 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
     policy: policyOf(filter, ordering, { perKey, startIntervalMs, concurrency }),
     fromEnd: message.fromEnd,
     retryNow: message.retryNow,
+    retirement: message.retirement,
     reportsStart: message.reportsStart,
     isLeaving: message.leaving,
     reportsResults: message.reportsResults,

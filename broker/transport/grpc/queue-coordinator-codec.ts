@@ -24,10 +24,11 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
   return {
     ...place,
     topic,
-    calls: calls.map(({ worker, settlements, wanted, retryNow = false, reportsResults = false }) => ({
+    calls: calls.map(({ worker, settlements, wanted, retirement, retryNow = false, reportsResults = false }) => ({
       worker,
       reportsResults,
       retryNow,
+      retirement,
       settlements: settlements.map(encodeSettlement),
       maxJobs: wanted.max,
       leaseMs: wanted.leaseMs,
@@ -80,10 +81,11 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
     topic,
     place: { group, topicId, partition },
     request: {
-      calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, reportsStart, reportsResults }) => ({
+      calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, retirement, reportsStart, reportsResults }) => ({
         worker,
         reportsResults,
         retryNow,
+        retirement,
         settlements: settlements.map(decodeSettlement),
         wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
       })),

@@ -49,6 +49,7 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
   for (const name of ['results', 'decode'])
     if (typeof (body[name] ?? false) !== 'boolean') throw invalidRequest(`${name} is ${JSON.stringify(body[name])}, expected true or false`)
   const decoder = body.decode === true ? await import('./decoded-records.ts') : undefined
+  const newWorkerId = (): string => `http-${broker.runtime.random.bytes(12).toString('hex')}`
   const leaseRequest: ReceiveRequest = {
     max: countOf(body, 'max') ?? 1,
     leaseMs: durationOf(body.lease ?? 0, 'lease'),
@@ -57,10 +58,11 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
     policy: policyOf(Filter.from(body.filter as string | undefined).conditions, ordering, limits),
     fromEnd: start === 'latest',
     reportsResults: body.results === true,
+    newWorkerId,
   }
   await broker.lazyQueues.load()
   const waitMs = Math.min(durationOf(body.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
-  const worker = { topic, group, worker: `http-${broker.runtime.random.bytes(12).toString('hex')}` }
+  const worker = { topic, group, worker: newWorkerId() }
   await runLongRequest(broker, context, workPermissions(worker), async (caller) => {
     const jobs = await receiveJobs(caller, broker, worker, leaseRequest, waitMs)
     throwIfRevoked(caller.signal)
@@ -82,7 +84,7 @@ function textOf(worker: Worker, job: ReceivedJob, content: Content, decodingMs: 
   const { partition, attempt, record } = job
   const leaseMs = Math.max(0, job.leaseMs - decodingMs)
   const { offset, timestampMs: timestamp } = record
-  const receipt = encodeReceipt({ ...worker, partition, offset, attempt })
+  const receipt = encodeReceipt({ ...worker, worker: job.worker, partition, offset, attempt })
   const { token, after } = validJobHeaders(record.headers, worker.topic) ?? {}
   const id = token && formatJobId({ topic: worker.topic, group: worker.group, partition, token, offset })
   return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs, id, after: after?.length ? after : undefined }, content)

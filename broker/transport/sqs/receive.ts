@@ -28,6 +28,7 @@ async function receive(call: Call): Promise<undefined> {
   const { exchange, broker, context, fields } = call
   const queue = await queueOf(call)
   const { name: topic, config } = queue
+  const newWorkerId = (): string => `sqs-${broker.runtime.random.bytes(6).toString('base64url')}`
   const wanted: ReceiveRequest = {
     max: fields.integer('MaxNumberOfMessages', 1, BATCH_MAX) ?? 1,
     // A lease of 0 would select the default.
@@ -35,10 +36,11 @@ async function receive(call: Call): Promise<undefined> {
     attemptsMax: Math.min(config.sqsReceivesMax, UNLIMITED_ATTEMPTS),
     isOrdered: isFifo(queue),
     fromEnd: false,
+    newWorkerId,
   }
   const waitMs = fields.durationMs('WaitTimeSeconds') ?? config.sqsWaitMs
   const selection = selectionOf(fields)
-  const worker = { topic, group: sqsGroupOf(topic), worker: `sqs-${broker.runtime.random.bytes(6).toString('base64url')}` }
+  const worker = { topic, group: sqsGroupOf(topic), worker: newWorkerId() }
   await broker.lazyQueues.load()
   await runLongRequest(broker, context, workPermissions(worker), async (caller) => {
     const jobs = await receiveJobs(caller, broker, worker, wanted, waitMs)
@@ -46,7 +48,7 @@ async function receive(call: Call): Promise<undefined> {
     if (jobs.length === 0) return reply(exchange, 200, CONTENT_TYPE, '{}')
     // The queue may have been recreated during the long poll, and the receipt handles need its current id.
     const current = broker.view.image.topics.get(topic) ?? queue
-    const delivery = { queue: current, selection, worker: worker.worker, region: regionOf(call), nowMs: broker.time.now() }
+    const delivery = { queue: current, selection, region: regionOf(call), nowMs: broker.time.now() }
     const textOf = (job: ReceivedJob): string => JSON.stringify(messageOf(job, delivery))
     const lease = reserveJobs(broker, worker, jobs)
     await replyRecords(exchange, lease, { before: '{"Messages":[', items: jobs, textOf, after: ']}' }, CONTENT_TYPE).finally(() =>

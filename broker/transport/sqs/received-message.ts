@@ -33,12 +33,11 @@ export interface Selection {
 export interface Delivery {
   readonly queue: Pick<TopicMetadata, 'topicId' | 'config'>
   readonly selection: Selection
-  readonly worker: string
   readonly region: string
   readonly nowMs: number
 }
 
-type Job = Pick<ReceivedJob, 'partition' | 'attempt' | 'record'>
+type Job = Pick<ReceivedJob, 'partition' | 'attempt' | 'record' | 'worker'>
 type Headers = ReadonlyMap<string, Buffer | null>
 
 export function selectionOf(fields: Fields): Selection {
@@ -52,8 +51,8 @@ export function selectionOf(fields: Fields): Selection {
 }
 
 export function messageOf(job: Job, delivery: Delivery): object {
-  const { partition, attempt, record } = job
-  const { queue, selection, worker } = delivery
+  const { partition, attempt, record, worker } = job
+  const { queue, selection } = delivery
   const headers: Headers = new Map(record.headers)
   const value = record.value ?? Buffer.alloc(0)
   const text = sqsText(value)

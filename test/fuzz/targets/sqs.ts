@@ -10,7 +10,7 @@ import { parseTopicConfig } from '../../../protocol/topic-config.ts'
 import { must, type Target } from '../target.ts'
 
 const queue = { name: 'q', topicId: 'A'.repeat(22), config: parseTopicConfig({ 'sqs.queue': 'fifo', 'sqs.dedupe.content': 'true' }) }
-const delivery = { queue, worker: 'w', region: 'r', nowMs: 0, selection: { system: new Set(['All']), isWanted: () => true } }
+const delivery = { queue, region: 'r', nowMs: 0, selection: { system: new Set(['All']), isWanted: () => true } }
 
 const isTyped = (error: unknown): boolean => error instanceof SqsError && error.status < 500
 const asSeeds = (...all: object[]): Buffer[] => all.map((one) => Buffer.from(JSON.stringify(one)))
@@ -30,7 +30,7 @@ export const sqsTargets: readonly Target[] = [
     run(input) {
       for (const entry of entriesOf(Fields.parse(input, 'SendMessageBatch', ['Entries']), MESSAGE_FIELDS)) {
         const { record, response } = parseMessage(entry, queue, { id: uuidOf('0'.repeat(32)), nowMs: 0, trace: undefined })
-        const received = messageOf({ partition: 0, attempt: 1, record: { ...record, offset: 0 } }, delivery)
+        const received = messageOf({ partition: 0, attempt: 1, worker: 'w', record: { ...record, offset: 0 } }, delivery)
         must(Reflect.get(received, 'Body') === entry.text('MessageBody'), 'the body is unchanged')
         for (const name of ['MessageId', 'MD5OfMessageAttributes'])
           must(Reflect.get(received, name) === Reflect.get(response, name), `${name} is unchanged`)

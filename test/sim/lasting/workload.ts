@@ -126,8 +126,7 @@ export class Workload {
   }
 
   #runJobs(submitter: Tidemark, worker: Tidemark): void {
-    // A job whose lease response is lost waits for the lease to expire.
-    const options = { concurrency: 8, lease: '3s', onError() {} } as const
+    const options = { concurrency: 8, onError() {} } as const
     const working = openQueue(worker, JOBS).work(({ value }) => (this.progress.end('job', String(value)), 'done'), options)
     this.#watch('the worker', working)
     const mailing = worker.queue(MAILS, { group: 'g' }).work(({ value }) => this.#arrived('HTTP job', String(value)), options)

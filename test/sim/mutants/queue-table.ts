@@ -29,8 +29,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q04',
     what: 'a worker counts a lease from when it reads the response',
     file: 'client/queue/worker.ts',
-    find: 'this.#addLease(partition, job, request.sentMs + response.waitedMs)',
-    replace: 'this.#addLease(partition, job, this.#client.runtime.clock.monotonic())',
+    find: 'this.#addLease(request, job, request.sentMs + response.waitedMs)',
+    replace: 'this.#addLease(request, job, this.#client.runtime.clock.monotonic())',
     tests: ['test/sim/scenarios/queues.test.ts'],
   },
   {

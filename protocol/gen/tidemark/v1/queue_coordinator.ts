@@ -5,7 +5,7 @@
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
 import { QueueHold, QueueTotals } from "./queue_records.ts";
-import { JobOrder, QueueFilter, QueueWarning, Settlement } from "./queues.ts";
+import { JobOrder, QueueFilter, QueueWarning, Retirement, Settlement } from "./queues.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -173,6 +173,7 @@ export interface WorkerCall {
   retryNow: boolean;
   reportsStart: boolean;
   reportsResults: boolean;
+  retirement?: Retirement | undefined;
 }
 
 /** The coordinator's result for a batch of worker requests, sent once the state change is committed. */
@@ -1841,6 +1842,7 @@ function createBaseWorkerCall(): WorkerCall {
     retryNow: false,
     reportsStart: false,
     reportsResults: false,
+    retirement: undefined,
   };
 }
 
@@ -1869,6 +1871,9 @@ export const WorkerCall: MessageFns<WorkerCall> = {
     }
     if (message.reportsResults !== false) {
       writer.uint32(64).bool(message.reportsResults);
+    }
+    if (message.retirement !== undefined) {
+      Retirement.encode(message.retirement, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -1950,6 +1955,14 @@ export const WorkerCall: MessageFns<WorkerCall> = {
             message.reportsResults = reader.bool();
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.retirement = Retirement.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1975,6 +1988,9 @@ export const WorkerCall: MessageFns<WorkerCall> = {
     message.retryNow = object.retryNow ?? false;
     message.reportsStart = object.reportsStart ?? false;
     message.reportsResults = object.reportsResults ?? false;
+    message.retirement = (object.retirement !== undefined && object.retirement !== null)
+      ? Retirement.fromPartial(object.retirement)
+      : undefined;
     return message;
   },
 };

@@ -113,6 +113,17 @@ export interface WorkRequest {
     | undefined;
   /** True if the worker reports results. From then on, the queue also stores the outcomes of failed jobs. */
   reportsResults: boolean;
+  /**
+   * Releases the jobs of `worker` that it has not received, without counting an attempt. Send this after a request for jobs has failed, and
+   * lease further jobs under a new id. Requires `max_jobs` to be 0. Version 0.3.0 and earlier ignore it.
+   */
+  retirement?: Retirement | undefined;
+}
+
+/** Declares that a worker id accepts no more jobs. It can still settle those that it has received. */
+export interface Retirement {
+  /** The offsets of the jobs that stay leased; at most 200,000. */
+  received: number[];
 }
 
 /** The filter, ordering and limits of a worker. Requires feature level 5. */
@@ -445,6 +456,7 @@ function createBaseWorkRequest(): WorkRequest {
     leaving: false,
     policy: undefined,
     reportsResults: false,
+    retirement: undefined,
   };
 }
 
@@ -503,6 +515,9 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     }
     if (message.reportsResults !== false) {
       writer.uint32(144).bool(message.reportsResults);
+    }
+    if (message.retirement !== undefined) {
+      Retirement.encode(message.retirement, writer.uint32(154).fork()).join();
     }
     return writer;
   },
@@ -664,6 +679,14 @@ export const WorkRequest: MessageFns<WorkRequest> = {
             message.reportsResults = reader.bool();
             continue;
           }
+          case 19: {
+            if (tag !== 154) {
+              break;
+            }
+
+            message.retirement = Retirement.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -701,6 +724,78 @@ export const WorkRequest: MessageFns<WorkRequest> = {
       ? JobPolicy.fromPartial(object.policy)
       : undefined;
     message.reportsResults = object.reportsResults ?? false;
+    message.retirement = (object.retirement !== undefined && object.retirement !== null)
+      ? Retirement.fromPartial(object.retirement)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRetirement(): Retirement {
+  return { received: [] };
+}
+
+export const Retirement: MessageFns<Retirement> = {
+  encode(message: Retirement, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.received.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.received) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Retirement {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRetirement();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.received.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.received.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<Retirement>, I>>(base?: I): Retirement {
+    return Retirement.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<Retirement>, I>>(object: I): Retirement {
+    const message = createBaseRetirement();
+    message.received = object.received?.map((e) => e) || [];
     return message;
   },
 };

@@ -28,9 +28,9 @@ async function sweep(max: number, ...leaders: Leader[]) {
       const record = { offset: 0, timestampMs: 0, key: null, value: null, headers: [] }
       const job = { attempt: 1, leaseMs: LEASE_MS, isSuspect, record } as DeliveredJob
       const leased = Array.from({ length: Math.min(jobs, request.max) }, () => ({ ...job }))
-      return { sentMs, response: { jobs: leased, bytes: 0, lost: [], waitedMs: 0 } }
+      return { sentMs, worker: 'w', response: { jobs: leased, bytes: 0, lost: [], waitedMs: 0 } }
     },
-    release: async (partition: number, jobs: readonly DeliveredJob[]) => void released.push(...jobs.map(() => partition)),
+    release: async (jobs: readonly { partition: number }[]) => void released.push(...jobs.map(({ partition }) => partition)),
   }
   const search = new JobSearch({ clock: time, timers: time }, source, max)
   const result = search.sweep([...leaders.keys()]).then(async (failed) => {
