@@ -30,6 +30,7 @@ import type { MemoryStorage } from './raft/storage.ts'
 import type { RaftStore } from './raft-store.ts'
 import type { QuorumVoter } from './requests.ts'
 import { type Restart, RestartVotes } from './restart-votes.ts'
+import { StoreLatency } from './store-latency.ts'
 
 const MiB = 1024 * 1024
 const LIMITS = {
@@ -116,6 +117,7 @@ export class RaftDriver implements QuorumReceiver {
   readonly members: QuorumMembers
   readonly addresses: MemberAddresses
   readonly followerTimes: FollowerTimes
+  readonly storeLatency: StoreLatency
   readonly publisher: MetadataPublisher = new MetadataPublisher()
   readonly #options: RaftDriverOptions
   readonly #storage: MemoryStorage
@@ -145,6 +147,7 @@ export class RaftDriver implements QuorumReceiver {
     const { electionTimeoutMs, heartbeatIntervalMs, nodeId, runtime } = options
     this.#options = options
     this.followerTimes = new FollowerTimes(options.runtime.clock)
+    this.storeLatency = new StoreLatency(runtime.clock)
     this.#storage = storage
     this.#generation = generation
     this.members = members
@@ -332,7 +335,7 @@ export class RaftDriver implements QuorumReceiver {
     }
     const current = hardState ?? this.#storage.initialState().hardState
     // A change to the commit index alone need not be persisted, because it is learned again after a restart.
-    if (mustSync) await store.save({ hardState: current, entries, generation: this.#generation })
+    if (mustSync) await this.storeLatency.time(store.save({ hardState: current, entries, generation: this.#generation }))
     this.#storage.append(entries)
     this.#storage.setHardState(current)
   }

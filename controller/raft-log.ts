@@ -166,6 +166,11 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     timeout.cancel()
   }
 
+  /** See `StoreLatency.slowWriteMs`. */
+  get slowWriteMs(): number | undefined {
+    return this.#driver.storeLatency.slowWriteMs
+  }
+
   /** See `RaftDriver.takeContacts`. */
   takeContacts(): ReadonlySet<number> {
     return this.#driver.takeContacts()

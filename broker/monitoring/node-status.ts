@@ -22,6 +22,8 @@ export interface NodeStatus {
    * true.
    */
   hasVote(): boolean
+  /** The duration of a write to this controller's Raft store, if the store is slow. */
+  slowQuorumWriteMs(): number | undefined
   /** A description of the conflict if another cluster treats this node as one of its members. Otherwise undefined. */
   foreignClaim(): string | undefined
   /** The losses to disk damage since this node started that no other replica could repair. */

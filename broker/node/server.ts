@@ -456,6 +456,7 @@ class Node implements RunningNode {
       isFenced: () => cluster.isFenced,
       isIsolated: () => cluster.isIsolated,
       controllerSilenceMs: () => cluster.controllerSilenceMs,
+      slowQuorumWriteMs: () => cluster.controllerNode?.log.slowWriteMs,
       hasVote: () => cluster.controllerNode?.log.status.confState.voters.includes(this.nodeId) ?? true,
       foreignClaim: () => cluster.claim,
       lostRecords: () => this.#replication?.reporter.lost ?? [],

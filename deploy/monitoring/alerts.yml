@@ -105,6 +105,16 @@ groups:
           summary: "The p99 event loop delay of node {{ $labels.instance }} is {{ $value | humanizeDuration }}."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#slow-event-loop"
 
+      - alert: TidemarkSlowQuorumStore
+        # Metadata changes can be rare, and the warning ends a minute after the last one.
+        expr: max_over_time(tidemark_node_warning{code="SLOW_QUORUM_STORE"}[10m]) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.instance }} takes more than a second to write to its Raft store."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#slow-quorum-store"
+
       - alert: TidemarkCertificateWarning
         expr: tidemark_node_certificate_warnings > 0
         for: 5m

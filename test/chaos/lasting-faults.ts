@@ -26,7 +26,7 @@ export const LASTING_FAULTS: readonly Fault[] = [
   lasting('slow-disk', { ...DEGRADED, medianMaxMs: SLOW_FSYNC_MS / 2 }, (scene) =>
     delayDisk(scene, { fsyncMs: SLOW_FSYNC_MS, quorumMs: SLOW_FSYNC_MS }),
   ),
-  lasting('slow-quorum-store', {}, (scene) => delayDisk(scene, { quorumMs: 1700 })),
+  lasting('slow-quorum-store', { warning: 'SLOW_QUORUM_STORE' }, (scene) => delayDisk(scene, { quorumMs: 1700 })),
   // The `registrar` client changes the metadata all the time.
   lasting('late-metadata', DEGRADED, (scene) => delayDisk(scene, { quorumMs: 18_000 })),
   lasting('inbound', DEGRADED, ({ world, victim }) => {

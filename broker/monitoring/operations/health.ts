@@ -84,6 +84,7 @@ export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHe
     reasons,
     warnings: [
       ...degradedFindings(nodes.values()),
+      ...quorumStoreWarnings(broker),
       ...clockWarnings(broker),
       ...certificateWarnings(broker),
       ...salvageWarnings(broker),
@@ -121,6 +122,13 @@ function quorumReasons(broker: HealthDeps): HealthReason[] {
   if (broker.state !== 'serving' || broker.status.hasVote()) return []
   const message = 'this controller is not a voter: it was removed from the quorum or has not been added yet (start it with join to add it)'
   return [{ code: 'NOT_A_VOTER', message }]
+}
+
+function quorumStoreWarnings({ status, config }: HealthDeps): HealthReason[] {
+  const writeMs = status.slowQuorumWriteMs()
+  if (writeMs === undefined) return []
+  const message = `node ${config.nodeId} takes ${Math.round(writeMs)} ms to write to its Raft store, which can delay failovers and other metadata changes. Check the disk of its controller folder`
+  return [{ code: 'SLOW_QUORUM_STORE', message }]
 }
 
 /**

@@ -236,6 +236,21 @@ tests:
               summary: The clock of node n1 differs from those of the other nodes.
               runbook_url: docs/troubleshooting.md#clock-skew
 
+  - name: a Raft store is slow during one burst of metadata changes
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="SLOW_QUORUM_STORE"}'
+        values: _ 1 stale
+    alert_rule_test:
+      - alertname: TidemarkSlowQuorumStore
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, instance: n1, code: SLOW_QUORUM_STORE }
+            exp_annotations:
+              summary: Node n1 takes more than a second to write to its Raft store.
+              runbook_url: docs/troubleshooting.md#slow-quorum-store
+      - { alertname: TidemarkSlowQuorumStore, eval_time: 12m, exp_alerts: [] }
+
   - name: the cluster has no time
     interval: 1m
     input_series:

@@ -21,7 +21,7 @@ export interface LastingFault {
   prepare?(target: Target): Promise<void>
   begin?(target: Target): void
   /** The code of the health warning that must name the victim. */
-  readonly warning?: 'NODE_DEGRADED' | 'CLOCK_OFF'
+  readonly warning?: 'NODE_DEGRADED' | 'SLOW_QUORUM_STORE' | 'CLOCK_OFF'
   /** The fault is on the link to the peer, so health may name either end, and neither end has to serve HTTP requests. */
   readonly isOnLink?: true
   /** The fault may block the heartbeats of a suspect. If it is fenced, the warning is not required. */
@@ -63,6 +63,7 @@ export const LASTING_FAULTS: readonly LastingFault[] = [
       target.victim.disk.extraMs = { save: SLOW_COMMIT_MS }
       moveCoordinators(target)
     },
+    warning: 'SLOW_QUORUM_STORE',
   },
   {
     name: 'slow quorum store of the only controller',
