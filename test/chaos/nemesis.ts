@@ -64,6 +64,8 @@ export class Nemesis {
   /** Injects faults until both the planned duration and the planned fault count are reached. The cluster must be healthy at the start. */
   async run(say: (text: string) => void): Promise<void> {
     this.#world.nemesis.write({ op: 'whole' })
+    // A stall is measured from the start of its fault, and must not include the start-up of the clients.
+    if (this.#plan.isLasting) say(await this.#quiet())
     const endMs = performance.now() + this.#plan.minutes * 60_000
     const subsetPeriods = this.#plan.minutes > 0 ? SUBSET_PERIODS : 1
     let subset: readonly Fault[] = []

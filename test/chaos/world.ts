@@ -31,10 +31,7 @@ import {
 
 export const GROUPS = ['by-hand', 'auto'] as const
 const SESSION_MS = 2000
-/**
- * With all features, a node that is busy with recovery would miss the short timeouts, and each fencing would cause more recovery work. With
- * lasting faults, the short timeouts would remove a slow node that the default ones keep.
- */
+/** With all features, a node that is busy with recovery would miss the short timeouts, and each fencing would cause more recovery work. */
 const RELAXED_SESSION_MS = 6000
 export const REPLICAS = 3
 
@@ -47,9 +44,6 @@ const LOW_PRIORITY = ['nice', '-n', '10']
 const RECEIVER = 'http-receiver-1'
 
 const NODE_SETTINGS = {
-  TIDEMARK_SESSION_TIMEOUT: `${SESSION_MS}ms`,
-  TIDEMARK_HEARTBEAT_INTERVAL: '300ms',
-  TIDEMARK_REPLICA_LAG_MAX: '4s',
   TIDEMARK_GROUPS_HEARTBEAT_INTERVAL: '500ms',
   TIDEMARK_GROUPS_OFFSETS_PARTITIONS: '3',
   TIDEMARK_TRANSACTIONS_STATE_PARTITIONS: '3',
@@ -58,6 +52,12 @@ const NODE_SETTINGS = {
   TIDEMARK_LIMITS_DISK_MIN_FREE: '2MiB',
   TIDEMARK_SHUTDOWN_TIMEOUT: '20s',
   TIDEMARK_LOG_FORMAT: 'json',
+}
+
+const SHORT_TIMEOUTS = {
+  TIDEMARK_SESSION_TIMEOUT: `${SESSION_MS}ms`,
+  TIDEMARK_HEARTBEAT_INTERVAL: '300ms',
+  TIDEMARK_REPLICA_LAG_MAX: '4s',
 }
 
 const RELAXED_TIMEOUTS = {
@@ -151,7 +151,8 @@ export class World {
       ...NODE_SETTINGS,
       TIDEMARK_CORES: String(crowd.cores),
       ...auth?.settings,
-      ...(isRelaxed && RELAXED_TIMEOUTS),
+      // Lasting faults test the detection of degraded nodes, which an explicit session timeout would delay.
+      ...(!crowd.hasLastingFaults && (isRelaxed ? RELAXED_TIMEOUTS : SHORT_TIMEOUTS)),
       ...(store && archiveSettings(store)),
       ...(receiver && { TIDEMARK_PUSH_ALLOW: receiver.address }),
     }
