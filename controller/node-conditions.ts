@@ -11,6 +11,7 @@
 import type { Degradation } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Clock } from '../runtime/runtime.ts'
 import { machineOf } from './machines.ts'
+import { isMonitored } from './metadata/degradation.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
 import { isAvailable } from './metadata/lookup.ts'
 import type { HeartbeatRequest, ReplicaState } from './requests.ts'
@@ -23,6 +24,9 @@ export const SLOW_SYNC_FACTOR = 4
 const SLOW_SAMPLES_MIN = 3
 export const SLOW_FOR_MS = 5000
 
+/** A node that returns from isolation has not reached its peers yet either. Its reports count once its pending pings have ended. */
+const RECONNECT_MIN_MS = 5000
+
 interface Condition {
   readonly nodeEpoch: number
   unreachableSinceMs: number | undefined
@@ -32,6 +36,8 @@ interface Condition {
   isStale: boolean
   /** The brokers that the node cannot reach, as of its last heartbeat. */
   unreachable: readonly ReplicaState[]
+  /** When a heartbeat last found the node fenced. */
+  fencedAtMs: number
   syncMs: number | undefined
   /** The current run of slow samples. `othersMs` is the median that the last one was compared with. */
   slow: { readonly sinceMs: number; readonly lastMs: number; readonly count: number; readonly othersMs: number } | undefined
@@ -69,7 +75,10 @@ export class NodeConditions {
     condition.isStale = isReached ? isOverdue && condition.isStale : isOverdue || condition.isStale
     if (isReached) condition.target = { version: image.version, atMs: nowMs }
     if (syncMs !== undefined) this.#recordSync(image, node, syncMs)
-    condition.unreachable = unreachable
+    if (node.fenced) condition.fencedAtMs = nowMs
+    const isReconnecting = nowMs - condition.fencedAtMs < Math.max(RECONNECT_MIN_MS, this.#sessionTimeoutMs)
+    // The reports of a degraded node count only against itself.
+    condition.unreachable = isReconnecting && node.degradation === undefined ? [] : unreachable
     if (condition.isStale) condition.suspectedAtMs = nowMs
     if (unreachable.length > 0) for (const { blamed } of this.#brokenLinks(image)) this.#of(blamed).suspectedAtMs = nowMs
   }
@@ -117,7 +126,7 @@ export class NodeConditions {
     const links = [...nodes.values()].flatMap((from) =>
       this.#of(from).unreachable.flatMap(({ nodeId, nodeEpoch }) => {
         const to = nodes.get(nodeId)
-        return to?.nodeEpoch === nodeEpoch && isAvailable(from) && (isAvailable(to) || to.degradation !== undefined) ? { from, to } : []
+        return to?.nodeEpoch === nodeEpoch && isAvailable(from) && isMonitored(to) ? { from, to } : []
       }),
     )
     const counts = Map.groupBy(
@@ -155,6 +164,7 @@ export class NodeConditions {
       target: { version: wasCutOff ? changedVersion : 0, atMs: wasCutOff ? Number.NEGATIVE_INFINITY : nowMs },
       isStale: false,
       unreachable: [],
+      fencedAtMs: Number.NEGATIVE_INFINITY,
       syncMs: undefined,
       slow: undefined,
       suspectedAtMs: nowMs,

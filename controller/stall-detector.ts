@@ -13,6 +13,7 @@
 import { ControllerService } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import type { Controller } from './controller.ts'
+import { isMonitored } from './metadata/degradation.ts'
 import type { NodeMetadata } from './metadata/image.ts'
 import { isAvailable } from './metadata/lookup.ts'
 import type { Unfollow } from './metadata-log.ts'
@@ -78,8 +79,7 @@ export class StallDetector {
     const { controller, log, nodeId } = this.#parts
     const { isActive, leaderId } = log.leadership
     if (leaderId >= 0 && leaderId !== nodeId) this.#leaderId = leaderId
-    const isWatched = (node: NodeMetadata): boolean =>
-      isActive ? isAvailable(node) || node.degradation !== undefined : node.nodeId === this.#leaderId
+    const isWatched = (node: NodeMetadata): boolean => (isActive ? isMonitored(node) : node.nodeId === this.#leaderId)
     return [...controller.image.nodes.values()].filter(isWatched)
   }
 

@@ -3,10 +3,11 @@
  * two other nodes, although replication and forwarded requests stall on it.
  *
  * Each tick pings one broker in turn, and every broker whose last ping has failed. Time is counted in ticks, so a node that was itself paused
- * accuses nobody.
+ * accuses nobody. Some pings use a new connection, because a firewall that blocks new connections often lets established ones pass.
  */
+import { isMonitored } from '../../controller/metadata/degradation.ts'
 import type { NodeMetadata } from '../../controller/metadata/image.ts'
-import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
+import { allBrokers } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { PeerChannels } from '../../controller/peer-channels.ts'
 import type { ReplicaState } from '../../controller/requests.ts'
@@ -15,6 +16,9 @@ import type { Runtime, Timer } from '../../runtime/runtime.ts'
 /** A link is broken once a ping has had no response for this many ticks, each as long as the stall timeout but at most a second. */
 const BROKEN_TICKS_MIN = 3
 const TICK_MAX_MS = 1000
+
+/** The interval between two pings over a new connection. They are rare, because each may cost a TLS handshake. */
+const CONNECT_EVERY_MS = 10_000
 
 export interface LinkMonitorParts {
   readonly runtime: Pick<Runtime, 'timers'>
@@ -33,6 +37,8 @@ interface Pending {
   isPinging: boolean
   /** Whether the broker's host has refused the last connection, which shows that the network works. */
   isRefusing: boolean
+  /** Whether the next ping uses a new connection. */
+  mustConnect: boolean
 }
 
 export class LinkMonitor {
@@ -42,6 +48,7 @@ export class LinkMonitor {
   readonly #brokenTicks: number
   readonly #timer: Timer
   #turn = 0
+  #tickCount = 0
 
   constructor(parts: LinkMonitorParts) {
     this.#parts = parts
@@ -50,8 +57,11 @@ export class LinkMonitor {
     this.#timer = parts.runtime.timers.every(this.#tickMs, () => this.#tick())
   }
 
-  get unreachable(): ReplicaState[] {
-    return [...this.#pending].flatMap(([nodeId, { nodeEpoch, ticks }]) => (ticks >= this.#brokenTicks ? { nodeId, nodeEpoch } : []))
+  /** The brokers to report in a heartbeat. Its arrival proves that established connections to the active controller work. */
+  unreachable(controllerId: number): ReplicaState[] {
+    return [...this.#pending].flatMap(([nodeId, { nodeEpoch, ticks, mustConnect }]) =>
+      ticks >= this.#brokenTicks && (mustConnect || nodeId !== controllerId) ? { nodeId, nodeEpoch } : [],
+    )
   }
 
   /** Whether at least half of the other brokers are beyond a broken link. A broker whose process is merely down does not count. */
@@ -66,7 +76,7 @@ export class LinkMonitor {
 
   get #peers(): NodeMetadata[] {
     const { view, nodeId } = this.#parts
-    return allBrokers(view.image).filter((node) => node.nodeId !== nodeId && (isAvailable(node) || node.degradation !== undefined))
+    return allBrokers(view.image).filter((node) => node.nodeId !== nodeId && isMonitored(node))
   }
 
   #tick(): void {
@@ -76,25 +86,32 @@ export class LinkMonitor {
       else if (++pending.ticks === this.#brokenTicks) this.#parts.reportDue()
     }
     // Each failure adds a ping per tick, so that a node finds out quickly that it is cut off from a large cluster.
-    for (let count = 1 + this.#pending.size; count > 0; count--) {
-      const next = peers[this.#turn++ % peers.length]
-      if (next !== undefined && !this.#pending.has(next.nodeId))
-        this.#pending.set(next.nodeId, { nodeEpoch: next.nodeEpoch, ticks: 0, isPinging: false, isRefusing: false })
-    }
+    const pingCount = 1 + this.#pending.size
+    const round = ++this.#tickCount / Math.ceil(CONNECT_EVERY_MS / this.#tickMs)
+    // The node id spreads the brokers' connections over all of their peers.
+    if (Number.isInteger(round)) this.#select(peers[(round + this.#parts.nodeId) % peers.length], true)
+    for (let count = 0; count < pingCount; count++) this.#select(peers[this.#turn++ % peers.length], false)
     for (const peer of peers) {
       const pending = this.#pending.get(peer.nodeId)
       if (pending?.isPinging === false) void this.#ping(peer, pending)
     }
   }
 
+  #select(peer: NodeMetadata | undefined, mustConnect: boolean): void {
+    if (peer !== undefined && !this.#pending.has(peer.nodeId))
+      this.#pending.set(peer.nodeId, { nodeEpoch: peer.nodeEpoch, ticks: 0, isPinging: false, isRefusing: false, mustConnect })
+  }
+
   async #ping(peer: NodeMetadata, pending: Pending): Promise<void> {
     const { channels, runtime } = this.#parts
     pending.isPinging = true
     const result = await channels()
-      .then((loaded) => loaded.ping(peer, runtime.timers, this.#brokenTicks * this.#tickMs))
+      .then((loaded) => loaded[pending.mustConnect ? 'probe' : 'ping'](peer, runtime.timers, this.#brokenTicks * this.#tickMs))
       .catch(() => 'failed')
     pending.isPinging = false
     pending.isRefusing = result === 'refused'
+    // A broker that accepts a connection and then closes it may be at a connection limit. Demoting it would only move the overload.
+    if (result === 'failed') pending.mustConnect = false
     if (result === 'served' && this.#pending.get(peer.nodeId) === pending) this.#pending.delete(peer.nodeId)
   }
 }

@@ -261,8 +261,7 @@ export class NodeLifecycle {
       wantFence: node.wantFence,
       diskMissingBytes: node.diskMissingBytes,
       takeSyncMs: node.takeSyncMs,
-      // A heartbeat that arrives proves that the link to the active controller works again.
-      unreachable: () => this.#links?.unreachable.filter((peer) => peer.nodeId !== this.controllerId) ?? [],
+      unreachable: () => this.#links?.unreachable(this.controllerId) ?? [],
       onHeartbeat: (version) => void this.#observer?.expect(version).catch(() => {}),
       logReports: node.logReports,
       time: this.#options.time,

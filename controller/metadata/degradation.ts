@@ -7,6 +7,7 @@
 import type { Degradation, MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { machineCount } from '../machines.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
+import { isAvailable } from './lookup.ts'
 import { changeEach, stateRecord } from './node-states.ts'
 import { nodeStates } from './partition-change.ts'
 
@@ -43,4 +44,9 @@ export function bypassDegraded(image: MetadataImage): MetadataRecord[] {
   const nodes = nodeStates(image)
   if (!image.nodes.keys().some(nodes.isDegraded)) return []
   return changeEach(image, nodes, ({ isr }) => (isr.some(nodes.isDegraded) ? {} : undefined))
+}
+
+/** Whether the other nodes ping the node. A degraded one is pinged even while it is fenced, so that it can be readmitted. */
+export function isMonitored(node: NodeMetadata): boolean {
+  return isAvailable(node) || node.degradation !== undefined
 }

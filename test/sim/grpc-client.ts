@@ -161,7 +161,7 @@ class SimGrpcClient {
     const [host = ''] = this.#address.split(':')
     const { timers } = this.#process
     timers.after(2 * this.#network.delay(), () => {
-      if (this.#network.isBlocked(this.#process.host, host)) {
+      if (this.#network.dropsConnect(this.#process.host, host)) {
         timers.after(CONNECT_RETRY_MS, () => this.#connect())
         return
       }

@@ -10,6 +10,7 @@
  * - Any connection may be reset at any time.
  * - A link can refuse the connections that one side opens, like a firewall rule. To that side, the other looks like a killed process.
  * - A link can drop the packets of the connections that one side opens. Connections in the other direction still work.
+ * - A host can drop new connections while established ones work, like a stateful firewall.
  */
 import { between, type Chance } from '../support/random.ts'
 import type { SimProcess } from './process.ts'
@@ -71,6 +72,8 @@ export class SimNetwork {
   readonly #refusing = new Set<string>()
   /** Dropping links, as `client>server`. */
   readonly #dropping = new Set<string>()
+  /** The hosts that drop new connections until the network heals. */
+  readonly firewalled = new Set<string>()
   readonly #holds = new Set<{ readonly picks: (message: CallMessage) => boolean; readonly held: (() => void)[] }>()
   /** Called for every delivered frame, for the trace. */
   onFrame: (from: string, to: string, bytes: number) => void = () => {}
@@ -117,6 +120,11 @@ export class SimNetwork {
     return this.isCut(client, server) || this.isCut(server, client) || this.isDropping(client, server)
   }
 
+  /** Whether an attempt of `client` to connect to `server` gets no response. */
+  dropsConnect(client: string, server: string): boolean {
+    return this.isBlocked(client, server) || this.firewalled.has(server)
+  }
+
   isRefusing(client: string, server: string): boolean {
     return this.#refusing.has(`${client}>${server}`)
   }
@@ -132,6 +140,7 @@ export class SimNetwork {
     this.#cut.clear()
     this.#refusing.clear()
     this.#dropping.clear()
+    this.firewalled.clear()
     for (const connection of [...this.#connections]) connection.healed()
   }
 

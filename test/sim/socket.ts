@@ -177,7 +177,7 @@ export function dialSocket(network: SimNetwork, process: SimProcess, address: st
   const listener = network.listenerAt(address)
   if (!(listener instanceof SocketListener)) return undefined
   const { host } = listener.process
-  if (network.isBlocked(process.host, host) || network.isRefusing(process.host, host)) return undefined
+  if (network.dropsConnect(process.host, host) || network.isRefusing(process.host, host)) return undefined
   const connection: Connection = new Connection(network, process, listener, KEEPALIVE_MS, { lost: () => ours.lost() })
   const send = (bytes: number, arrive: () => void): void => connection.send('toServer' satisfies Direction, bytes, arrive)
   const ours = new SimSocket(process, [connection.peer, address], send, () => connection.close())

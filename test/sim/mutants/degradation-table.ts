@@ -2,6 +2,7 @@
 import type { Mutant } from './mutant.ts'
 
 const DECISIONS = ['test/controller/degradation.test.ts']
+const LOST_DELIVERIES = ['test/sim/scenarios/lost-deliveries.test.ts']
 const SCENARIOS = ['test/sim/scenarios/degraded.test.ts']
 
 export const DEGRADATION_MUTANTS: readonly Mutant[] = [
@@ -67,6 +68,46 @@ export const DEGRADATION_MUTANTS: readonly Mutant[] = [
     file: 'controller/metadata-observer.ts',
     find: 'if (isSuspect && this.#mayAbandon) poll.abort()',
     replace: '',
+    tests: SCENARIOS,
+  },
+  {
+    id: 'DG09',
+    what: 'a job whose delivery was lost waits for its lease to expire',
+    file: 'client/queue/queue-partition.ts',
+    find: 'this.retiring = holder',
+    replace: '',
+    tests: LOST_DELIVERIES,
+  },
+  {
+    id: 'DG10',
+    what: 'a retired worker id loses the jobs that it is running',
+    file: 'client/queue/lease-holder.ts',
+    find: 'this.#unsettled?.add(delivery)',
+    replace: '',
+    tests: LOST_DELIVERIES,
+  },
+  {
+    id: 'DG11',
+    what: 'a worker keeps leasing jobs under a retired id',
+    file: 'client/queue/queue-partition.ts',
+    find: '++this.#retiredCount}`)',
+    replace: '0}`.slice(0, -2))',
+    tests: LOST_DELIVERIES,
+  },
+  {
+    id: 'DG12',
+    what: 'a forwarding node does not release the jobs of a lost response',
+    file: 'broker/queues/operations/jobs.ts',
+    find: 'if (wanted.newWorkerId === undefined) return',
+    replace: 'return',
+    tests: LOST_DELIVERIES,
+  },
+  {
+    id: 'DG13',
+    what: 'brokers test only their established connections',
+    file: 'broker/membership/link-monitor.ts',
+    find: 'if (Number.isInteger(round))',
+    replace: 'if (false)',
     tests: SCENARIOS,
   },
 ]

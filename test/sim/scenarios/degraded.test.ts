@@ -147,6 +147,37 @@ describe('the network', () => {
       await s.place(2, 3, 4)
     }))
 
+  it.each([1, 2, 3])('demotes node %i once if it accepts no new connections, although the established ones work', (nodeId) =>
+    playShipped({}, async (s) => {
+      await s.lead(nodeId)
+      await s.advance(5000)
+      s.cluster.network.firewalled.add(`n${nodeId}`)
+      await s.until('the node is demoted', () => causeOf(s, s.node(nodeId)) === 'broken-link', 25_000)
+      s.writtenElsewhere(['new'])
+      const { tm } = s.cluster.openClient('late', (nodeId % 3) + 1)
+      await s.cluster.run(tm.producer().send(TOPIC, { key: 'new', value: 'new' }))
+      await s.advance(30_000)
+      expect([s.countOf('node.degraded'), s.countOf('node.readmitted')]).toEqual([1, 0])
+      s.cluster.network.heal()
+      await s.untilInSync(1, 2, 3)
+    }),
+  )
+
+  it('demotes no node when a fenced node returns from isolation', () =>
+    playShipped({ config: { sessionTimeoutMs: 3000, stallTimeoutMs: 4000 } }, async (s) => {
+      const [isolated, peer, controller] = threeNodes(s)
+      s.cut(isolated.nodeId, [peer.nodeId, controller.nodeId])
+      await s.advance(7000)
+      // Connections do not recover at the same instant.
+      s.cluster.network.heal()
+      s.cut(isolated.nodeId, [peer.nodeId])
+      await s.until('the node is unfenced', () => s.cluster.isWhole)
+      await s.advance(1500)
+      s.cluster.network.heal()
+      await s.untilInSync(1, 2, 3)
+      expect(s.said.filter(({ event }) => event === 'node.degraded')).toEqual([])
+    }))
+
   it('fences a broker that accepts no connections although its heartbeats arrive, until it does again', () =>
     playShipped({ controllerCount: 1 }, async (s) => {
       for (const from of ['n1', 'n2']) s.cluster.network.drop(from, 'n3')
