@@ -308,9 +308,11 @@ export class RequestScheduler {
       request.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - request.sentMs < MIN_POLL_MS
     if (isTooSoon && request !== partition.left) this.#backOff(partition)
     else partition.failureCount = 0
-    // Under a concurrency limit, a partition whose poll was cut short takes its turn, or else faster partitions would starve it. A request
-    // with settlements does not wait for a permit, so it does not show that the partition is empty either.
-    const isCutShort = this.#settings.limits.concurrency > 0 && (request === partition.left || request.settlements.length > 0)
+    // Under a concurrency limit, a partition whose poll was cut short takes its turn, or else faster partitions would starve it. The same
+    // applies to a request that has not waited for a permit: one with settlements, or one that a busy worker cannot follow with a poll.
+    const isCutShort =
+      this.#settings.limits.concurrency > 0 &&
+      (request === partition.left || request.settlements.length > 0 || this.#events.capacity() <= 0)
     if (request.maxJobs > 0) partition.hasMore = response.jobs.length > 0 || isCutShort
     if (response.jobs.length > 0) this.#partitions = [...this.#partitions.filter((one) => one !== partition), partition]
   }

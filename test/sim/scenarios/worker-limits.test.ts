@@ -83,6 +83,15 @@ describe('limits.concurrency', () => {
       expect(crew.starts.slice(3).map(({ partition }) => partition)).toEqual([7, 7, 7])
     }))
 
+  it.each([2, 6])('serves the partitions in turn if a single worker runs one job at a time (seed %i)', (seed) =>
+    play({ seed }, async (s) => {
+      const crew = await crewOf(s, 10 * PARTITIONS)
+      crew.hire({ concurrency: 1, limits: { concurrency: 1 } }, () => 3000)
+      await until(s, () => crew.starts.length >= PARTITIONS)
+      expect(new Set(crew.starts.map(({ partition }) => partition)).size).toBe(PARTITIONS)
+    }),
+  )
+
   it.each([
     [1, 1, { concurrency: 1 }, 3000],
     [6, 1, { concurrency: 3 }, 1000],
