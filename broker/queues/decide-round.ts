@@ -13,7 +13,7 @@ import { acknowledgesInTransaction, leadershipProof } from './pending-acks.ts'
 import { applyKeying, recheck } from './policies/keying.ts'
 import { restoreSuperseded, supersedeReturned } from './policies/latest.ts'
 import type { QueueRecord, QueueState, Round, RoundAnswer } from './queue-state.ts'
-import type { LeaderInfo, RoundRequest, RoundResponse, WorkerCall } from './round.ts'
+import { type LeaderInfo, onlyRetires, type RoundRequest, type RoundResponse, type WorkerCall } from './round.ts'
 import { blockedError, endBackoffs, expireDueJobs, leaseLostError, releaseUndelivered, settle } from './settle-jobs.ts'
 import { isWebhookWorker } from './webhook-queues.ts'
 
@@ -44,6 +44,8 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   const { leader, round } = request
   const last = state.progress?.round
   if (last !== undefined && last.id === round) return { records: [], results: replayRound(state, request.calls, last) }
+  if (state.progress === undefined && onlyRetires(request.calls))
+    return { records: [], results: request.calls.map(() => ({ errors: [], leased: [] })) }
   const draft = new Draft(
     state,
     { offset: request.scanned.from, partitionCount: context.partitionCount, fromEnd: request.fromEnd },

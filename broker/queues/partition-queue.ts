@@ -25,6 +25,7 @@ import { PendingCall, type ResponseCallback } from './pending-call.ts'
 import { LeaderPolicies, orderingOf, type SharedQueue } from './policies/leader-policies.ts'
 import {
   type LeaseRequest,
+  onlyRetires,
   type RoundPolicy,
   type RoundRequest,
   type RoundResponse,
@@ -355,7 +356,9 @@ export class PartitionQueue {
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
       })
-      this.#view.update(response, scanned, stalledUntilMs, rescanned?.blocked !== undefined)
+      // A first round that only retires ids may have found no queue, in which case the response has no valid position.
+      if (status !== undefined || !onlyRetires(requests))
+        this.#view.update(response, scanned, stalledUntilMs, rescanned?.blocked !== undefined)
       if (this.#view.isLeaderAccepted) this.#options.accepted(leader.epoch, response)
       // Until the coordinator has accepted this leader's epoch, it leases no jobs and only reports the queue's position. Such a round does
       // not count as a try.

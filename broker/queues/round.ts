@@ -167,3 +167,8 @@ export interface RoundResponse extends QueueStatus {
 export function resultBytesOf({ settlements }: Pick<WorkerCall, 'settlements'>): number {
   return settlements.reduce((sum, { outcome }) => sum + ('result' in outcome ? (outcome.result?.length ?? 0) : 0), 0)
 }
+
+/** Whether a round only retires worker ids. It must not create the queue, whose filter and start are those of the first request for jobs. */
+export function onlyRetires(calls: readonly WorkerCall[]): boolean {
+  return calls.length > 0 && calls.every(({ retirement, settlements }) => retirement !== undefined && settlements.length === 0)
+}

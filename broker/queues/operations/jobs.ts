@@ -156,7 +156,6 @@ function jobSource({ access, clientId }: Caller, broker: JobsDeps, first: Worker
         // A search makes no further request to a partition that has returned jobs, so none has been received.
         const retiring = {
           ...requestOf(worker, partition, NO_JOBS, 0),
-          fromEnd: wanted.fromEnd,
           isLeaving: true,
           retirement: { received: [] },
         }

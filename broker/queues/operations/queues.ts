@@ -2,7 +2,7 @@
  * The Work operation on a partition leader: validates and authorizes a worker's request, applies its quota, and submits it to the queue.
  */
 import { enableFeature } from '../../../controller/enable-feature.ts'
-import { levelOf } from '../../../controller/metadata/feature-levels.ts'
+import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
@@ -254,7 +254,8 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
     policy: request.policy && checkedPolicy(request.policy, isOrdered),
     fromEnd,
     retryNow,
-    retirement,
+    // An older coordinator would ignore the retirement, but create the queue.
+    retirement: retirement && allNodesSupport(view.image, 'degraded-nodes') ? retirement : undefined,
     isLeaving: request.isLeaving ?? false,
     reportsResults: request.reportsResults,
   }

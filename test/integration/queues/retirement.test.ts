@@ -20,6 +20,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     }
     const holders = async (): Promise<unknown[]> =>
       (await cluster.tm.admin.queues.peek({ topic: 'mails', group: 'g' }, 0)).map(({ worker }) => worker)
+    // A retirement must not create the queue, because the first worker determines its filter and its start.
+    expect(await work('early', { retirement: {}, fromEnd: true })).not.toContain('error')
+    expect(await cluster.tm.admin.queues.describe({ topic: 'mails' })).toEqual([])
     await lease('old', 3)
     await lease('other', 1)
 

@@ -115,7 +115,7 @@ export interface WorkRequest {
   reportsResults: boolean;
   /**
    * Releases the jobs of `worker` that it has not received, without counting an attempt. Send this after a request for jobs has failed, and
-   * lease further jobs under a new id. Requires `max_jobs` to be 0. Version 0.3.0 and earlier ignore it.
+   * lease further jobs under a new id. Requires `max_jobs` to be 0. Ignored unless all nodes support feature level 8.
    */
   retirement?: Retirement | undefined;
 }
