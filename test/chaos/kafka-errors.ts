@@ -44,6 +44,10 @@ export function codeOf(thrown: unknown): string {
 
 function knownCodeOf(all: readonly Thrown[]): string | undefined {
   const number = all.flatMap(({ code, apiCode = code }) => (typeof apiCode === 'number' ? [apiCode] : [])).at(-1)
+  // In @platformatic/kafka, each rejected commit rejoins the group. The joins share one request, and all but the first treat its
+  // MEMBER_ID_REQUIRED handshake as a failure. They report it if the consumer is closed during their backoff.
+  if (number === KAFKA_CODE.memberIdRequired && all.at(-1)?.message === 'Client closed while retrying joinGroup.')
+    return 'UNKNOWN_MEMBER_ID'
   if (number !== undefined) return BY_NUMBER.get(number) ?? `Kafka's error ${number}`
   const isOfNetwork = all.some(({ name, code, message }) => [name, code, message].some((word) => OF_NETWORK.includes(word)))
   return isOfNetwork ? 'UNAVAILABLE' : undefined
