@@ -11,18 +11,10 @@
  *     await cluster.fetch('/topics/orders/records')
  * ```
  *
- * A deployment is stopped after its test. Tests that use distinct topic and group names can share one:
- *
- * ```ts
- *   let cluster: Deployment
- *   beforeAll(async () => {
- *     cluster = await deploy({ shared: true })
- *     return () => cluster.close()
- *   })
- * ```
+ * A deployment is stopped after its test. Tests that use distinct topic and group names can share one with `shareCluster`.
  */
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
-import { expect, vi } from 'vitest'
+import { beforeAll, expect, vi } from 'vitest'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { StartOptions } from '../../broker/node/server.ts'
 import { connect, type ConnectOptions, type CreateTopicOptions, type Rule, type Tidemark } from '../../client/index.ts'
@@ -249,6 +241,16 @@ export interface Topology {
   readonly name: string
   readonly isSecured: boolean
   readonly deploy: (options?: DeployOptions) => Promise<Deployment>
+}
+
+/** Starts one deployment for the tests of a `describe` block. */
+export function shareCluster(deploy: Topology['deploy'], options: DeployOptions = {}): () => Deployment {
+  let cluster: Deployment
+  beforeAll(async () => {
+    cluster = await deploy({ ...options, shared: true })
+    return () => cluster.close()
+  })
+  return () => cluster
 }
 
 export const OPEN_NODE: Topology = { name: 'one open node', isSecured: false, deploy: (options) => Deployment.open(options) }

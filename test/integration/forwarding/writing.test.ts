@@ -1,15 +1,17 @@
 /** Conditional writes, uploads, late acknowledgements and quotas over HTTP. */
 import { describe, expect, it } from 'vitest'
 import { numbers, valuesIn } from '../cluster-support.ts'
-import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { SECURED_CLUSTER, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { getPage, openUpload, postJson, receive } from './support.ts'
 import { NEVER } from '../../support/timeouts.ts'
 
 const records = (count: number, bytes: number): { value: string }[] => Array.from({ length: count }, () => ({ value: 'x'.repeat(bytes) }))
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  const shared = shareCluster(deploy)
+
   it('if-match writes all records or none, also beyond the size of one ordinary batch', async () => {
-    const cluster = await deploy()
+    const cluster = shared()
     await cluster.createTopic('ledger', { configs: { 'max.message.bytes': '3MiB' } })
     const write = (count: number, at: number) =>
       postJson(cluster, '/topics/ledger/records', { records: records(count, 1000) }, { 'if-match': `${at}` })
@@ -28,7 +30,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('an upload uses new partitions, and does not continue into another topic of the same name', async () => {
-    const cluster = await deploy()
+    const cluster = shared()
     const { admin } = cluster.admin
     await cluster.createTopic('logs')
     const upload = openUpload(cluster, 'logs')
@@ -46,7 +48,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('an acknowledgement after the lease has expired gets 409, and the job is delivered again', async () => {
-    const cluster = await deploy()
+    const cluster = shared()
     await cluster.createTopic('jobs')
     await cluster.tm.producer().send('jobs', { value: 'job' })
     const [first] = (await receive(cluster, 'jobs', { wait: '20s', lease: '3s' })).body.jobs

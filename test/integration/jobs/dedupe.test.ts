@@ -1,8 +1,8 @@
 /** The deduplication of jobs. */
 import { describe, expect, it } from 'vitest'
 import { Reject } from '../../../client/index.ts'
-import { TOPOLOGIES } from '../topologies.ts'
-import { endOffsetOf, failureOf, newQueue, queueSettings, shareCluster, startWorker, textQueue, times, warningsOf } from './job-support.ts'
+import { TOPOLOGIES, shareCluster } from '../topologies.ts'
+import { endOffsetOf, failureOf, newQueue, queueSettings, startWorker, textQueue, times, warningsOf } from './job-support.ts'
 
 const recordOf = (value: string, dedupe: string, timestamp = Date.now()) => ({
   value,

@@ -1,8 +1,8 @@
 /** Jobs that wait for other jobs. */
 import { describe, expect, it } from 'vitest'
 import { Reject } from '../../../client/index.ts'
-import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
-import { endOffsetOf, failureOf, newQueue, queueSettings, shareCluster, startWorker, textQueue, times } from './job-support.ts'
+import { SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
+import { endOffsetOf, failureOf, newQueue, queueSettings, startWorker, textQueue, times } from './job-support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   const shared = shareCluster(deploy)

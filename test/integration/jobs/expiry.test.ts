@@ -1,7 +1,7 @@
 /** Jobs that expire before they start, and malformed option headers. */
 import { describe, expect, it } from 'vitest'
-import { TOPOLOGIES } from '../topologies.ts'
-import { endOffsetOf, failureOf, newQueue, shareCluster, startWorker } from './job-support.ts'
+import { TOPOLOGIES, shareCluster } from '../topologies.ts'
+import { endOffsetOf, failureOf, newQueue, startWorker } from './job-support.ts'
 
 const untilAfter = (time: Date): Promise<void> => expect.poll(() => Date.now()).toBeGreaterThan(time.getTime())
 

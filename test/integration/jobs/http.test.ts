@@ -2,8 +2,8 @@
 import { describe, expect, it } from 'vitest'
 import { formatJobId, parseJobId, timeOfToken } from '../../../protocol/job-ids.ts'
 import { Bucket } from '../archive/archive-support.ts'
-import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
-import { endOffsetOf, newQueue, shareCluster, startWorker, textQueue, times } from './job-support.ts'
+import { type Deployment, SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
+import { endOffsetOf, newQueue, startWorker, textQueue, times } from './job-support.ts'
 
 interface Reply {
   readonly status: number

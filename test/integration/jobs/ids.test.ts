@@ -1,7 +1,7 @@
 /** `add` and the string ids of immediate, delayed and transactional jobs. */
 import { describe, expect, it } from 'vitest'
-import { TOPOLOGIES } from '../topologies.ts'
-import { endOffsetOf, failureOf, newQueue, shareCluster, startWorker, textQueue, times } from './job-support.ts'
+import { TOPOLOGIES, shareCluster } from '../topologies.ts'
+import { endOffsetOf, failureOf, newQueue, startWorker, textQueue, times } from './job-support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   const shared = shareCluster(deploy)

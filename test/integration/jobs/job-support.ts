@@ -1,5 +1,5 @@
 /** Helpers for the tests of job options. */
-import { beforeAll, onTestFinished } from 'vitest'
+import { onTestFinished } from 'vitest'
 import type { NodeConfig } from '../../../broker/config/node-config.ts'
 import {
   type CreateTopicOptions,
@@ -9,7 +9,7 @@ import {
   topic,
   type WorkOptions,
 } from '../../../client/index.ts'
-import type { Deployment, DeployOptions, Topology } from '../topologies.ts'
+import type { Deployment } from '../topologies.ts'
 
 export type TextQueue = ReturnType<typeof textQueue>
 
@@ -20,16 +20,6 @@ export function textQueue(tm: Tidemark, name: string, group = 'g') {
 export async function newQueue(cluster: Deployment, name: string, options: CreateTopicOptions = {}): Promise<TextQueue> {
   await cluster.createTopic(name, { partitions: 1, ...options })
   return textQueue(cluster.tm, name)
-}
-
-/** Starts one deployment for the tests of a `describe` block. */
-export function shareCluster(deploy: Topology['deploy'], options: DeployOptions = {}): () => Deployment {
-  let cluster: Deployment
-  beforeAll(async () => {
-    cluster = await deploy({ ...options, shared: true })
-    return () => cluster.close()
-  })
-  return () => cluster
 }
 
 export function queueSettings(settings: Partial<NodeConfig['queues']>): Pick<NodeConfig, 'queues'> {

@@ -1,14 +1,23 @@
 /** Creating, updating and deleting webhooks, and validation of their settings. */
-import { describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it } from 'vitest'
 import type { TestNode } from '../cluster-support.ts'
 import { call, post, via } from '../http/http-support.ts'
-import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { SECURED_CLUSTER, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { ALLOW_RECEIVERS, describeSubscription, progressOf, Receiver, subscribe, webhookOn } from './push-support.ts'
 import { NEVER_MS } from '../../support/timeouts.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  const shared = shareCluster(deploy, { settings: ALLOW_RECEIVERS })
+
+  afterEach(async () => {
+    const cluster = shared()
+    await call(cluster, 'Push/DeleteSubscription', { name: 'billing' })
+    await cluster.tm.admin.deleteTopic('orders').catch((error) => expect(error).toMatchObject({ code: 'UNKNOWN_TOPIC' }))
+    await cluster.untilInSync()
+  })
+
   it('creating an identical webhook is idempotent, and the same name with different settings is rejected', async () => {
-    const cluster = await deploy({ settings: ALLOW_RECEIVERS })
+    const cluster = shared()
     const webhook = await webhookOn(cluster)
     const receiver = await Receiver.start()
     const secret = await subscribe(webhook, receiver.url)
@@ -23,7 +32,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('invalid settings are rejected immediately, with the reason', async () => {
-    const cluster = await deploy({ settings: ALLOW_RECEIVERS })
+    const cluster = shared()
     await webhookOn(cluster)
     const receiver = await Receiver.start()
     await cluster.allowReading('__consumer_offsets')
@@ -51,7 +60,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('an update applies from the next record, and descriptions hide secrets', async () => {
-    const cluster = await deploy({ settings: ALLOW_RECEIVERS })
+    const cluster = shared()
     const webhook = await webhookOn(cluster)
     const [first, second] = [await Receiver.start(), await Receiver.start()]
     await subscribe(webhook, first.url, { headers: { authorization: 'Bearer one', 'x-team': 'a' } })
@@ -81,7 +90,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('a deleted webhook sends nothing, and a new one of the same name resumes from its position', async () => {
-    const cluster = await deploy({ settings: ALLOW_RECEIVERS })
+    const cluster = shared()
     const webhook = await webhookOn(cluster)
     const receiver = await Receiver.start()
     await subscribe(webhook, receiver.url)
@@ -97,7 +106,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('a paused webhook is active after it is deleted and recreated, and a webhook reports a missing topic', async () => {
-    const cluster = await deploy({ settings: ALLOW_RECEIVERS })
+    const cluster = shared()
     const webhook = await webhookOn(cluster)
     const receiver = await Receiver.start()
     await subscribe(webhook, receiver.url)
@@ -115,7 +124,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('existing records are sent with fromStart', async () => {
-    const cluster = await deploy({ settings: ALLOW_RECEIVERS })
+    const cluster = shared()
     const webhook = await webhookOn(cluster)
     await cluster.tm.producer().send('orders', { value: 'before' })
     const receiver = await Receiver.start()
