@@ -57,10 +57,7 @@ function frozen(role: 'standby' | 'active'): Fault {
     return {
       'longest write stall, partitions that it led': longestMs(writes.filter(isLed), endMs),
       'longest write stall, partitions that it followed': longestMs(followed, endMs),
-      ...(jobs.length > 0 && {
-        'longest job stall': longestMs(untilNextJob(jobs), endMs),
-        'longest wait of a single job': longestMs(jobs, endMs),
-      }),
+      ...(jobs.length > 0 && { 'longest job stall': longestMs(jobs, endMs) }),
     }
   }
   return {
@@ -136,18 +133,6 @@ function longestMs(samples: readonly Sample[], atMs: number): number | null {
   if (samples.length === 0) throw new Error('there are no samples; check that every node leads a partition')
   if (samples.some(({ startMs, endMs }) => endMs === null && atMs - startMs > STALLED_MS)) return null
   return samples.reduce((longest, { startMs, endMs }) => Math.max(longest, (endMs ?? startMs) - startMs), 0)
-}
-
-/**
- * Ends each job's sample when that job or a later one of its partition starts. A job whose delivery was lost waits for its lease to expire,
- * but the worker is not stalled meanwhile.
- */
-function untilNextJob(jobs: readonly Sample[]): Sample[] {
-  const nextMs = new Map<number, number>()
-  return jobs.toReversed().map(({ partition, startMs, endMs }) => {
-    if (endMs !== null) nextMs.set(partition, Math.min(endMs, nextMs.get(partition) ?? endMs))
-    return { partition, startMs, endMs: nextMs.get(partition) ?? null }
-  })
 }
 
 /** Observes until the time limit, so that a relapse counts. A pending write counts with its age. */
