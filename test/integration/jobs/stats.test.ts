@@ -33,7 +33,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       for (const node of cluster.nodes) node.aheadMs = 2 * 3_600_000
     })
     await expect.poll(() => fromAllNodes(cluster, '/metrics')).toContain(series('dependencies_stalled', 1))
-    expect(await fromAllNodes(cluster, '/healthz')).toContain('QUEUE_JOBS_BLOCKED')
+    // After the restart the coordinator can move back to its preferred node. No node reports the queue until that one has loaded it.
+    await expect.poll(() => fromAllNodes(cluster, '/healthz')).toContain('QUEUE_JOBS_BLOCKED')
     startWorker(parts)
     await expect.poll(() => fromAllNodes(cluster, '/metrics')).toContain(series('dependencies_stalled', 0))
   })
