@@ -265,10 +265,12 @@ export class DataDir {
       if (present?.topicId !== topicId) {
         await this.#journal.cancel(directoryName(path))
         if (this.inventory.has(options)) await this.#markMissing(options, path)
+        else if (present !== undefined && !this.inventory.isIntact(present) && !this.owner.wasCleanShutdown)
+          await this.inventory.markMisnamed(options, `the partition.json of ${path} may be an older copy: it named a deleted topic`)
       }
       const context = { ...this.#runtime, health: this.#health }
       const logId = await claimPartitionDirectory(context, path, present, options, this.inventory.has(options))
-      this.inventory.add(options, present?.topicId === topicId)
+      await this.inventory.add(options, present?.topicId === topicId)
       return { directory: path, logId }
     })
     const { files, log } = this.#runtime

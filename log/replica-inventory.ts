@@ -2,8 +2,9 @@
  * A data directory's `replicas.json`: the logs that were created in the directory, and which of them are known to have lost records.
  *
  * The list reveals a partition directory that has disappeared or was replaced by an older copy. A loss is saved before its evidence is
- * removed, so that a crash during startup cannot hide it. Other changes are saved with a delay: an outdated or damaged file only leaves a
- * loss to be found by the log comparison before an election.
+ * removed, so that a crash during startup cannot hide it. The log of a recreated topic is saved before it is used, so that the file never
+ * confirms the `partition.json` of its predecessor. Other changes are saved with a delay: an outdated or damaged file only leaves a loss to be
+ * found by the log comparison before an election.
  */
 import { writeFileAtomic } from '../runtime/atomic-file.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
@@ -33,6 +34,8 @@ export class ReplicaInventory {
   readonly #runtime: InventoryRuntime
   /** Keyed by `<topic>-<partition>`. */
   readonly #entries: Map<string, Entry>
+  /** The removed entries that the file may still have. */
+  readonly #unsavedRemovals = new Set<string>()
   readonly #saving = new Semaphore(1)
   #timer: Timer | undefined
   #refreshTimer: Timer | undefined
@@ -58,18 +61,35 @@ export class ReplicaInventory {
     return this.#entryOf(log) !== undefined
   }
 
+  /** Whether the log is listed without a loss. */
+  isIntact(log: PresentLog): boolean {
+    return this.has(log) && this.lossOf(log) === undefined
+  }
+
   /** Why the log may lack records that it had acknowledged. Undefined if no loss is known. */
   lossOf(log: PresentLog): string | undefined {
     return this.#entryOf(log)?.loss
   }
 
   /** Adds a log whose directory is durable. If that directory `isExisting`, it keeps a loss that was recorded under another topic id. */
-  add(log: PresentLog, isExisting: boolean): void {
-    if (!this.has(log)) this.#set(log, isExisting ? this.#entryNamedLike(log)?.loss : undefined)
+  async add(log: PresentLog, isExisting: boolean): Promise<void> {
+    if (this.has(log)) return
+    const predecessor = this.#entryNamedLike(log)
+    this.#set(log, isExisting ? predecessor?.loss : undefined)
+    if (predecessor !== undefined || this.#unsavedRemovals.has(partitionDirectoryName(log.topic, log.partition))) await this.#saveNow()
+  }
+
+  /** Durably records that the log's directory, which names another topic, may have been its own. */
+  async markMisnamed(log: PresentLog, cause: string): Promise<void> {
+    this.#set(log, cause)
+    await this.#saveNow()
   }
 
   remove(topic: string, partition: number): void {
-    if (this.#entries.delete(partitionDirectoryName(topic, partition))) this.#saveLater()
+    const name = partitionDirectoryName(topic, partition)
+    if (!this.#entries.delete(name)) return
+    this.#unsavedRemovals.add(name)
+    this.#saveLater()
   }
 
   /** Durably records that the logs may have lost records. If the disk is full, the loss is kept in memory. */
@@ -178,7 +198,9 @@ export class ReplicaInventory {
     try {
       if (!this.#isChanged) return
       this.#isChanged = false
+      const removals = [...this.#unsavedRemovals]
       await writeFileAtomic(this.#runtime.files, this.#path, INVENTORY_FILE, jsonFile({ logs: [...this.#entries] }))
+      for (const name of removals) this.#unsavedRemovals.delete(name)
     } catch (error) {
       this.#isChanged = true
       throw error

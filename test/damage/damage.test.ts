@@ -32,6 +32,7 @@ const REGRESSIONS = [
   'topics/P/ older single clean first',
   'topics/P/ older staggered clean pair',
   'topics/P/partition.json deleted cluster clean first',
+  'topics/P/partition.json older staggered crash pair',
 ]
 
 const cells = await listCells(SEED)

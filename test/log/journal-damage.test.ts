@@ -166,6 +166,21 @@ it('reports the loss for a recreated topic while replicas.json still has the del
   expect(await recover(crashed(world).files, successor)).toEqual({ values: ['new 0'], isReported: true })
 })
 
+it.each([
+  ['has', (content: Buffer) => content],
+  ['does not have', () => jsonFile({ logs: [] })],
+])("reports a recreated topic with its predecessor's partition.json, if replicas.json %s the last change", async (_, rewrite) => {
+  const { world, dir } = await started()
+  const [oldFile, inventoryPath] = [await readWhole(world.files, PARTITION_FILE), `${DATA}/replicas.json`]
+  await dir.inventory.markLost([], 'saves the file')
+  const successor = await CHANGES['recreated topic'](dir)
+  await putEach(successor, NEW)
+  const { files } = crashed(world)
+  await overwrite(files, PARTITION_FILE, oldFile)
+  await overwrite(files, inventoryPath, rewrite(await readWhole(files, inventoryPath)))
+  expect(await recover(files, successor)).toEqual({ values: [], isReported: true })
+})
+
 describe('a journal without log ids', () => {
   it('keeps the records of other logs if a single record is corrupt', async () => {
     const { world, log, other } = await started()
