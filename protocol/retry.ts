@@ -1,5 +1,6 @@
 /** Retries with exponential backoff and jitter, honouring the retry-after time from the node. */
 import { type Outcome, TidemarkError } from './errors.ts'
+import { observeAbort, unobserveAbort } from '../runtime/abort.ts'
 import type { Clock, Random, Timers } from '../runtime/runtime.ts'
 
 export const BACKOFF_FIRST_MS = 50
@@ -26,15 +27,17 @@ export function sleep(ms: number, timers: Timers, signal?: AbortSignal): Promise
       reject(cancelled(signal))
       return
     }
-    const abort = (): void => {
-      timer.cancel()
-      reject(cancelled(signal))
+    const observer = {
+      onAbort: (): void => {
+        timer.cancel()
+        reject(cancelled(signal))
+      },
     }
     const timer = timers.after(ms, () => {
-      signal?.removeEventListener('abort', abort)
+      if (signal !== undefined) unobserveAbort(signal, observer)
       resolve()
     })
-    signal?.addEventListener('abort', abort, { once: true })
+    if (signal !== undefined) observeAbort(signal, observer)
   })
 }
 

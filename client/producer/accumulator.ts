@@ -29,7 +29,7 @@ const BACKLOG_LIMIT_AGE_MS = 30_000
 
 export interface AccumulatorEvents {
   /** A batch was opened, and is about to receive its first record. */
-  opened(): void
+  opened(queue: PartitionQueue): void
   /**
    * Called when records passed to `enqueue` fail, because they have no `send` promise to reject. The partition is -1 for delayed records.
    */
@@ -206,7 +206,7 @@ export class Accumulator {
   #openBatch(queue: PartitionQueue, batchBytes: number, createdMs = this.#client.runtime.clock.monotonic()): ProducerBatch {
     const batch = queue.openNext(batchBytes, createdMs)
     this.busy.add(queue)
-    this.#events.opened()
+    this.#events.opened(queue)
     return batch
   }
 

@@ -24,7 +24,7 @@ export class Pipeline {
       client,
       settings,
       {
-        opened: () => this.sender.wake(),
+        opened: (queue) => this.sender.wake(queue),
         lost,
         dropped: (topics) => {
           this.recreated.forget(topics)

@@ -29,6 +29,9 @@ import type { ProducerSettings } from './settings.ts'
 /** How long past the delivery timeout a batch for a full partition waits for its response, which makes its outcome definite. */
 const BACKLOG_GRACE_MS = 2000
 
+/** Up to this many partitions with batches, every drain visits all of them. Beyond it, only those that have changed. */
+const FULL_DRAIN_QUEUES_MAX = 256
+
 /** Replaces parts of a sender, for the batches of a transaction. */
 export interface SenderOverrides {
   /** Streams that other senders also use. Their owner closes them. */
@@ -59,7 +62,8 @@ export class Sender {
    * is requested.
    */
   #producerId: Promise<number> | undefined
-  #isDrainScheduled = false
+  /** The queues and topics that the scheduled drain must visit. Undefined if none is scheduled. */
+  #changed: Set<PartitionQueue | string> | 'all' | undefined
   #isClosed = false
   #expiryTimer: Timer | undefined
 
@@ -77,13 +81,13 @@ export class Sender {
     this.#recreated = recreated
     this.#settings = settings
     this.#linger = new Linger(client.runtime.timers, settings.lingerMs, () => {
-      if (!this.#isClosed) this.#drain()
+      if (!this.#isClosed) this.#drain(accumulator.busy)
     })
   }
 
   /** Call after opening a batch. Sending is deferred to the end of this event loop turn, to batch more records. */
-  wake(): void {
-    this.#scheduleDrain()
+  wake(queue: PartitionQueue): void {
+    this.#scheduleDrain(queue)
     this.#watchExpiry()
   }
 
@@ -116,23 +120,31 @@ export class Sender {
     }
   }
 
-  #scheduleDrain(): void {
-    if (this.#isDrainScheduled || this.#isClosed) return
-    this.#isDrainScheduled = true
-    queueMicrotask(() => {
-      this.#isDrainScheduled = false
-      if (!this.#isClosed) this.#drain()
-    })
+  /** `changed` is the queue or the topic that may have become sendable. Without it, any queue may have. */
+  #scheduleDrain(changed?: PartitionQueue | string): void {
+    if (this.#isClosed) return
+    if (this.#changed === undefined) queueMicrotask(() => this.#drainChanged())
+    const isAll = changed === undefined || this.#accumulator.busy.size <= FULL_DRAIN_QUEUES_MAX
+    this.#changed = isAll || this.#changed === 'all' ? 'all' : (this.#changed ?? new Set()).add(changed)
   }
 
-  /** Sends all sendable batches. Each round sends one batch per partition, grouped by node. */
-  #drain(): void {
+  #drainChanged(): void {
+    const changed = this.#changed ?? []
+    const accumulator = this.#accumulator
+    this.#changed = undefined
+    if (this.#isClosed) return
+    if (changed === 'all') this.#drain(accumulator.busy)
+    else this.#drain(new Set([...changed].flatMap((one) => (typeof one === 'string' ? accumulator.queuesOf(one) : one))))
+  }
+
+  /** Sends all sendable batches of the queues. Each round sends one batch per partition, grouped by node. */
+  #drain(queues: ReadonlySet<PartitionQueue>): void {
     const nowMs = this.#client.runtime.clock.monotonic()
     this.#accumulator.shed()
     for (let isMore = true; isMore; ) {
       isMore = false
       const byNode = new Map<string, SentBatch[]>()
-      for (const queue of this.#accumulator.busy) {
+      for (const queue of queues) {
         if (queue.endBackoff !== undefined) this.#endBackoffIfMoved(queue)
         if (this.#recreated.held(queue.topic) !== undefined || !queue.isSendable(nowMs, this.#settings.lingerMs)) continue
         const leader = this.#leaderOf(queue)
@@ -162,6 +174,8 @@ export class Sender {
       return { address: leader.address, topicId: info.topicId, leaderEpoch: leader.leaderEpoch }
     this.#prepare(queue, async () => {
       const fresh = await this.#client.refresh(queue.topic)
+      // The response may also show new leaders for partitions that are in a backoff.
+      this.#scheduleDrain(queue.topic)
       if (fresh.partitions[queue.partition]?.address === undefined)
         throw new TidemarkError('LEADER_NOT_AVAILABLE', `${queue.topic}-${queue.partition} has no leader`)
     })
@@ -187,7 +201,7 @@ export class Sender {
 
   #resume(queue: PartitionQueue): void {
     queue.pauseCount--
-    this.#scheduleDrain()
+    this.#scheduleDrain(queue)
   }
 
   /**
@@ -260,7 +274,7 @@ export class Sender {
     else if (queue.backlogError !== undefined) this.#expire(queue)
     this.#recreated.onBatchCompleted(queue.topic)
     if (queue.isIdle) this.#accumulator.busy.delete(queue)
-    this.#scheduleDrain()
+    this.#scheduleDrain(queue)
   }
 
   /** Repairs the queue's sequence state after all in-flight batches have completed, and retries after a backoff. */

@@ -1,5 +1,6 @@
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Tidemark } from '../../client/index.ts'
+import { PartitionQueue } from '../../client/producer/partition-queue.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
 import type { RetryRuntime } from '../../protocol/retry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -116,6 +117,26 @@ describe('a batch that is rejected', () => {
     expect(await broker.values('t')).toEqual(['a', 'b'])
     expect(broker.produced.map(({ node }) => node)).toEqual([0, 0, 1])
     expect(broker.calls.slice(asked)).toEqual([])
+  })
+
+  it('is retried without visiting the other partitions, if there are many', async () => {
+    const partitionCount = 1000
+    broker.createTopic('wide', partitionCount)
+    await using patient = patientClientOf(broker)
+    const producer = patient.producer()
+    const refused = new Set<number>()
+    broker.refuse = ({ partition }) =>
+      refused.size < refused.add(partition).size
+        ? new TidemarkError('BUSY', undefined, { retryAfterMs: Math.floor(partition / 10) })
+        : undefined
+    using visit = vi.spyOn(PartitionQueue.prototype, 'isSendable')
+    const receipts = await producer.send(
+      'wide',
+      Array.from({ length: partitionCount }, (_, partition) => ({ partition, value: 'v' })),
+    )
+    expect(receipts.map(({ offset }) => offset)).toEqual(Array(partitionCount).fill(0n))
+    // Each of the last 256 partitions visits those that are left.
+    expect(visit.mock.calls.length).toBeLessThan(20 * partitionCount + 2 * 256 ** 2)
   })
 
   it("does not wait for the end of its backoff once another partition's lookup has shown a new leader", async () => {
