@@ -5,7 +5,8 @@
  * over 100 times the size of the file. So the finished items of the open collections are taken out of its parser at intervals, and only their
  * compact form is kept.
  */
-import { Composer, type CST, type Document, isAlias, isMap, isScalar, isSeq, Lexer, type Node, Parser, type YAMLError } from 'yaml'
+import { Composer, CST, type Document, isAlias, isMap, isScalar, isSeq, Lexer, type Node, Parser, type YAMLError } from 'yaml'
+import { SECTION_LIMITS } from '../../client/admin/declarative/limits.ts'
 
 export const DEPTH_MAX = 100
 /** Above the size of a file with every resource that a cluster can store. */
@@ -81,7 +82,11 @@ export class YamlTree {
         if (token.type === 'error') errorCount++
         yield token
       }
-      if (++heldCount % tokensPerFlush === 0 && this.#flush(parser.stack)) heldCount = 0
+      if (++heldCount % tokensPerFlush === 0 && this.#flush(parser.stack)) {
+        heldCount = 0
+        const problem = this.#oversizedSection(parser.stack)
+        if (problem !== undefined) return void this.problems.push(problem)
+      }
       const excess = this.#excess(parser.stack.length, heldCount)
       if (excess !== undefined) return void this.problems.push({ offset: parser.offset, message: excess })
       if (errorCount + this.problems.length >= ERRORS_MAX) break
@@ -95,6 +100,18 @@ export class YamlTree {
     if (depth > DEPTH_MAX + 2) return `the file is nested more than ${DEPTH_MAX} levels deep`
     if (heldCount > HELD_TOKENS_MAX) return 'the file has too many comments or blank lines in a row'
     return this.#valueCount > VALUES_MAX ? `the file has more than ${VALUES_MAX} values: split it into several files` : undefined
+  }
+
+  /** The rest of the file is not parsed once a section has more entries than a cluster can store. */
+  #oversizedSection([, root, section]: readonly CST.Token[]): SyntaxProblem | undefined {
+    const key = root !== undefined && 'items' in root ? root.items.at(-1)?.key : undefined
+    const name = CST.resolveAsScalar(key, false, () => {})?.value ?? ''
+    const max = new Map(Object.entries(SECTION_LIMITS)).get(name)
+    if (max === undefined || section === undefined || (this.#flushed.get(section)?.length ?? 0) <= max) return undefined
+    return {
+      offset: key?.offset ?? 0,
+      message: `${name}: the section has more than ${max} entries, but a cluster can store at most ${max}`,
+    }
   }
 
   /** Moves the finished items of the open collections to `#flushed`. Returns whether there were any. */

@@ -90,3 +90,14 @@ it('refuses more resources than a cluster can store', async () => {
     { path: ['acls'], message: 'a cluster can store at most 200000 ACLs, and each operation counts as one' },
   ])
 })
+
+it.each([
+  ['YAML', (names: string[]) => `topics: [a]\nroutes:\n${names.map((name) => `  ${name}: { from: a, to: b }\n`).join('')}`],
+  ['JSON', (names: string[]) => `{"topics": ["a"],\n"routes": {${names.map((name) => `"${name}": {"from": "a", "to": "b"}`).join()}}}`],
+])('stops parsing %s at a section that a cluster cannot store', (_, write) => {
+  const names = list(5 * ROUTES_MAX, (at) => `r${at}`)
+  expect(new YamlFile(`${write(names)}\n]`).problems).toEqual([
+    { line: 2, column: 1, message: 'routes: the section has more than 1000 entries, but a cluster can store at most 1000' },
+  ])
+  expect(new YamlFile(write(names.slice(0, ROUTES_MAX))).problems).toEqual([])
+})
