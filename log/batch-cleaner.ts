@@ -34,6 +34,7 @@ import { varintSize, writeVarint } from '../protocol/varint.ts'
 import { BATCH_BYTES_MAX } from './batch-walk.ts'
 import type { CompactionPace } from './compaction-pace.ts'
 import type { KeyOffsets } from './key-offsets.ts'
+import type { SupersededOffsets } from './superseded-offsets.ts'
 
 /** Number of records between two checks of whether to yield to the event loop. */
 export const YIELD_CHECK_RECORDS = 256
@@ -51,8 +52,10 @@ const INLINE_OUTPUT_BYTES_MAX = 256 * 1024
 const UNREADABLE: ReadonlySet<string> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED', 'UNSUPPORTED_COMPRESSION'])
 
 export interface CleaningRules {
-  /** The newest offset of each key in the range being compacted, from the end of the previous pass to `endOffset`. */
+  /** The newest offset of each key in the last part of the range being compacted, which ends at `endOffset`. */
   readonly keys: KeyOffsets
+  /** The records that the earlier parts of that range supersede. Undefined if the range has only one part. */
+  readonly superseded?: SupersededOffsets | undefined
   /** Records at or above this offset are retained. */
   readonly endOffset: number
   /** Tombstones at or above this offset are retained even after their delete horizon. */
@@ -188,10 +191,10 @@ async function selectRetained(batch: Buffer, plain: Buffer, rules: CleaningRules
   return { count, runs, hasTombstone, maxTimestamp, expiredBelow }
 }
 
-function isSuperseded(record: RecordCursor, plain: Buffer, baseOffset: number, { keys, endOffset }: CleaningRules): boolean {
+function isSuperseded(record: RecordCursor, plain: Buffer, baseOffset: number, { keys, superseded, endOffset }: CleaningRules): boolean {
   const offset = baseOffset + record.offsetDelta
   if (record.keyStart < 0 || offset >= endOffset || keys.keyCount === 0) return false
-  return keys.newestOf(plain, record.keyStart, record.keyEnd) > offset
+  return superseded?.has(offset) === true || keys.newestOf(plain, record.keyStart, record.keyEnd) > offset
 }
 
 /** Builds a batch from the retained records, with `horizonMs` as its delete horizon if given. */

@@ -1,6 +1,5 @@
 /**
- * Throttles compaction: limits the bytes read and written per second, and yields to the event loop every few milliseconds. All logs of a
- * node share one throttle, because only one log is compacted at a time.
+ * Throttles compaction: limits the bytes read and written per second, and yields to the event loop every few milliseconds.
  */
 import { createDeferred } from '../runtime/deferred.ts'
 import type { Runtime } from '../runtime/runtime.ts'
@@ -13,13 +12,15 @@ const WAIT_MIN_MS = 10
 export class CompactionPace {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #bytesPerMs: number
+  readonly #lowerPriority: CompactionPace | undefined
   #sliceStartMs = 0
   /** The monotonic time until which compaction must wait to stay within the rate limit. */
   #throttledUntilMs = 0
 
-  /** A `bytesPerSecond` of 0 means unlimited. */
-  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, bytesPerSecond: number) {
+  /** A `bytesPerSecond` of 0 means unlimited. The bytes also count against `lowerPriority`, which gets only what is left of its rate. */
+  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, bytesPerSecond: number, lowerPriority?: CompactionPace) {
     this.#runtime = runtime
+    this.#lowerPriority = lowerPriority
     this.#bytesPerMs = bytesPerSecond === 0 ? Number.POSITIVE_INFINITY : bytesPerSecond / 1000
   }
 
@@ -39,10 +40,15 @@ export class CompactionPace {
   async spend(bytes: number, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
     const nowMs = this.#runtime.clock.monotonic()
-    this.#throttledUntilMs = Math.max(this.#throttledUntilMs, nowMs) + bytes / this.#bytesPerMs
+    this.#charge(bytes, nowMs)
+    if (this.#lowerPriority !== undefined) this.#lowerPriority.#charge(bytes, nowMs)
     const waitMs = this.#throttledUntilMs - nowMs
     if (waitMs >= WAIT_MIN_MS) await this.#wait(waitMs, signal)
     else if (this.shouldYield) await this.pause(signal)
+  }
+
+  #charge(bytes: number, nowMs: number): void {
+    this.#throttledUntilMs = Math.max(this.#throttledUntilMs, nowMs) + bytes / this.#bytesPerMs
   }
 
   async #wait(delayMs: number, signal: AbortSignal): Promise<void> {

@@ -1,6 +1,9 @@
 /**
- * A single compaction pass. It maps each key in the dirty range to its newest offset, up to the memory limit. It then rewrites the segments
- * from the start of the log, one group at a time.
+ * A single compaction pass. It maps each key in the dirty range to its newest offset. It then rewrites the segments from the start of the
+ * log, one group at a time.
+ *
+ * When the key map is full, the pass reads the earlier records, marks those that the map supersedes in a bitmap, and continues with an empty
+ * map. The log is therefore rewritten only once. If the bitmap is full too, the pass ends early.
  *
  * The range lies below the last stable offset, so the outcome of each transaction in it is known. Groups are swapped in order, so a
  * transactional batch never outlives its marker, and no compaction gap lies between the two. Followers rely on this (`follower-rules.ts`).
@@ -25,7 +28,11 @@ import type { LogWriter } from './log-writer.ts'
 import type { ProducerState } from './producer-state.ts'
 import { Segment } from './segment.ts'
 import { type CopyParts, SegmentCopy } from './segment-copy.ts'
+import { SupersededOffsets } from './superseded-offsets.ts'
 import type { LogTail } from './tail-cache.ts'
+
+/** The bitmap's share of the memory limit. */
+const BITMAP_FRACTION = 1 / 16
 
 /** The components of the log being compacted. */
 export interface CompactionParts extends CopyParts {
@@ -44,7 +51,7 @@ export interface CompactionParts extends CopyParts {
 
 export interface CompactionLimits {
   readonly pace: CompactionPace
-  /** Memory limit of the key-to-offset map. */
+  /** Memory limit of the key map and the bitmap together. */
   readonly memoryBytes: number
 }
 
@@ -93,47 +100,69 @@ export class CompactionPass {
   async run(): Promise<number> {
     const { cleanOffset, endOffset, segments } = this.#plan
     const spanOffsets = Math.max(0, endOffset - Math.max(cleanOffset, segments[0]?.segment.baseOffset ?? 0))
-    const keys = new KeyOffsets(spanOffsets, this.#limits.memoryBytes, this.#parts.runtime.random)
-    const cleanEnd = await this.#buildKeyMap(keys)
-    const rules = this.#rulesFor(keys, cleanEnd)
+    const { memoryBytes } = this.#limits
+    const bitmap = new SupersededOffsets(memoryBytes * BITMAP_FRACTION)
+    const keys = new KeyOffsets(spanOffsets, memoryBytes - bitmap.memoryBytes, this.#parts.runtime.random)
+    const superseded = spanOffsets > keys.keyCountMax && bitmap.memoryBytes > 0 ? bitmap : undefined
+    const cleanEnd = await this.#buildKeyMap(keys, superseded)
+    const rules = this.#rulesFor(keys, superseded, cleanEnd)
     for (const group of groupSegments(segments, cleanEnd, this.#config.segmentBytes)) await this.#rewrite(group, rules)
     return cleanEnd
   }
 
-  /** Adds the keys of the dirty range to the map. Returns the end of the range, or the first offset whose key did not fit. */
-  async #buildKeyMap(keys: KeyOffsets): Promise<number> {
-    const { cleanOffset, endOffset, segments } = this.#plan
-    for (const sealed of segments) {
-      if (sealed.endOffset <= cleanOffset) continue
-      for await (const { batch, isAborted } of this.#batchesOf(sealed)) {
-        if (readLastOffset(batch) < cleanOffset || isAborted || isControl(readAttributes(batch))) continue
-        const fullAt = await this.#addBatchKeys(keys, batch)
-        if (fullAt !== undefined) return fullAt
+  /** Adds the keys of the dirty range to the map. Returns the end of the range, or the first offset for which there was no room. */
+  async #buildKeyMap(keys: KeyOffsets, superseded: SupersededOffsets | undefined): Promise<number> {
+    const { cleanOffset, endOffset } = this.#plan
+    const { pace } = this.#limits
+    for await (const { record, plain, baseOffset } of this.#committedBatches(cleanOffset, endOffset))
+      for (let index = 1; record.next(); index++) {
+        if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(this.#signal)
+        const offset = baseOffset + record.offsetDelta
+        if (record.keyStart < 0 || offset < cleanOffset) continue
+        while (!keys.put(plain, record.keyStart, record.keyEnd, offset, superseded)) {
+          if (superseded === undefined || !(await this.#markSuperseded(keys, superseded))) return offset
+          keys.clear()
+        }
       }
-    }
     return endOffset
   }
 
-  async #addBatchKeys(keys: KeyOffsets, batch: Buffer): Promise<number | undefined> {
+  /** Marks the records before the map's range that have a key in the map. Returns false if the bitmap has no room for them. */
+  async #markSuperseded(keys: KeyOffsets, superseded: SupersededOffsets): Promise<boolean> {
     const { pace } = this.#limits
-    const plain = await readPlain(batch, pace, this.#signal)
-    // Undecodable records cannot supersede other records.
-    if (plain === undefined) return undefined
-    const baseOffset = readBaseOffset(batch)
-    const record = new RecordCursor(batch, plain)
-    for (let index = 1; record.next(); index++) {
-      if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(this.#signal)
-      const offset = baseOffset + record.offsetDelta
-      if (record.keyStart < 0 || offset < this.#plan.cleanOffset) continue
-      if (!keys.put(plain, record.keyStart, record.keyEnd, offset)) return offset
+    for await (const { record, plain, baseOffset } of this.#committedBatches(0, keys.firstOffset)) {
+      if (!superseded.isComplete) break
+      for (let index = 1; record.next(); index++) {
+        if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(this.#signal)
+        const offset = baseOffset + record.offsetDelta
+        if (record.keyStart >= 0 && keys.newestOf(plain, record.keyStart, record.keyEnd) > offset) superseded.add(offset)
+      }
     }
-    return undefined
+    return superseded.isComplete
   }
 
-  #rulesFor(keys: KeyOffsets, endOffset: number): CleaningRules {
+  /** Yields the batches of committed records that overlap a range. Omits undecodable ones, which neither supersede nor are superseded. */
+  async *#committedBatches(
+    from: number,
+    upTo: number,
+  ): AsyncGenerator<{ readonly record: RecordCursor; readonly plain: Buffer; readonly baseOffset: number }> {
+    for (const sealed of this.#plan.segments) {
+      if (sealed.endOffset <= from || sealed.segment.baseOffset >= upTo) continue
+      for await (const { batch, isAborted } of this.#batchesOf(sealed)) {
+        const baseOffset = readBaseOffset(batch)
+        if (baseOffset >= upTo) return
+        if (readLastOffset(batch) < from || isAborted || isControl(readAttributes(batch))) continue
+        const plain = await readPlain(batch, this.#limits.pace, this.#signal)
+        if (plain !== undefined) yield { record: new RecordCursor(batch, plain), plain, baseOffset }
+      }
+    }
+  }
+
+  #rulesFor(keys: KeyOffsets, superseded: SupersededOffsets | undefined, endOffset: number): CleaningRules {
     const { producers, time } = this.#parts
     return {
       keys,
+      superseded,
       endOffset,
       retainTombstonesFrom: this.#replicatedBelow,
       nowMs: time.atLeast() ?? 0,

@@ -3,6 +3,7 @@
  * a `Runtime`. Only the entry points that assemble a node or client import this file.
  */
 import { nodeFiles } from './node-files.ts'
+import { memoryLimits } from './node-memory.ts'
 import { randomBytes } from './random-bytes.ts'
 import type { Clock, Log, Random, Runtime, Timer, Timers } from './runtime.ts'
 
@@ -54,5 +55,5 @@ export const silentLog: Log = {
 }
 
 export function nodeRuntime(log: Log = silentLog): Runtime {
-  return { clock: nodeClock, timers: nodeTimers, random: nodeRandom, files: nodeFiles, log, environmentVariable }
+  return { clock: nodeClock, timers: nodeTimers, random: nodeRandom, files: nodeFiles, log, environmentVariable, memoryLimits }
 }

@@ -140,6 +140,13 @@ export interface Log {
   error(event: string, fields?: Readonly<Record<string, unknown>>): void
 }
 
+export interface MemoryLimits {
+  /** The size at which the long-lived objects on the JavaScript heap end the process. */
+  readonly heapBytes: number
+  /** The memory of the container, or else of the machine. */
+  readonly totalBytes: number
+}
+
 /** All I/O, time and randomness that protocol logic may use. */
 export interface Runtime {
   readonly clock: Clock
@@ -149,4 +156,6 @@ export interface Runtime {
   readonly log: Log
   /** Returns undefined if the variable is unset or empty. Absent in a simulated runtime. */
   readonly environmentVariable?: (name: string) => string | undefined
+  /** Absent in a simulated runtime. */
+  readonly memoryLimits?: () => MemoryLimits
 }

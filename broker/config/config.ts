@@ -91,6 +91,7 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
   checkCluster(config)
   checkAuth(config)
   checkReachable(config)
+  checkMemory(config)
   checkArchive(config)
   return { config, entries }
 }
@@ -110,6 +111,14 @@ function checkTls(values: Readonly<Record<string, unknown>>, entries: readonly C
   if (isGiven('tls.cert') && !isGiven('tls.key')) throw invalid('tls.cert requires tls.key, the file with its private key')
   if (values['tls.client_auth'] !== 'none' && !isGiven('tls.ca'))
     throw invalid(`tls.client_auth=${String(values['tls.client_auth'])} requires tls.ca, the CAs to trust for client certificates`)
+}
+
+/** Rejects a memory budget so small that its unit must be missing. The nodes of `--cores` get shares of a value that has passed this check. */
+function checkMemory({ limits, machine }: NodeConfig): void {
+  const budgets = { 'limits.state_memory': limits.stateMemoryBytes, 'limits.compaction_memory': limits.compactionMemoryBytes }
+  for (const [key, bytes] of Object.entries(budgets))
+    if (bytes > 0 && bytes < 64 * 1024 && machine.nodeCount === 1)
+      throw new TidemarkError('INVALID_CONFIG', `${key} is ${bytes} bytes: set at least 64KiB, or 0 to derive it from the node's memory`)
 }
 
 function checkArchive({ archive: { url, endpoint, region, kmsKey, storageClass } }: NodeConfig): void {

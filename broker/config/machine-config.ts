@@ -15,6 +15,7 @@ const DIVIDED_LIMITS: ReadonlySet<string> = new Set([
   'limits.tail_cache',
   'limits.archive_cache',
   'limits.journal',
+  'limits.state_memory',
   'limits.compaction_memory',
   'limits.compaction_bytes_per_second',
   'limits.scrub_bytes_per_second',

@@ -25,6 +25,8 @@ export interface Limits {
   readonly archiveCacheBytes: number
   readonly journalBytes: number
   readonly journalPartitionsMin: number
+  /** For this field and the next, 0 means that `limits/memory-limits.ts` derives the value. */
+  readonly stateMemoryBytes: number
   readonly compactionMemoryBytes: number
   readonly compactionBytesPerSecond: number
   readonly openFilesMax: number

@@ -403,13 +403,13 @@ const ROWS = {
   'queues.leases': {
     field: 'queues.leases',
     type: integer(1, 1_000_000),
-    defaultText: '10000',
+    defaultText: '120000',
     text: 'Maximum number of jobs leased at the same time, per group and partition.',
   },
   'queues.unfinished': {
     field: 'queues.unfinished',
     type: integer(1, 10_000_000),
-    defaultText: '100000',
+    defaultText: '200000',
     text: 'Maximum number of unfinished jobs tracked per group and partition: leased, waiting for a retry, or blocked by dependencies or by an earlier job with the same key. At the limit, newer jobs wait. Each uses a few hundred bytes.',
   },
   'queues.dedupe_ids': {
@@ -546,11 +546,17 @@ const ROWS = {
     defaultText: '4',
     text: 'The journal is used while at least this many partitions are written within 50 ms, and for frequent durable writes of up to 4 KiB.',
   },
+  'limits.state_memory': {
+    field: 'limits.stateMemoryBytes',
+    type: size(0, 1024 * GIB),
+    defaultText: '0',
+    text: 'Memory budget for partitions, groups, queues, jobs, transactions, delayed records and schemas. At the limit, the node refuses new state. 0 derives it from the heap limit and the memory of the container or machine.',
+  },
   'limits.compaction_memory': {
     field: 'limits.compactionMemoryBytes',
-    type: size(64 * 1024, 64 * GIB),
-    defaultText: '32MiB',
-    text: 'Memory for the key map of the log being compacted, at 30 bytes per key. A log with more keys needs several passes. Allocated only during compaction.',
+    type: size(0, 64 * GIB),
+    defaultText: '0',
+    text: 'Memory for the key map of a log that is being compacted, at 24 bytes per key. A log with more keys is read several times. 0 means a sixteenth of the memory of the container or machine, at most 512 MiB.',
   },
   'limits.compaction_bytes_per_second': {
     field: 'limits.compactionBytesPerSecond',

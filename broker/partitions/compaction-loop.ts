@@ -1,19 +1,32 @@
-/** Compacts the node's logs one at a time, dirtiest first. A round continues until no log needs compaction. */
+/**
+ * Compacts the node's logs in two lanes, each with one log at a time, dirtiest first. The state logs of the coordinators have their own
+ * lane and the first claim on the rate limit, because a failover takes as long as reading them.
+ */
 import { CompactionPace } from '../../log/compaction-pace.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isInternalTopic, SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 import type { CompactionCounters } from '../limits/counters.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
+import { compactionMemoryOf } from '../limits/memory-limits.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
 
-type CompactionConfig = Pick<NodeConfig, 'compactionCheckMs'> & {
+type CompactionConfig = Pick<NodeConfig, 'compactionCheckMs' | 'machine'> & {
   readonly limits: Pick<NodeConfig['limits'], 'compactionMemoryBytes' | 'compactionBytesPerSecond'>
 }
 
 const NEVER = new AbortController().signal
+
+interface Lane {
+  readonly isForState: boolean
+  readonly pace: CompactionPace
+  round?: Promise<void> | undefined
+  /** The partition whose log is being compacted. */
+  current?: Partition | undefined
+}
 
 export class CompactionLoop {
   readonly #partitions: Pick<PartitionRegistry, 'all'>
@@ -21,11 +34,8 @@ export class CompactionLoop {
   readonly #counters: CompactionCounters
   readonly #failingTasks: FailingTasks
   readonly #memoryBytes: number
-  readonly #pace: CompactionPace
+  readonly #lanes: readonly Lane[]
   readonly #timer: Timer
-  #round: Promise<void> | undefined
-  /** The partition whose log is being compacted. */
-  #current: Partition | undefined
   #isClosed = false
 
   constructor(
@@ -39,12 +49,15 @@ export class CompactionLoop {
     this.#counters = counters
     this.#failingTasks = failingTasks
     this.#runtime = runtime
-    this.#memoryBytes = config.limits.compactionMemoryBytes
-    this.#pace = new CompactionPace(runtime, config.limits.compactionBytesPerSecond)
+    this.#memoryBytes = compactionMemoryOf(config, runtime)
+    const rate = config.limits.compactionBytesPerSecond
+    const pace = new CompactionPace(runtime, rate)
+    this.#lanes = [
+      { isForState: true, pace: new CompactionPace(runtime, rate, pace) },
+      { isForState: false, pace },
+    ]
     this.#timer = runtime.timers.every(config.compactionCheckMs, () => {
-      this.#round ??= this.#runRound().finally(() => {
-        this.#round = undefined
-      })
+      for (const lane of this.#lanes) lane.round ??= this.#runRound(lane).finally(() => (lane.round = undefined))
     })
   }
 
@@ -52,35 +65,35 @@ export class CompactionLoop {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer.cancel()
-    await this.#current?.log.compactor.stop()
-    await this.#round
+    await Promise.all(this.#lanes.map(async ({ current, round }) => await Promise.all([current?.log.compactor.stop(), round])))
   }
 
-  async #runRound(): Promise<void> {
-    // Each log is compacted at most once per round, even if it fails or changes during compaction.
+  /** Continues until no log needs compaction. Each log is compacted at most once, even if it fails or changes during compaction. */
+  async #runRound(lane: Lane): Promise<void> {
     const done = new Set<Partition>()
-    while (!this.#isClosed) {
-      const next = await this.#dirtiest(done)
-      if (next === undefined) return
-      done.add(next)
-      if (!this.#isClosed) await this.#compact(next)
-    }
+    for (let due = await this.#dirtiestFirst(lane, done); due.length > 0; due = await this.#dirtiestFirst(lane, done))
+      for (const partition of due) {
+        done.add(partition)
+        // The log or its settings may have changed while the earlier logs were compacted.
+        const isDue = this.#mayCompact(partition) && (await this.#dirtyRatioIfDue(partition)) !== undefined
+        if (isDue && this.#mayCompact(partition)) await this.#compact(lane, partition)
+      }
   }
 
-  async #dirtiest(done: ReadonlySet<Partition>): Promise<Partition | undefined> {
-    let dirtiest: Partition | undefined
-    let ratioMax = -1
+  async #dirtiestFirst({ isForState, pace }: Lane, done: ReadonlySet<Partition>): Promise<Partition[]> {
+    const due: { readonly partition: Partition; readonly ratio: number }[] = []
     for (const partition of this.#partitions.all()) {
-      if (!isCompacted(partition.config) || partition.isChanging || partition.isRetired || done.has(partition)) continue
-      // Compaction could remove a tombstone whose key has older records in the archive.
-      if (partition.isTiered) continue
-      if (this.#pace.shouldYield) await this.#pace.pause(NEVER)
+      if (!this.#mayCompact(partition) || isStateLog(partition) !== isForState || done.has(partition)) continue
+      if (pace.shouldYield) await pace.pause(NEVER)
       const ratio = await this.#dirtyRatioIfDue(partition)
-      if (ratio === undefined || ratio <= ratioMax) continue
-      dirtiest = partition
-      ratioMax = ratio
+      if (ratio !== undefined) due.push({ partition, ratio })
     }
-    return dirtiest
+    return due.sort((a, b) => b.ratio - a.ratio).map(({ partition }) => partition)
+  }
+
+  /** A tiered log is not compacted, because that could remove a tombstone whose key has older records in the archive. */
+  #mayCompact(partition: Partition): boolean {
+    return !this.#isClosed && isCompacted(partition.config) && !partition.isChanging && !partition.isRetired && !partition.isTiered
   }
 
   async #dirtyRatioIfDue(partition: Partition): Promise<number | undefined> {
@@ -95,15 +108,15 @@ export class CompactionLoop {
     }
   }
 
-  async #compact(partition: Partition): Promise<void> {
+  async #compact(lane: Lane, partition: Partition): Promise<void> {
     const { clock } = this.#runtime
     const { compactor } = partition.log
     const startedMs = clock.monotonic()
-    this.#current = partition
+    lane.current = partition
     if (partition.isLeader) compactor.setReplicatedOffset(partition.replicatedBelow)
     try {
       const { readBytes, writtenBytes, removedCount } = await compactor.run(partition.highWatermark, {
-        pace: this.#pace,
+        pace: lane.pace,
         memoryBytes: this.#memoryBytes,
       })
       this.#failingTasks.succeeded('compaction', partition.name)
@@ -115,7 +128,7 @@ export class CompactionLoop {
       this.#failed(partition, error)
     }
     this.#counters.totalMs += clock.monotonic() - startedMs
-    this.#current = undefined
+    lane.current = undefined
   }
 
   #failed(replica: Partition, cause: unknown): undefined {
@@ -130,4 +143,9 @@ export class CompactionLoop {
     this.#failingTasks.failed('compaction', { name, topic, isCurrent }, error)
     this.#runtime.log.error('compaction.failed', { topic, partition, code, error: message })
   }
+}
+
+/** The log of delayed records does not count: it holds the records themselves, so it can be as large as any topic. */
+function isStateLog({ topic }: Partition): boolean {
+  return isInternalTopic(topic) && topic !== SCHEDULED_TOPIC
 }

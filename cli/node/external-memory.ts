@@ -10,6 +10,7 @@
  * the node's full memory budgets.
  */
 import { createRequire } from 'node:module'
+import { totalMemoryBytes } from '../../runtime/node-memory.ts'
 
 /** The minimum available memory for tuning V8. With less, more frequent collections are preferable to an OOM kill. */
 const MEMORY_MIN_BYTES = 1024 * 1024 * 1024
@@ -39,10 +40,7 @@ export function tuneBufferAccounting(nodeCount: number, isEnabled = true): void 
   if (Number.parseInt(process.versions.v8, 10) < MIN_V8_VERSION) return
   const require = createRequire(import.meta.url)
   const v8 = require('node:v8') as typeof import('node:v8')
-  const { totalmem } = require('node:os') as typeof import('node:os')
-  // The cgroup memory limit. Without a limit, it is 0 or exceeds the machine's memory.
-  const allowedBytes = process.constrainedMemory() || Number.POSITIVE_INFINITY
-  const memoryBytes = Math.min(allowedBytes, totalmem())
+  const memoryBytes = totalMemoryBytes()
   if (memoryBytes < MEMORY_MIN_BYTES) return
   v8.setFlagsFromString(`--${isEnabled ? '' : 'no-'}external-memory-accounted-in-global-limit`)
   v8.setFlagsFromString(`--heap-growing-percent=${isEnabled ? growthPercent(nodeCount, memoryBytes) : 0}`)

@@ -12,7 +12,7 @@ const { runtime } = createWorld()
 
 function rulesOf(newest: Readonly<Record<string, number>>, changes: Partial<CleaningRules> = {}): CleaningRules {
   const keys = new KeyOffsets(100, 1 << 20, runtime.random)
-  for (const [key, offset] of Object.entries(newest)) keys.put(Buffer.from(key), 0, key.length, offset)
+  for (const [key, offset] of Object.entries(newest).sort(([, a], [, b]) => a - b)) keys.put(Buffer.from(key), 0, key.length, offset)
   return {
     keys,
     endOffset: 1000,

@@ -157,7 +157,7 @@ class Rig {
 
   async compact(highWatermark: number, keysInMemory: number): Promise<void> {
     this.#noteTouched(highWatermark)
-    await compact(this.log, this.world, { highWatermark, memoryBytes: Math.ceil(keysInMemory / 0.8) * 24 })
+    await compact(this.log, this.world, { highWatermark, memoryBytes: Math.ceil(keysInMemory / 0.9) * 20 })
     this.model.cleanBelow = Math.max(this.model.cleanBelow, await this.#sealedBelow(highWatermark))
   }
 
@@ -182,7 +182,7 @@ class Rig {
       survivor = crashed(this.world, lossSeed % 3 === 0 ? undefined : coin(lossSeed))
       power.resolve()
     }
-    await Promise.race([compact(this.log, this.world, { memoryBytes: 5 * 24 }).catch(() => {}), power.promise])
+    await Promise.race([compact(this.log, this.world, { memoryBytes: 5 * 20 }).catch(() => {}), power.promise])
     this.#onCall = () => {}
     await this.#restart(survivor ?? crashed(this.world, coin(lossSeed)))
   }

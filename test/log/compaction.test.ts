@@ -3,6 +3,7 @@ import { verifyPartition } from '../../log/verify.ts'
 import { codecOf, readAttributes, readBatchHeader, readLastOffset, readRecordCount, updateChecksum } from '../../protocol/batch-header.ts'
 import { readDeleteHorizon } from '../../protocol/batch-rewrite.ts'
 import { COMPRESSIONS } from '../../protocol/compression.ts'
+import { streamOf } from '../support/random.ts'
 import { batchesOf, compact, compactedConfig, keyedBatch, putAll, putKeyed, recordsOf, roll, textsOf } from './compaction-support.ts'
 import { crashed, createWorld, openDir, openOrders, PARTITION, type TestWorld } from './support.ts'
 
@@ -186,12 +187,39 @@ describe('compaction', () => {
           [0, 1, 2, 3].map((more) => [`key ${n + more}`, `${round}`] as const),
         )
     await roll(log, world)
-    const counts = await compact(log, world, { memoryBytes: 30 * 24 })
+    const counts = await compact(log, world, { memoryBytes: 27 * 20 })
     expect(counts.passCount).toBeGreaterThan(10)
     expect((await recordsOf(log)).map(({ offset, value }) => [offset, value])).toEqual(
       Array.from({ length: 100 }, (_, n) => [200 + n, '2']),
     )
   })
+
+  it.each([
+    { seed: 1, recordCount: 6000, isOnePass: true },
+    { seed: 2, recordCount: 6000, isOnePass: true },
+    // The bitmap covers 8,192 offsets.
+    { seed: 3, recordCount: 20_000, isOnePass: false },
+  ])(
+    'keeps the newest of $recordCount records with a map for a fraction of the keys (seed $seed)',
+    async ({ seed, recordCount, isOnePass }) => {
+      const { log, world } = await openFresh(compactedConfig({ segmentBytes: 32 * 1024 }))
+      const chance = streamOf(seed, 'records')
+      const newest = new Map<string, string>()
+      let counts = { passCount: 0, writtenBytes: 0 }
+      for (let offset = 0; offset < recordCount; offset += 100) {
+        const records = Array.from({ length: 100 }, () => [`k${Math.floor(chance() * 3000)}`, chance() < 0.1 ? null : 'v'] as const)
+        for (const [at, [key, value]] of records.entries()) newest.set(key, `${offset + at} ${key}${value === null ? '' : '=v'}`)
+        await putKeyed(log, records, { compression: offset % 300 === 0 ? 'gzip' : 'none' })
+        // The second compaction starts with a clean section.
+        if (offset !== 1000 && offset !== recordCount - 100) continue
+        await roll(log, world)
+        counts = await compact(log, world, { memoryBytes: 16 * 1024 })
+      }
+      expect(await textsOf(log)).toEqual([...newest.values()].sort((a, b) => Number.parseInt(a, 10) - Number.parseInt(b, 10)))
+      expect(counts.passCount === 1).toBe(isOnePass)
+      expect(counts.writtenBytes <= log.describe().sizeBytes).toBe(isOnePass)
+    },
+  )
 
   it('resumes where it stopped, scanning only newer records for keys', async () => {
     const { log, world, dir } = await filled('a=1', 'b=1', 'a=2')

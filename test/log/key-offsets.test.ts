@@ -52,9 +52,9 @@ describe('the latest offsets of keys', () => {
   it('match those of a Map, up to the capacity', () => {
     fc.assert(
       fc.property(fc.array(fc.nat(60), { maxLength: 200 }), fc.integer({ min: 0, max: 70 }), (keys, room) => {
-        const noted = new KeyOffsets(1000, room * 24, random)
+        const noted = new KeyOffsets(1000, room * 20, random)
         const model = new Map<number, number>()
-        const keysMax = Math.max(1, Math.floor(Math.max(2, room) * 0.8))
+        const keysMax = Math.max(1, Math.floor(Math.max(2, room) * 0.9))
         for (const [offset, n] of keys.entries()) {
           const isNoted = noted.put(key(n), 0, key(n).length, offset)
           expect(isNoted).toBe(model.has(n) || model.size < keysMax)
@@ -68,12 +68,21 @@ describe('the latest offsets of keys', () => {
 
   it('take no more memory than allowed, and no more than needed', () => {
     expect(new KeyOffsets(1_000_000, 64 * 1024, random).memoryBytes).toBeLessThanOrEqual(64 * 1024)
-    expect(new KeyOffsets(100, 64 * 1024 * 1024, random).memoryBytes).toBe(125 * 24)
+    expect(new KeyOffsets(100, 64 * 1024 * 1024, random).memoryBytes).toBe(112 * 20)
   })
 
   it('keep large offsets exact', () => {
     const noted = new KeyOffsets(10, 1000, random)
     noted.put(key(1), 0, 5, Number.MAX_SAFE_INTEGER)
     expect(noted.newestOf(key(1), 0, 5)).toBe(Number.MAX_SAFE_INTEGER)
+  })
+
+  it('refuse an offset that is too far from the first one, until they are cleared', () => {
+    const noted = new KeyOffsets(10, 1000, random)
+    expect([7, 2 ** 32 + 5, 2 ** 32 + 6].map((offset) => noted.put(key(1), 0, 5, offset))).toEqual([true, true, false])
+    expect(noted.newestOf(key(1), 0, 5)).toBe(2 ** 32 + 5)
+    noted.clear()
+    expect(noted.newestOf(key(1), 0, 5)).toBe(-1)
+    expect(noted.put(key(1), 0, 5, 2 ** 32 + 6)).toBe(true)
   })
 })

@@ -8,7 +8,11 @@ import { compactedConfig, putKeyed, recordsOf, roll } from '../../log/compaction
 import { createWorld, flipBit, openDir, type TestWorld } from '../../log/support.ts'
 
 const BIG = 'x'.repeat(250)
-const CONFIG = { compactionCheckMs: 1000, limits: { compactionMemoryBytes: 1 << 20, compactionBytesPerSecond: 0 } }
+const CONFIG = {
+  compactionCheckMs: 1000,
+  machine: { nodeCount: 1 },
+  limits: { compactionMemoryBytes: 1 << 20, compactionBytesPerSecond: 0 },
+}
 
 /** Creates a stub partition for the compaction loop. Its log has `keyCount` keys, each written `times` times. */
 async function partitionOf(world: TestWorld, dir: DataDir, topic: string, keyCount: number, times: number, changes = {}) {
@@ -36,14 +40,18 @@ async function partitionOf(world: TestWorld, dir: DataDir, topic: string, keyCou
   return partition
 }
 
-function loopOver(world: TestWorld, partitions: readonly object[]): { loop: CompactionLoop; counters: CompactionCounters } {
+function loopOver(
+  world: TestWorld,
+  partitions: readonly object[],
+  config = CONFIG,
+): { loop: CompactionLoop; counters: CompactionCounters } {
   const counters = new CompactionCounters()
   const loop = new CompactionLoop(
     { all: () => partitions as Partition[] },
     counters,
     new FailingTasks(world.runtime.clock, 0),
     world.runtime,
-    CONFIG,
+    config,
   )
   return { loop, counters }
 }
@@ -105,6 +113,25 @@ describe('the compaction loop', () => {
     world.time.advance(1000)
     for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
     expect(counters.failedCount).toBe(1)
+    await loop.close()
+  })
+
+  it("compacts a coordinator's log at the full rate while a large topic is being compacted", async () => {
+    const world = createWorld()
+    const dir = await openDir(world)
+    const large = await partitionOf(world, dir, 'a', 2, 100)
+    const partitions = [large]
+    const { loop, counters } = loopOver(world, partitions, { ...CONFIG, limits: { ...CONFIG.limits, compactionBytesPerSecond: 1000 } })
+    const state = await partitionOf(world, dir, '__queue_state', 2, 5)
+    let elapsedMs = 0
+    for (; counters.runCount === 0; elapsedMs += 20) {
+      if (large.log.compactor.isRunning && partitions.length === 1) partitions.push(state)
+      world.time.advance(20)
+      await new Promise(setImmediate)
+    }
+    expect([compactedIn(world), large.log.compactor.isRunning]).toEqual([['e'], true])
+    // At 1,000 bytes per second, a byte takes a millisecond. Half of the rate would take twice as long.
+    expect(elapsedMs - 2000).toBeLessThan(1.5 * (counters.readBytes + counters.writtenBytes))
     await loop.close()
   })
 

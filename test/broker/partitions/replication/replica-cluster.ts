@@ -307,10 +307,10 @@ export class ReplicaCluster {
     const counters = new Counters()
     const failingTasks = new FailingTasks(runtime.clock, 0)
     // The compaction memory fits only a few keys.
-    const limits = { compactionMemoryBytes: 6 * 24, compactionBytesPerSecond: 0 }
+    const limits = { compactionMemoryBytes: 5 * 20, compactionBytesPerSecond: 0 }
     return [
       new RetentionLoop(registry, counters, failingTasks, runtime, compactionCheckMs, () => undefined),
-      new CompactionLoop(registry, counters.compaction, failingTasks, runtime, { compactionCheckMs, limits }),
+      new CompactionLoop(registry, counters.compaction, failingTasks, runtime, { compactionCheckMs, limits, machine: { nodeCount: 1 } }),
     ]
   }
 
