@@ -5,6 +5,7 @@
 import type { ActiveController } from '../controller/active-controller.ts'
 import type { AccessChange } from '../controller/metadata/access.ts'
 import { levelOf } from '../controller/metadata/feature-levels.ts'
+import type { TopicMetadata } from '../controller/metadata/image.ts'
 import type { MetadataView } from '../controller/metadata-view.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../controller/requests.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -32,8 +33,10 @@ import { ByteBudget } from './limits/backpressure.ts'
 import { Counters } from './limits/counters.ts'
 import { Disconnects } from './limits/disconnects.ts'
 import type { FailingTasks } from './limits/failing-tasks.ts'
+import { stateMemoryOf } from './limits/memory-limits.ts'
 import { ReadMemory } from './limits/read-memory.ts'
 import { ResponseMemory } from './limits/response-memory.ts'
+import { StateMemory } from './limits/state-memory.ts'
 import type { ClusterTime } from './membership/cluster-time.ts'
 import { MetadataCatchUp } from './membership/metadata-catch-up.ts'
 import { ProducerIds } from './membership/producer-ids.ts'
@@ -187,6 +190,7 @@ export class Broker implements PartitionServices {
   readonly quotas: Quotas
   readonly responseMemory: ResponseMemory
   readonly readMemory: ReadMemory
+  readonly stateMemory: StateMemory
   readonly offsetLookups: OffsetLookups
   /** Undefined unless `disconnect_timeout` is set. */
   readonly disconnects: Disconnects | undefined
@@ -253,6 +257,23 @@ export class Broker implements PartitionServices {
     this.readMemory = new ReadMemory(config.limits.readMemoryBytes, runtime)
     this.disconnects = config.disconnectTimeoutMs > 0 ? new Disconnects(runtime.timers, config.disconnectTimeoutMs) : undefined
     this.offsetLookups = new OffsetLookups(this.readMemory)
+    this.stateMemory = this.#createStateMemory()
+  }
+
+  #createStateMemory(): StateMemory {
+    return new StateMemory({
+      maxBytes: stateMemoryOf(this.config, this.runtime),
+      nodeId: this.config.nodeId,
+      view: this.view,
+      replicaCount: () => this.partitions.count,
+      coordinators: {
+        groups: () => (this.lazyGroups.present?.memoryBytes ?? 0) + (this.lazyShares.present?.memoryBytes ?? 0),
+        queues: () => this.lazyQueues.present?.coordinator.memoryBytes ?? 0,
+        transactions: () => this.lazyTransactions.present?.coordinator.memoryBytes ?? 0,
+        delayed_records: () => this.lazySchedules.present?.memoryBytes ?? 0,
+        schemas: () => this.lazyRegistry.present?.memoryBytes ?? 0,
+      },
+    })
   }
 
   /** The group coordinator. Throws if `lazyGroups` has not been loaded yet. */
@@ -306,7 +327,8 @@ export class Broker implements PartitionServices {
       // node has not been restarted yet.
       coordinator.load().catch((error: unknown) => this.runtime.log.error(event, { error: TidemarkError.from(error) }))
     }
-    const loadCoordinators = (): void => {
+    let hasBacklogLimit = false
+    const loadCoordinators = (changedTopics: Iterable<TopicMetadata>): void => {
       const { topics, pushes, routes, featureLevel } = this.view.image
       // Coordinators must run even without requests: sessions, leases and offsets expire, and `/metrics` reports lag.
       load(topics.has(CONSUMER_OFFSETS_TOPIC), 'groups.not-loaded', this.lazyGroups)
@@ -315,16 +337,14 @@ export class Broker implements PartitionServices {
       load(topics.get(SCHEMAS_TOPIC)?.internal === true, 'schemas.not-loaded', this.lazyRegistry)
       // From this feature level on, partitions accept transactional batches, and must resolve those that stay open.
       load(featureLevel >= levelOf('transactions'), 'transactions.not-loaded', this.lazyTransactions)
-      if (featureLevel >= levelOf('backlog-limit') && this.lazyBacklogs.present === undefined) {
-        const hasLimit = [...topics.values()].some(({ config }) => Number.isFinite(config.backlogMaxRecords))
-        load(hasLimit, 'backlogs.not-loaded', this.lazyBacklogs)
-      }
+      hasBacklogLimit ||= [...changedTopics].some(({ config }) => Number.isFinite(config.backlogMaxRecords))
+      load(hasBacklogLimit && featureLevel >= levelOf('backlog-limit'), 'backlogs.not-loaded', this.lazyBacklogs)
       load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
       load(routes.size > 0, 'routes.not-loaded', this.lazyRoutes)
       load(this.config.archive.url !== '' || featureLevel >= levelOf('archive'), 'archive.not-loaded', this.lazyArchive)
     }
-    this.view.subscribe(loadCoordinators)
-    loadCoordinators()
+    this.view.subscribe((_, { changedTopics }) => loadCoordinators(changedTopics))
+    loadCoordinators(this.view.image.topics.values())
   }
 
   /** Rejects new requests and completes the parked ones. */

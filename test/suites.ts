@@ -91,8 +91,8 @@ export const EXTENDED = [
   'test/sim/scenarios/{joining,storms}.test.ts',
   // 57 nodes on three machines: `sim/scenarios/machines` and `controller/machines`.
   'test/sim/scenarios/large-machines.test.ts',
-  // Large inputs and memory limits: `broker/limits/` and `log/read-memory`.
-  'test/integration/{read-memory,request-memory,table-memory,declarative/large}.test.ts',
+  // Large inputs and memory limits: `broker/limits/`, `log/read-memory` and `memory/budget`.
+  'test/integration/{read-memory,request-memory,table-memory,memory/small-heap,declarative/large}.test.ts',
   // Accessibility, lag history and the overview: the other console tests.
   'test/integration/console/{pages,history,overview}.test.ts',
 ]

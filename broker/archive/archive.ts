@@ -135,7 +135,8 @@ export class Archive implements ArchiveServices {
   /** The progress of the partitions that this node leads, of the given topics or of all. */
   report(topics: readonly string[] = []): Omit<NodeProgress, 'metadata'> {
     const names = new Set(topics)
-    const partitions = [...this.node.partitions.open()]
+    const partitions = this.node.partitions
+      .open()
       .filter((partition) => this.#isElected(partition) && (names.size === 0 || names.has(partition.topic)))
       .map((one) => ({
         topic: one.topic,
@@ -180,7 +181,7 @@ export class Archive implements ArchiveServices {
 
   #archivedPartitions(): PartitionArchive[] {
     const { partitions, view } = this.node
-    const led = [...partitions.open()].filter((one) => this.#isElected(one) && isArchivedTopic(view.image, one.topic, one.config))
+    const led = partitions.open().filter((one) => this.#isElected(one) && isArchivedTopic(view.image, one.topic, one.config))
     return led.map((partition) => this.#archiveOf(partition))
   }
 

@@ -32,6 +32,13 @@ export interface Entity<StateRecord> {
    * it.
    */
   changedOffset: number
+  /** The entity's part of `Shard.memoryBytes`. Only the shard sets it. */
+  countedBytes: number
+  /**
+   * An estimate of the entity's memory, for `limits.state_memory`. It must include everything that users can grow. It is read after every
+   * request, so it must not iterate over the entity's items.
+   */
+  readonly memoryBytes: number
   /** True if the entity has no persistent state and is not in use, so that the shard may drop it from memory. */
   readonly isGone: boolean
   /** Applies one record, new or replayed. This is the only way in which the persistent state changes. */
@@ -57,6 +64,8 @@ export interface EntityKind<E extends Entity<StateRecord>, StateRecord> {
   readonly isBusy?: (entity: E) => boolean
   /** The entity's contribution to `Shard.itemCount`, such as a group's offsets. It may depend only on the entity's records. */
   readonly countItems?: (entity: E) => number
+  /** The subject under which `Shard.entitiesOf` finds the entity, such as a queue's topic. It must never change. */
+  readonly subjectOf?: (entity: E) => string
 }
 
 /** The outcome of handling a request: the records to write and the response. */
@@ -92,7 +101,9 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
   readonly #parts: ShardParts<E, StateRecord>
   readonly #entities = new Map<string, E>()
   readonly #busy = new Set<E>()
+  readonly #bySubject = new Map<string, Set<E>>()
   #itemCount = 0
+  #memoryBytes = 0
   /** The reason passed to `close`. */
   #closed: TidemarkError | undefined
   #isActive = false
@@ -133,6 +144,15 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
     return this.#itemCount
   }
 
+  /** The estimated memory of all entities, including those that are replayed so far. */
+  get memoryBytes(): number {
+    return this.#memoryBytes
+  }
+
+  entitiesOf(subject: string): Iterable<E> {
+    return this.#bySubject.get(subject) ?? []
+  }
+
   /** Replays the log. Resolves when the shard is active or closed. Rejects if the log cannot be read. */
   async load(): Promise<void> {
     const { kind, log, clock, graceMs, prepare } = this.#parts
@@ -146,8 +166,8 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
     const fromMs = clock.monotonic() + graceMs()
     for (const [key, entity] of this.#entities) {
       entity.changedOffset = endOffset
-      if (entity.isGone) this.#entities.delete(key)
-      else entity.changed(fromMs)
+      if (!entity.isGone) entity.changed(fromMs)
+      this.#store(key, entity)
       this.#itemCount += kind.countItems?.(entity) ?? 0
       this.#updateBusy(entity)
     }
@@ -223,10 +243,12 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
     for (const entity of this.#entities.values()) entity.abortRequests()
     this.#entities.clear()
     this.#busy.clear()
+    this.#bySubject.clear()
+    this.#memoryBytes = 0
   }
 
   #updateBusy(entity: E): void {
-    if (this.#parts.kind.isBusy?.(entity) === true) this.#busy.add(entity)
+    if (!entity.isGone && this.#parts.kind.isBusy?.(entity) === true) this.#busy.add(entity)
     else this.#busy.delete(entity)
   }
 
@@ -243,8 +265,25 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
   #replay(record: StateRecord): void {
     const key = this.#parts.kind.keyOf(record)
     const entity = this.#entity(key)
-    this.#entities.set(key, entity)
     entity.apply(record)
+    this.#store(key, entity, true)
+  }
+
+  /** Adds, updates or removes an entity in memory. Returns whether it was there before. */
+  #store(key: string, entity: E, isKept = !entity.isGone): boolean {
+    const bytes = isKept ? entity.memoryBytes : 0
+    this.#memoryBytes += bytes - entity.countedBytes
+    entity.countedBytes = bytes
+    const wasKept = this.#entities.has(key)
+    if (isKept === wasKept) return wasKept
+    if (isKept) this.#entities.set(key, entity)
+    else this.#entities.delete(key)
+    const subject = this.#parts.kind.subjectOf?.(entity)
+    if (subject === undefined) return wasKept
+    const same = this.#bySubject.get(subject) ?? new Set()
+    if (isKept) this.#bySubject.set(subject, same.add(entity))
+    else if (same.delete(entity) && same.size === 0) this.#bySubject.delete(subject)
+    return wasKept
   }
 
   #write(key: string, entity: E, records: readonly StateRecord[], isProgress: boolean): void {
@@ -258,10 +297,8 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
     this.#itemCount += kind.countItems?.(entity) ?? 0
     entity.changed(clock.monotonic())
     this.#updateBusy(entity)
-    if (entity.isGone) {
-      this.#entities.delete(key)
-      this.#unknownKeyVersion = this.#writtenOffset
-    } else this.#entities.set(key, entity)
+    this.#store(key, entity)
+    if (entity.isGone) this.#unknownKeyVersion = this.#writtenOffset
   }
 
   /**
@@ -269,8 +306,7 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
    * members are still joining.
    */
   #retainIfInUse(key: string, entity: E): void {
-    if (!entity.isGone) this.#entities.set(key, entity)
-    else if (this.#entities.delete(key)) this.#unknownKeyVersion = Math.max(this.#unknownKeyVersion, entity.changedOffset)
+    if (this.#store(key, entity) && entity.isGone) this.#unknownKeyVersion = Math.max(this.#unknownKeyVersion, entity.changedOffset)
   }
 
   #whenCommitted(offset: number): Promise<void> {

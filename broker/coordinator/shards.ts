@@ -17,6 +17,7 @@
  * - An entry in `protocol/internal-topics.ts`. The topic is compacted: a record replaces the previous one with its key, and a null value
  *   deletes it.
  * - An `EntityKind`, which defines the state under a key, its records and their encoding.
+ * - An entry for `memoryBytes` in the node's `StateMemory`, and a check of that budget before state is added.
  * - Request handlers that find the shard with `shardOf` and call `change`, or `changeInPieces` if the records do not fit into one batch. Do
  *   asynchronous lookups before `change`, and side effects after it resolves.
  * - `activated`, which resumes work that the previous leader left unfinished, and `tick`, which handles timeouts.
@@ -85,6 +86,11 @@ export class Shards<E extends Entity<StateRecord>, StateRecord> {
   /** The number of entities in the shards that have finished loading. */
   get entityCount(): number {
     return this.active().reduce((sum, { entities }) => sum + entities.size, 0)
+  }
+
+  /** The estimated memory of all shards, including those that are loading. */
+  get memoryBytes(): number {
+    return this.#leadership.shards().reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
   }
 
   /** The partitions that this node leads and whose shards are not open or not active yet. */

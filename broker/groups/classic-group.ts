@@ -27,6 +27,7 @@ import {
   syncResponse,
 } from './classic-membership.ts'
 import { type ClassicState, generationOf, type JoinedMember, NO_MEMBERS, restoreState } from './classic-state.ts'
+import { MEMBER_BYTES, memoryOfClassicMember } from './group-memory.ts'
 import type { GroupRecord, GroupState } from './group-state.ts'
 
 export interface ClassicEnvironment extends Pick<ClassicContext, 'nowMs' | 'membersMax' | 'joinDelayMs'> {
@@ -59,6 +60,7 @@ export class ClassicGroup {
   /** Members that disconnected while their request was parked. */
   readonly #disconnected = new Set<string>()
   #state: ClassicState = NO_MEMBERS
+  #memoryBytes = 0
 
   constructor(group: GroupState) {
     this.#group = group
@@ -70,6 +72,10 @@ export class ClassicGroup {
 
   get members(): ReadonlyMap<string, JoinedMember> {
     return this.#state.members
+  }
+
+  get memoryBytes(): number {
+    return this.#memoryBytes
   }
 
   /** True if the group has no members, and no member ids that were issued but not used yet. */
@@ -206,6 +212,7 @@ export class ClassicGroup {
 
   #transitionTo(next: ClassicState, nowMs: number): void {
     this.#state = next
+    this.#memoryBytes = next.members.values().reduce((sum, one) => sum + memoryOfClassicMember(one), next.pending.size * MEMBER_BYTES)
     for (const memberId of this.#lastSeenMs.keys()) if (!next.members.has(memberId)) this.#lastSeenMs.delete(memberId)
     for (const memberId of next.members.keys()) if (!this.#lastSeenMs.has(memberId)) this.#lastSeenMs.set(memberId, nowMs)
     // Complete the parked requests that now have a response, and restart the session timeouts of their members.

@@ -295,8 +295,9 @@ function tryCompleteJoin(state: ClassicState, context: ClassicContext): ClassicS
 function selectProtocol(members: ReadonlyMap<string, JoinedMember>): string {
   const votes = new Map<string, number>()
   const allMembers = [...members.values()]
+  const common = allMembers[0]?.protocols.filter(({ name }) => allMembers.every((one) => supports(one, name))) ?? []
   for (const { protocols } of allMembers) {
-    const choice = protocols.find(({ name }) => allMembers.every((one) => supports(one, name)))
+    const choice = protocols.find(({ name }) => supports({ protocols: common }, name))
     if (choice !== undefined) votes.set(choice.name, (votes.get(choice.name) ?? 0) + 1)
   }
   return [...votes].reduce((best, one) => (one[1] > best[1] ? one : best), ['', 0] as const)[0]
@@ -334,9 +335,11 @@ function hasSameSubscription(former: JoinedMember, member: JoinedMember, { proto
  * instance id.
  */
 function memberOf(state: ClassicState, { memberId, instanceId }: ClassicCaller, group: string): JoinedMember {
+  const known = state.members.get(memberId)
+  if (known?.instanceId === instanceId) return known
   const staticMember = memberOfInstance(state, instanceId)
   if (staticMember !== undefined && staticMember.memberId !== memberId) throw fencedInstanceError(group, instanceId)
-  const member = instanceId === '' || staticMember !== undefined ? state.members.get(memberId) : undefined
+  const member = instanceId === '' || staticMember !== undefined ? known : undefined
   if (member === undefined) throw unknownMember(group, memberId)
   return member
 }

@@ -17,6 +17,7 @@ import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
+import { TimeSlices } from '../limits/time-slices.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { ClassicEnvironment } from './classic-group.ts'
@@ -103,6 +104,8 @@ export function createCoordinator({
 export class GroupCoordinator {
   readonly topic: InternalTopic
   readonly patterns: TopicPatterns = new TopicPatterns()
+  /** Joins and leaves of all protocols run in these slices, because each can take time in proportion to the group's size. */
+  readonly slices: TimeSlices
   readonly lags: TtlCache<ReadonlyMap<string, GroupLag>>
   /** The groups' part in transactions. It is loaded on first use. */
   readonly transactions: Lazy<GroupTransactions> = new Lazy(() => this.#loadTransactions())
@@ -127,6 +130,7 @@ export class GroupCoordinator {
     const { runtime, view, time, offsetsRetentionMs } = parts
     this.#parts = parts
     this.topic = parts.topic
+    this.slices = new TimeSlices(runtime)
     this.#appliedImage = view.image
     this.#shards = new Shards({
       ...parts,
@@ -157,6 +161,10 @@ export class GroupCoordinator {
 
   get groupCount(): number {
     return this.#shards.entityCount
+  }
+
+  get memoryBytes(): number {
+    return this.#shards.memoryBytes
   }
 
   /** The number of committed offsets in all groups, without those that are kept for the undeletion of their topic. */
@@ -209,7 +217,7 @@ export class GroupCoordinator {
     const nowMs = this.#parts.runtime.clock.monotonic()
     for (const group of shard.busy) {
       if (nowMs < group.retryAtMs) continue
-      if (group.needsRebalance) this.#rebalance(shard, group)
+      if (group.needsRebalance || group.isAssignmentDue(nowMs)) this.#rebalance(shard, group)
       if (group.state.members.size > 0) this.#expireSessions(shard, group, nowMs)
       else this.#tickClassic(shard, group, nowMs)
       if (group.state.pending.size > 0) this.#transactions?.inquireOverdue(shard, group)
@@ -281,6 +289,7 @@ export class GroupCoordinator {
         group.needsRebalance = true
       },
     )
+    group.assigned(this.#parts.runtime.clock.monotonic())
   }
 
   async #expireOffsets(): Promise<void> {

@@ -6,8 +6,10 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Decision, Entity, EntityKind } from '../coordinator/shard.ts'
+import { AssignmentThrottle } from './assignment-throttle.ts'
 import { ClassicGroup } from './classic-group.ts'
 import { inconsistentProtocolError } from './classic-membership.ts'
+import { GROUP_BYTES, growthBy } from './group-memory.ts'
 import { decodeRecord, encodeRecord } from './group-records.ts'
 import { type GroupRecord, GroupState, type Member } from './group-state.ts'
 import { type Heartbeat, heartbeat, type MemberContext, markAway, removeMembers } from './member-changes.ts'
@@ -17,7 +19,7 @@ import { type ExpiredMember, Sessions } from './sessions.ts'
 /** Kafka's group type: the protocol of the current or last members. A group that has only ever had offsets is `classic`. */
 export type GroupType = 'classic' | 'consumer'
 
-export interface HeartbeatContext extends Omit<MemberContext, 'knownEpoch'> {
+export interface HeartbeatContext extends Omit<MemberContext, 'knownEpoch' | 'defer'> {
   /** The current monotonic time, used for session timeouts. */
   readonly monotonicMs: number
   /** The remote address of the member's connection. */
@@ -47,6 +49,7 @@ export class LiveGroup implements Entity<GroupRecord> {
   readonly classic: ClassicGroup
   writtenOffset = 0
   changedOffset = 0
+  countedBytes = 0
   /** True if topics have changed and the resulting assignment could not be written yet. */
   needsRebalance = false
   /** After a failed write, background work on this group pauses until this monotonic time. */
@@ -58,6 +61,11 @@ export class LiveGroup implements Entity<GroupRecord> {
   /** One entry for each producer in `state.pending`. */
   watches: ReadonlyMap<number, PendingWatch> = NO_WATCHES
   #pendingChange: Deferred<void> | undefined
+  readonly #throttle = new AssignmentThrottle()
+  #deferredAssignment: Deferred<void> | undefined
+  /** The members whose records were applied since the last call of `changed`. */
+  #changedIds: string[] = []
+  #recordBytes = 0
 
   constructor(group: string) {
     this.state = new GroupState(group)
@@ -72,8 +80,30 @@ export class LiveGroup implements Entity<GroupRecord> {
     return this.state.isGone && this.classic.isGone
   }
 
+  get memoryBytes(): number {
+    return GROUP_BYTES + this.state.group.length + this.#recordBytes + this.classic.memoryBytes
+  }
+
+  /** Resolves when the assignment that the throttle has deferred is decided. Undefined if there is none. */
+  get deferredAssignment(): Promise<void> | undefined {
+    return this.#deferredAssignment?.promise
+  }
+
+  isAssignmentDue(monotonicMs: number): boolean {
+    return this.#deferredAssignment !== undefined && !this.#throttle.isThrottled(monotonicMs)
+  }
+
+  /** Called when the whole assignment has been computed. */
+  assigned(monotonicMs: number): void {
+    this.#countAssignment(monotonicMs)
+    this.#deferredAssignment?.resolve()
+    this.#deferredAssignment = undefined
+  }
+
   apply(record: GroupRecord): void {
+    this.#recordBytes += growthBy(this.state, record)
     this.state.apply(record)
+    if (record.kind === 'member') this.#changedIds.push(record.memberId)
     if (record.kind === 'pending') this.#notifyPendingChange()
   }
 
@@ -85,8 +115,10 @@ export class LiveGroup implements Entity<GroupRecord> {
 
   changed(nowMs: number): void {
     const { members } = this.state
-    this.sessions.syncMembers(members, nowMs)
-    this.parked.wakeChanged(members)
+    this.sessions.syncMembers(members, this.#changedIds, nowMs)
+    this.parked.wakeChanged(members, this.#changedIds)
+    this.#changedIds = []
+    if (members.size === 0) this.assigned(nowMs)
     this.classic.restoreGeneration(nowMs)
     if (this.state.pending.size + this.watches.size > 0) this.#syncWatches(nowMs)
   }
@@ -94,6 +126,7 @@ export class LiveGroup implements Entity<GroupRecord> {
   abortRequests(): void {
     this.isClosed = true
     this.parked.wakeAll()
+    this.#deferredAssignment?.resolve()
     this.classic.dismiss()
     this.#notifyPendingChange()
   }
@@ -127,7 +160,10 @@ export class LiveGroup implements Entity<GroupRecord> {
     if (this.classic.members.size > 0 && beat.intent === 'stay')
       throw inconsistentProtocolError(state.group, "has members that use Kafka's classic protocol")
     this.#recordTakeoverAttempt(beat, monotonicMs)
-    const records = heartbeat(state, beat, { ...context, knownEpoch: sessions.knownEpoch(memberId) })
+    const isThrottled = this.#deferredAssignment !== undefined || this.#throttle.isThrottled(monotonicMs)
+    const defer = isThrottled ? () => void (this.#deferredAssignment ??= createDeferred()) : undefined
+    const records = heartbeat(state, beat, { ...context, knownEpoch: sessions.knownEpoch(memberId), defer })
+    if (records.length > 0 && defer === undefined && (memberEpoch === 0 || beat.intent !== 'stay')) this.#countAssignment(monotonicMs)
     // Renew the session now, because writing the records may fail.
     if (beat.intent === 'stay') sessions.recordHeartbeat(beat, memberEpoch, peer, monotonicMs)
     parked.wake(memberId)
@@ -168,6 +204,11 @@ export class LiveGroup implements Entity<GroupRecord> {
     if (member === undefined) return { expired, records: [] }
     sessions.reserveForTakeover(member.memberId, context.monotonicMs)
     return { expired: [replaced as ExpiredMember], records: markAway(state, member, context) }
+  }
+
+  #countAssignment(monotonicMs: number): void {
+    const itemCount = this.state.members.values().reduce((sum, { topics, target }) => sum + 1 + topics.length + target.size, 0)
+    this.#throttle.assigned(itemCount, monotonicMs)
   }
 
   #notifyPendingChange(): void {

@@ -9,6 +9,9 @@
  *    leaves temporarily v    │ joins with the same instance id
  *                        away ──── session timeout ────────────> (unknown)
  * ```
+ *
+ * While a group is throttled (`assignment-throttle.ts`), a join or leave keeps the target assignment, which the coordinator recomputes
+ * later. It does not defer a change after which `new-partitions.ts` would mistake existing partitions for new ones.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AssignorName } from './assignor.ts'
@@ -16,8 +19,8 @@ import type { GroupRecord, GroupState, Held, Member, MemberIdentity } from './gr
 import { MembersDraft } from './members-draft.ts'
 import { initialOffsetRecords } from './new-partitions.ts'
 import type { PartitionKey } from './partition-keys.ts'
-import { computeTargets, reconcile } from './reconcile.ts'
-import type { TopicView } from './topic-view.ts'
+import { computeTargets, handOver, reconcile } from './reconcile.ts'
+import { subscribedTopics, type TopicView } from './topic-view.ts'
 
 /** The retry delay for a join whose instance id belongs to a live member. */
 const TAKEOVER_RETRY_MS = 1000
@@ -49,6 +52,8 @@ export interface MemberContext {
   readonly membersMax: number
   /** The highest epoch that the member has sent, or 0. */
   readonly knownEpoch: number
+  /** If set, the assignment may be left for later. This is then called. */
+  readonly defer?: (() => void) | undefined
 }
 
 export function heartbeat(state: GroupState, beat: Heartbeat, context: MemberContext): GroupRecord[] {
@@ -60,7 +65,7 @@ export function heartbeat(state: GroupState, beat: Heartbeat, context: MemberCon
     case 'stay':
       return stay(state, member, beat, context)
     case 'leave':
-      return removeMembers(state, [member.memberId], context)
+      return leave(state, member, context)
     case 'leave-for-a-while':
       return markAway(state, member, context)
   }
@@ -108,6 +113,24 @@ function rebalance(state: GroupState, draft: MembersDraft, { nowMs, topics }: To
   return [...draft.records(nowMs), ...initialOffsetRecords(state, draft.members.values(), nowMs, topics)]
 }
 
+function leave(state: GroupState, { memberId, target, held }: Member, context: MemberContext): GroupRecord[] {
+  const draft = new MembersDraft(state)
+  draft.remove(memberId)
+  const mayDefer = state.members.size > 1 && [...target, ...held.keys()].every((key) => state.offsets.has(key))
+  if (context.defer === undefined || !mayDefer) return rebalance(state, draft, context)
+  context.defer()
+  handOver(draft, state.members.values(), memberId, [...held.keys()])
+  return draft.records(context.nowMs)
+}
+
+/** Whether a member of the group already subscribes to the same topics. */
+function hasPeer({ members }: GroupState, beat: Heartbeat, { topics }: MemberContext): boolean {
+  const namesOf = (member: Member | Heartbeat): readonly string[] =>
+    member.topicPattern === '' ? member.topics : subscribedTopics(member, topics).map(({ name }) => name)
+  const names = namesOf(beat)
+  return members.values().some((member) => member.topicPattern === beat.topicPattern && isSameList(namesOf(member), names))
+}
+
 function join(state: GroupState, beat: Heartbeat, context: MemberContext): GroupRecord[] {
   const { membersMax } = context
   const { memberId, instanceId } = beat
@@ -140,7 +163,9 @@ function join(state: GroupState, beat: Heartbeat, context: MemberContext): Group
     held: withAssignedEpoch(staticMember?.held ?? new Map(), draft.epoch),
     away: false,
   })
-  return rebalance(state, draft, context)
+  if (context.defer === undefined || !hasPeer(state, beat, context)) return rebalance(state, draft, context)
+  context.defer()
+  return draft.records(context.nowMs)
 }
 
 function stay(state: GroupState, member: Member, beat: Heartbeat, context: MemberContext): GroupRecord[] {
@@ -157,7 +182,9 @@ function stay(state: GroupState, member: Member, beat: Heartbeat, context: Membe
     isRejoin ? { ...afterRelease, held: withAssignedEpoch(afterRelease.held, draft.epoch), away: false, epoch: draft.epoch } : afterRelease,
   )
   if (updated !== member) return rebalance(state, draft, context)
-  reconcile(draft)
+  const released = [...member.held.keys()].filter((key) => !afterRelease.held.has(key))
+  if (isRejoin || released.some((key) => member.target.has(key))) reconcile(draft)
+  else handOver(draft, state.members.values(), member.memberId, released)
   return draft.records(context.nowMs)
 }
 
@@ -217,11 +244,11 @@ function subscriptionOf(beat: Heartbeat) {
 
 function isSameSubscription(member: Member, beat: Heartbeat): boolean {
   const { topics, ...rest } = subscriptionOf(beat)
-  return (
-    topics.length === member.topics.length &&
-    topics.every((name, index) => name === member.topics[index]) &&
-    (Object.keys(rest) as (keyof typeof rest)[]).every((field) => rest[field] === member[field])
-  )
+  return isSameList(topics, member.topics) && (Object.keys(rest) as (keyof typeof rest)[]).every((field) => rest[field] === member[field])
+}
+
+function isSameList(some: readonly string[], others: readonly string[]): boolean {
+  return some.length === others.length && some.every((name, index) => name === others[index])
 }
 
 export function unknownMember(group: string, memberId: string): TidemarkError {

@@ -5,7 +5,7 @@
  */
 import { type GroupRecord, type GroupState, type Member, offsetRecord } from './group-state.ts'
 import { partitionOf, topicIdOf } from './partition-keys.ts'
-import { subscribedTopics, type TopicView } from './topic-view.ts'
+import { subscriptionResolver, type TopicView } from './topic-view.ts'
 
 /** Returns records that commit offset 0 for newly created partitions. `after` has the group's members after the change. */
 export function initialOffsetRecords(before: GroupState, after: Iterable<Member>, nowMs: number, topics: TopicView): GroupRecord[] {
@@ -13,7 +13,8 @@ export function initialOffsetRecords(before: GroupState, after: Iterable<Member>
   const known = new Set(members.flatMap(({ target, held }) => [...target, ...held.keys()]))
   const unknown = [...after].flatMap(({ target }) => [...target]).filter((key) => !known.has(key) && !before.offsets.has(key))
   if (unknown.length === 0) return []
-  const subscribed = new Set(members.flatMap((member) => subscribedTopics(member, topics).map(({ topicId }) => topicId)))
+  const subscriptions = new Set(members.map(subscriptionResolver(topics)))
+  const subscribed = new Set([...subscriptions].flat().map(({ topicId }) => topicId))
   const counts = committedPartitionCounts(before)
   return unknown.flatMap((key) => {
     const topic = topics.byId(topicIdOf(key))

@@ -43,8 +43,8 @@ export class ParkedHeartbeats {
   }
 
   /** Wakes the heartbeats of members that were removed or have a new epoch. */
-  wakeChanged(members: ReadonlyMap<string, Member>): void {
-    for (const [memberId, { memberEpoch, wake }] of this.#parked) if (members.get(memberId)?.epoch !== memberEpoch) wake()
+  wakeChanged(members: ReadonlyMap<string, Member>, changedIds: Iterable<string>): void {
+    for (const memberId of changedIds) if (members.get(memberId)?.epoch !== this.#parked.get(memberId)?.memberEpoch) this.wake(memberId)
   }
 
   wakeAll(): void {

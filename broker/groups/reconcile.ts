@@ -11,15 +11,21 @@ import type { Subscriber } from './assignor-types.ts'
 import { type Held, type Member, nameOf, ownersOf } from './group-state.ts'
 import type { MembersDraft } from './members-draft.ts'
 import type { PartitionKey } from './partition-keys.ts'
-import { subscribedTopics, type TopicView } from './topic-view.ts'
+import { type KnownTopic, subscriptionResolver, type TopicView } from './topic-view.ts'
 
 /** Recomputes the target assignment of every member. */
 export function computeTargets(draft: MembersDraft, topics: TopicView): void {
   const partitionCounts = new Map<string, number>()
+  const resolve = subscriptionResolver(topics)
+  const idSets = new Map<readonly KnownTopic[], ReadonlySet<string>>()
   const subscribers = [...draft.members.values()].map((member): Subscriber => {
-    const subscribed = subscribedTopics(member, topics)
-    for (const { topicId, partitionCount } of subscribed) partitionCounts.set(topicId, partitionCount)
-    const topicIds = new Set(subscribed.map(({ topicId }) => topicId))
+    const subscribed = resolve(member)
+    let topicIds = idSets.get(subscribed)
+    if (topicIds === undefined) {
+      for (const { topicId, partitionCount } of subscribed) partitionCounts.set(topicId, partitionCount)
+      topicIds = new Set(subscribed.map(({ topicId }) => topicId))
+      idSets.set(subscribed, topicIds)
+    }
     return { memberId: member.memberId, name: nameOf(member), topicIds, target: member.target }
   })
   const assignment = assign(groupAssignor(draft.members.values()), subscribers, partitionCounts)
@@ -38,6 +44,14 @@ export function reconcile(draft: MembersDraft): void {
   for (const member of draft.members.values()) revokeSurplus(draft, member)
   const owners = ownersOf(draft.members.values())
   for (const member of draft.members.values()) assignAvailable(draft, member, owners)
+}
+
+/** Assigns partitions that `releaser` no longer holds to their target members. Unlike `reconcile`, it does not copy the whole group. */
+export function handOver(draft: MembersDraft, members: Iterable<Member>, releaser: string, released: readonly PartitionKey[]): void {
+  for (const member of members) {
+    const keys = member.memberId === releaser ? [] : released.filter((key) => member.target.has(key))
+    if (keys.length > 0) assignPartitions(draft, member, keys)
+  }
 }
 
 function revokeSurplus(draft: MembersDraft, member: Member): void {
@@ -59,12 +73,13 @@ function assignAvailable(draft: MembersDraft, member: Member, owners: Map<Partit
     // stopped consuming it.
     return present === undefined ? !owners.has(key) : present.revoked !== 0
   })
-  if (available.length === 0) return
+  for (const key of available) owners.set(key, member.memberId)
+  if (available.length > 0) assignPartitions(draft, member, available)
+}
+
+function assignPartitions(draft: MembersDraft, member: Member, keys: readonly PartitionKey[]): void {
   const held = new Map<PartitionKey, Held>(member.held)
-  for (const key of available) {
-    held.set(key, { assigned: draft.epoch, revoked: 0 })
-    owners.set(key, member.memberId)
-  }
+  for (const key of keys) held.set(key, { assigned: draft.epoch, revoked: 0 })
   draft.set({ ...member, held, epoch: draft.epoch })
 }
 

@@ -66,9 +66,13 @@ export class Sessions {
   }
 
   /** Creates sessions for new members, deletes those of removed members, and starts the rebalance timeout for new revocations. */
-  syncMembers(members: ReadonlyMap<string, Member>, nowMs: number): void {
-    for (const memberId of this.#sessions.keys()) if (!members.has(memberId)) this.#sessions.delete(memberId)
-    for (const [memberId, member] of members) {
+  syncMembers(members: ReadonlyMap<string, Member>, changedIds: Iterable<string>, nowMs: number): void {
+    for (const memberId of changedIds) {
+      const member = members.get(memberId)
+      if (member === undefined) {
+        this.#sessions.delete(memberId)
+        continue
+      }
       const session = this.#sessions.get(memberId) ?? newSession(nowMs)
       this.#sessions.set(memberId, session)
       const revokedEpoch = oldestRevoked(member)

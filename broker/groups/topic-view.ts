@@ -45,6 +45,17 @@ export function subscribedTopics(member: Pick<Member, 'topics' | 'topicPattern'>
   return [...found.values()]
 }
 
+/** Like `subscribedTopics`, but returns the same array for equal subscriptions. Most members of a group have the same one. */
+export function subscriptionResolver(view: TopicView): (member: Parameters<typeof subscribedTopics>[0]) => readonly KnownTopic[] {
+  const resolved = new Map<string, readonly KnownTopic[]>()
+  return (member) => {
+    const key = JSON.stringify([member.topics, member.topicPattern, member.principal, member.host])
+    const topics = resolved.get(key) ?? subscribedTopics(member, view)
+    resolved.set(key, topics)
+    return topics
+  }
+}
+
 /** The group's committed offsets, without those that are only kept for the undeletion of their topic. */
 export function liveOffsets({ offsets }: GroupState, view: TopicView): [PartitionKey, StoredOffset][] {
   return [...offsets].filter(([key]) => view.restorableUntilMs(topicIdOf(key)) === undefined)

@@ -118,13 +118,22 @@ function balance(shares: readonly Share[], subscribersByTopic: SharesByTopic): v
   /** Members for which `shiftLoad` found no move in the current assignment. */
   const stuck = new Set<Share>()
   for (;;) {
-    const loaded = shares.filter((share) => !stuck.has(share))
-    if (loaded.length === 0) return
-    const most = loaded.reduce((largest, share) => (share.count > largest.count ? share : largest))
-    if (most.count - leastLoaded(shares).count <= 1) return
-    if (shiftLoad(most, subscribersByTopic)) stuck.clear()
+    let most: Share | undefined
+    for (const share of shares) if (share.count > (most?.count ?? -1) && !stuck.has(share)) most = share
+    if (most === undefined) return
+    const leastCount = leastLoaded(shares).count
+    if (most.count - leastCount <= 1) return
+    if (moveDirectly(most, leastCount, subscribersByTopic) || shiftLoad(most, subscribersByTopic)) stuck.clear()
     else stuck.add(most)
   }
+}
+
+/** Makes the move that `shiftLoad` would find first, if the member's first topic has a subscriber with the fewest partitions of all. */
+function moveDirectly(share: Share, leastCount: number, subscribersByTopic: SharesByTopic): boolean {
+  const [topicId = ''] = share.byTopic.keys()
+  const taker = subscribersByTopic.get(topicId)?.find(({ count }) => count === leastCount)
+  taker?.add(share.take(topicId))
+  return taker !== undefined
 }
 
 interface Step {

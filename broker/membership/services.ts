@@ -11,6 +11,7 @@ import type { Counters } from '../limits/counters.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import type { ResponseMemory } from '../limits/response-memory.ts'
+import type { StateMemory } from '../limits/state-memory.ts'
 import type { ClusterTime } from './cluster-time.ts'
 import type { MetadataCatchUp } from './metadata-catch-up.ts'
 import type { ProducerIds } from './producer-ids.ts'
@@ -33,6 +34,7 @@ export interface NodeServices {
   readonly failingTasks: FailingTasks
   readonly readMemory: ReadMemory
   readonly responseMemory: ResponseMemory
+  readonly stateMemory: StateMemory
   readonly isStopping: boolean
   /** Throws while the node is starting or stopping. */
   checkServing(): void

@@ -6,6 +6,7 @@ import { ROUTES_MAX } from '../../controller/metadata/routes.ts'
 import { CLUSTER_PARTITIONS_MAX } from '../../controller/metadata/topics.ts'
 import { WEBHOOKS_MAX } from '../../controller/metadata/webhooks.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
+import type { StateMemory } from '../limits/state-memory.ts'
 import { SESSION_PARTITIONS_MAX } from '../partitions/replication/leader-session.ts'
 import type { ShareGroups } from '../queues/shares/share-groups.ts'
 import type { Schedules } from '../schedules/schedules.ts'
@@ -18,6 +19,7 @@ import type { HealthDeps, HealthReason } from './operations/health.ts'
 const WARNING_PERCENT = 70
 
 export type CountLimitsDeps = HealthDeps & {
+  readonly stateMemory: StateMemory
   readonly lazyGroups: { readonly present: GroupCoordinator | undefined }
   readonly lazySchedules: { readonly present: Schedules | undefined }
   readonly lazyRegistry: { readonly present: Registry | undefined }
@@ -30,12 +32,19 @@ export interface CountLimit {
   readonly name: string
   /** What the limit counts, as a plural noun with its scope. */
   readonly entries: string
-  readonly remedy: string
+  readonly remedy: string | ((broker: CountLimitsDeps) => string)
   readonly used: (broker: CountLimitsDeps) => number
   readonly max: (broker: CountLimitsDeps) => number
 }
 
 export const COUNT_LIMITS: readonly CountLimit[] = [
+  {
+    name: 'limits.state_memory',
+    entries: 'bytes of state on this node',
+    remedy: ({ stateMemory }) => stateMemory.remedy,
+    used: ({ stateMemory }) => stateMemory.usedBytes,
+    max: ({ stateMemory }) => stateMemory.maxBytes,
+  },
   {
     name: 'limits.transactions',
     entries: 'transactional producers on this node',
@@ -79,8 +88,7 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     name: 'queues.unfinished',
     entries: 'tracked jobs of the fullest queue partition on this node',
     remedy: 'find the queue with `tidemark queue list` and fix its failing jobs, or raise the limit',
-    used: ({ lazyQueues }) =>
-      maxOf(lazyQueues.present?.coordinator.shards(), ({ entities }) => maxOf(entities.values(), ({ state }) => state.trackedCount)),
+    used: ({ lazyQueues }) => maxOf(lazyQueues.present?.coordinator.shards(), ({ busy }) => maxOf(busy, ({ state }) => state.trackedCount)),
     max: ({ config }) => config.queues.unfinished,
   },
   {
@@ -88,7 +96,7 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     entries: 'deduplication values of the fullest queue on this node',
     remedy: 'shorten jobs.dedupe.window.ms of its topic, or raise the limit',
     used: ({ lazyQueues }) =>
-      maxOf(lazyQueues.present?.coordinator.shards(), ({ entities }) => maxOf(entities.values(), ({ state }) => state.options.claimCount)),
+      maxOf(lazyQueues.present?.coordinator.shards(), ({ busy }) => maxOf(busy, ({ state }) => state.options.claimCount)),
     max: ({ config }) => config.queues.dedupeIds,
   },
   {
@@ -169,7 +177,8 @@ export function limitWarnings(broker: CountLimitsDeps): HealthReason[] {
     const [used, max] = [limit.used(broker), limit.max(broker)]
     const percent = Math.floor((100 * used) / max)
     if (percent < WARNING_PERCENT) return []
-    return [{ code: 'LIMIT_NEAR', message: `${limit.name} is ${percent}% used, with ${used} of ${max} ${limit.entries}; ${limit.remedy}` }]
+    const remedy = typeof limit.remedy === 'string' ? limit.remedy : limit.remedy(broker)
+    return [{ code: 'LIMIT_NEAR', message: `${limit.name} is ${percent}% used, with ${used} of ${max} ${limit.entries}; ${remedy}` }]
   })
 }
 

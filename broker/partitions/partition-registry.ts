@@ -75,6 +75,8 @@ export class PartitionRegistry {
   readonly #partitionBudgetBytes: number
   /** Keyed by topic name, then by partition number. */
   readonly #topics = new Map<string, Map<number, Slot>>()
+  /** The number of slots in `#topics`. */
+  #count = 0
   readonly #namesById = new Map<string, string>()
   /** Pending deletions, keyed by directory. A topic that is recreated with the same name waits until the old directory is deleted. */
   readonly #deletions = new Map<string, Promise<void>>()
@@ -177,7 +179,7 @@ export class PartitionRegistry {
 
   /** The followers that cannot truncate their logs, because they failed to save the affected records. */
   salvageFailures(): { readonly name: string; readonly error: TidemarkError }[] {
-    return [...this.open()].flatMap(({ name, log, metadata }) => {
+    return this.open().flatMap(({ name, log, metadata }) => {
       const error = this.#salvageErrors.get(log)
       return error === undefined || metadata.isr.includes(this.#host.nodeId) ? [] : { name, error }
     })
@@ -189,12 +191,14 @@ export class PartitionRegistry {
   }
 
   /** Like `all`, but unsorted and therefore cheaper. */
-  *open(): Iterable<Partition> {
-    for (const slots of this.#topics.values()) for (const slot of slots.values()) if (slot.state === 'open') yield slot.partition
+  open(): Partition[] {
+    const partitions: Partition[] = []
+    for (const slots of this.#topics.values()) for (const slot of slots.values()) if (slot.state === 'open') partitions.push(slot.partition)
+    return partitions
   }
 
   get count(): number {
-    return this.#topics.values().reduce((count, slots) => count + slots.size, 0)
+    return this.#count
   }
 
   /** The failed partitions with their errors, for the health check. */
@@ -277,8 +281,10 @@ export class PartitionRegistry {
       const current = slots.get(partition)
       if (!metadata.replicas.includes(this.#host.nodeId)) {
         if (current !== undefined) this.#removePartition(topic, partition, current, slots)
-      } else if (current === undefined) slots.set(partition, this.#openSlot(topic, partition, metadata, NEVER_REPORTED))
-      else if (current.state === 'open') this.#update(current.partition, topic, metadata)
+      } else if (current === undefined) {
+        slots.set(partition, this.#openSlot(topic, partition, metadata, NEVER_REPORTED))
+        this.#count++
+      } else if (current.state === 'open') this.#update(current.partition, topic, metadata)
       else if (current.state === 'opening') current.latest = { topic, metadata }
       else if (mayBeOpenedNow(current.error, metadata, this.#host.nodeId, current.reportedEpoch))
         slots.set(partition, this.#openSlot(topic, partition, metadata, current.reportedEpoch))
@@ -374,6 +380,7 @@ export class PartitionRegistry {
   }
 
   #drop(topic: TopicMetadata, number: number, slot: Slot, reason: TidemarkError): void {
+    this.#count--
     if (slot.state === 'open') {
       slot.partition.retire(reason)
       this.#host.closed(slot.partition)

@@ -20,6 +20,7 @@ import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
+import type { ItemKind, StateMemory } from '../limits/state-memory.ts'
 import type { ClusterTime } from '../membership/cluster-time.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
@@ -44,6 +45,7 @@ import { LiveQueue, QUEUES } from './live-queue.ts'
 import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
 import { DEDUPE_FULL_WARNING_MS } from './options/option-warnings.ts'
 import { QueueTransactions, type QueueTransactionsParts } from './queue-transactions.ts'
+import { JOB } from './queue-memory.ts'
 import { queueKey } from './queue-records.ts'
 import {
   BLOCK_OFFSETS,
@@ -57,7 +59,7 @@ import {
 } from './queue-state.ts'
 import { Archiver, type ArchiverParts, isArchiveBehind } from './results/archiver.ts'
 import { type QueueStatus, type RoundRequest, type RoundResponse, resultBytesOf, type WorkerCall } from './round.ts'
-import { MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warnings.ts'
+import { MEMORY_FULL_WARNING_MS, MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warnings.ts'
 
 /** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
 const RETRY_MS = 1000
@@ -145,6 +147,7 @@ export interface CoordinatorParts
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'log' | 'random'>
   readonly failingTasks: FailingTasks
+  readonly stateMemory: StateMemory
   readonly time: ClusterTime
   readonly view: MetadataView
   readonly catchUp: MetadataCatchUp
@@ -191,14 +194,27 @@ export class QueueCoordinator {
       tick: (shard) => this.#onTick(shard),
     })
     this.#unsubscribe = view.subscribe((_image, { removedTopics, createdTopics }) => {
-      const isAffected = removedTopics.length > 0 || createdTopics.some(({ restoreId }) => restoreId !== undefined)
-      if (isAffected) for (const shard of this.shards()) this.#removeOrphanedQueues(shard)
+      const isRestored = createdTopics.some(({ restoreId }) => restoreId !== undefined)
+      if (removedTopics.length === 0 && !isRestored) return
+      for (const shard of this.shards()) {
+        const hasQueues = removedTopics.some(({ topicId }) => [...shard.entitiesOf(topicId)].length > 0)
+        if (isRestored || hasQueues || (this.#kept.get(shard)?.count ?? 0) > 0) this.#removeOrphanedQueues(shard)
+      }
     })
   }
 
   /** Excludes the queues that are kept for the undeletion of their topic, so that deleting a topic frees its share of `queues.max`. */
   get queueCount(): number {
     return this.shards().reduce((count, shard) => count - (this.#kept.get(shard)?.count ?? 0), this.#shards.entityCount)
+  }
+
+  get memoryBytes(): number {
+    return this.#shards.memoryBytes
+  }
+
+  /** How many items a queue may hold if it has `count` now: the setting `max`, or fewer if the node is short of memory. */
+  capacity(max: number, count: number, item: ItemKind): number {
+    return Math.min(max, this.#parts.stateMemory.allowance(count, item, this.#shards.entityCount))
   }
 
   /** The shards that this node leads and has loaded. */
@@ -218,7 +234,7 @@ export class QueueCoordinator {
     const config = view.image.topics.get(topic)?.config
     const limits = {
       leasesMax: settings.leases,
-      unfinishedMax: settings.unfinished,
+      unfinishedMax: this.capacity(settings.unfinished, shard.entities.get(key)?.state.trackedCount ?? 0, JOB),
       allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
       isCompacted: config !== undefined && isCompacted(config),
       gaps: this.#gapsOf(queueId),
@@ -251,10 +267,13 @@ export class QueueCoordinator {
     const permits = request.concurrency === undefined ? this.#permits.find(shard, key) : this.#permits.open(shard, queueId)
     const permitWaitMs = permits && (await permits.afterRound(live.state, request, results))
     const nowMs = this.#nowMs(shard)
+    const isShortOfMemory = limits.unfinishedMax < settings.unfinished && live.state.trackedCount >= limits.unfinishedMax
+    if (isShortOfMemory && (live.state.progress?.nextOffset ?? 0) < request.scanned.upTo)
+      live.memoryFullUntilMs = nowMs + MEMORY_FULL_WARNING_MS
     if (live.state.options.unwatched.size > 0) this.#parts.serveOptions(live)
     if (live.state.pendingAcks !== undefined) this.#transactions.expediteBlockers(live.state, calls, results)
     return {
-      ...queueStatus(live, nowMs, settings),
+      ...queueStatus(live, nowMs, { leases: settings.leases, unfinished: limits.unfinishedMax, isShortOfMemory }),
       permitWaitMs,
       hasSkippedJobs,
       answers: results.map((result) => ({
@@ -289,9 +308,9 @@ export class QueueCoordinator {
     const shards = this.shards()
     const filters: ListedFilter[] = []
     const queues = shards.flatMap((shard) =>
-      [...shard.entities.values()].flatMap((queue): QueueSummary[] => {
+      [...(topicId === undefined ? shard.entities.values() : shard.entitiesOf(topicId))].flatMap((queue): QueueSummary[] => {
         const { queueId, counts, progress } = queue.state
-        const isMatch = (group ?? queueId.group) === queueId.group && (topicId ?? queueId.topicId) === queueId.topicId
+        const isMatch = (group ?? queueId.group) === queueId.group
         if (!isMatch || progress === undefined || view.image.restorableTopics.has(queueId.topicId)) return []
         const { startOffset, nextOffset, initialPartitionCount, fromEnd, isProvisional, totals, backlogs, shared } = progress
         if (shared !== undefined) {
@@ -304,8 +323,13 @@ export class QueueCoordinator {
         const warnings = warningsOf(queue, topicById(view.image, queueId.topicId), settings, this.#nowMs(shard))
         return [
           {
-            ...queueId,
-            ...counts,
+            // Spreading these objects would take most of the time of a large listing.
+            group: queueId.group,
+            topicId: queueId.topicId,
+            partition: queueId.partition,
+            delayed: counts.delayed,
+            leased: counts.leased,
+            dead: counts.dead,
             ready,
             startOffset,
             nextOffset,
@@ -316,7 +340,7 @@ export class QueueCoordinator {
             totals,
             warnings,
             hasBacklogs,
-            finishedAhead: countFinishedAhead(queue.state),
+            finishedAhead: queue.state.blockCount === 0 ? 0 : countFinishedAhead(queue.state),
             blocked: queue.state.options.blocked.size,
           },
         ]
@@ -476,9 +500,11 @@ export class QueueCoordinator {
 
   /** The queues of a webhook are exempt, so that abandoned queues of workers cannot block its deliveries. */
   #checkQueueLimit(topic: string, { group }: QueueId): void {
-    const count = this.queueCount
-    const { max } = this.#parts.settings
-    if (count >= max && this.#parts.view.image.pushes.get(group)?.topic !== topic)
+    const { settings, view, stateMemory } = this.#parts
+    const [count, { max }] = [this.queueCount, settings]
+    if (view.image.pushes.get(group)?.topic === topic) return
+    stateMemory.checkNew('create the queue')
+    if (count >= max)
       throw new TidemarkError(
         'LIMIT_EXCEEDED',
         `cannot create the queue: this node coordinates ${count} queues, and at most ${max} are allowed (queues.max)`,
@@ -517,8 +543,9 @@ export class QueueCoordinator {
     if (kept !== undefined && kept.untilMs <= (time.atLeast() ?? 0)) this.#removeOrphanedQueues(shard)
     this.#archiver.tick(shard)
     this.#permits.tick(shard)
-    for (const [key, queue] of shard.entities) {
+    for (const queue of shard.busy) {
       if (monotonicMs < queue.retryAtMs || view.image.restorableTopics.has(queue.state.queueId.topicId)) continue
+      const key = queueKey(queue.state.queueId)
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
       if (queue.state.options.needsBackgroundWork) this.#parts.serveOptions(queue)
       if (queue.state.dead.size > 0) this.#deadLetters.tick(queue, (jobs) => this.#finishDead(shard, key, jobs))
@@ -604,16 +631,20 @@ const DEAD_POLL_MS = 200
 
 /**
  * How often the partition leader polls while acknowledgements or dependencies are pending, in case a notification is lost, and while
- * refused dead letters wait for a retry.
+ * refused dead letters wait for a retry or the queue waits for memory.
  */
 const PENDING_POLL_MS = 1000
 
-function queueStatus({ state, deadLetterFailures }: LiveQueue, nowMs: number, { leases, unfinished }: QueueSettings): QueueStatus {
+function queueStatus(
+  { state, deadLetterFailures }: LiveQueue,
+  nowMs: number,
+  { leases, unfinished, isShortOfMemory }: Pick<QueueSettings, 'leases' | 'unfinished'> & { readonly isShortOfMemory: boolean },
+): QueueStatus {
   const isBehind = isArchiveBehind(state)
   const leasesMax = isBehind ? 0 : leases
   const { counts, nextTimeMs, progress } = state
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
-  const isPending = counts.dead > 0 || state.pendingAcks !== undefined || state.options.blocked.size > 0
+  const isPending = counts.dead > 0 || state.pendingAcks !== undefined || state.options.blocked.size > 0 || isShortOfMemory
   const pollMs = counts.dead > deadLetterFailures.refusedCount || isBehind ? DEAD_POLL_MS : isPending ? PENDING_POLL_MS : undefined
   return {
     nextOffset: progress?.nextOffset ?? 0,

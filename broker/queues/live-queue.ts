@@ -11,6 +11,7 @@ export class LiveQueue implements Entity<QueueRecord> {
   readonly watch: JobWatch
   writtenOffset = 0
   changedOffset = 0
+  countedBytes = 0
   /** After a failed write, the earliest time (monotonic) to retry. */
   retryAtMs = 0
   /**
@@ -29,6 +30,8 @@ export class LiveQueue implements Entity<QueueRecord> {
   hasTooManyDependencies = false
   /** Until this time, the queue shows a warning that it has too many deduplication ids. */
   dedupeFullUntilMs = 0
+  /** Until this time, the queue shows a warning that the node has no memory for more of its jobs. */
+  memoryFullUntilMs = 0
 
   constructor(key: string) {
     this.state = new QueueState(parseQueueKey(key))
@@ -37,6 +40,10 @@ export class LiveQueue implements Entity<QueueRecord> {
 
   get isGone(): boolean {
     return this.state.isGone
+  }
+
+  get memoryBytes(): number {
+    return this.state.memoryBytes
   }
 
   apply(record: QueueRecord): void {
@@ -62,4 +69,6 @@ export const QUEUES: EntityKind<LiveQueue, QueueRecord> = {
   keyOf: queueKey,
   encode: encodeRecord,
   decode: decodeRecord,
+  isBusy: ({ state }) => state.blockCount > 0 || state.options.needsBackgroundWork || state.results.memoryBytes > 0,
+  subjectOf: ({ state }) => state.queueId.topicId,
 }

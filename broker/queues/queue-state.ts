@@ -13,6 +13,7 @@
 import type { ProducerEpoch } from '../transactions/markers.ts'
 import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './options/option-state.ts'
 import { KeyLimits } from './policies/key-limits.ts'
+import { BLOCK_BYTES, ENTRY_BYTES, JOB, JOB_PART_BYTES, QUEUE_BYTES } from './queue-memory.ts'
 import { type ResultRecord, ResultState } from './results/result-state.ts'
 import { TimeQueue } from './time-queue.ts'
 
@@ -308,6 +309,7 @@ export class QueueState {
   #readyCount = 0
   #delayedCount = 0
   #leasedCount = 0
+  #jobBytes = 0
 
   constructor(queueId: QueueId) {
     this.queueId = queueId
@@ -329,6 +331,11 @@ export class QueueState {
   /** The number of unfinished jobs that are tracked individually, which excludes the jobs in key backlogs. */
   get trackedCount(): number {
     return this.#readyCount + this.#delayedCount + this.#leasedCount + this.#dead.size
+  }
+
+  get memoryBytes(): number {
+    const ownBytes = QUEUE_BYTES + this.#blocks.size * BLOCK_BYTES + (this.#progress?.backlogs.length ?? 0) * ENTRY_BYTES
+    return ownBytes + this.#jobBytes + this.options.memoryBytes + this.results.memoryBytes
   }
 
   get blockCount(): number {
@@ -557,7 +564,9 @@ export class QueueState {
     this.#pendingAcks = all.size === 0 ? undefined : all
   }
 
-  #count({ state, timeMs }: Job, by: number): void {
+  #count({ state, timeMs, reason, key, latest, options }: Job, by: number): void {
+    const partCount = Number(key !== 0) + Number(latest !== undefined) + Number(options !== undefined)
+    this.#jobBytes += by * (JOB.bytes + partCount * JOB_PART_BYTES + reason.length)
     if (state === 'leased') this.#leasedCount += by
     else if (state === 'ready' && timeMs === 0) this.#readyCount += by
     else if (state === 'ready') this.#delayedCount += by

@@ -13,6 +13,7 @@ import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { Deadlines } from '../limits/deadlines.ts'
 import type { FailingTasks } from '../limits/failing-tasks.ts'
+import type { StateMemory } from '../limits/state-memory.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { DecodingFilter, type DecodingFilterDeps } from '../records/decoding-filter.ts'
 import type { Router } from '../records/router.ts'
@@ -45,6 +46,7 @@ import { mixedOrderingMessage, rateLimitedWarning } from './warnings.ts'
 export type QueuesDeps = {
   readonly router: Router<RemoteQueues>
   readonly failingTasks: FailingTasks
+  readonly stateMemory: StateMemory
   readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
 } & ResolverDeps &
   DecodingFilterDeps &
@@ -94,6 +96,7 @@ export class Queues {
       ...parts,
       resultsTopic,
       failingTasks: broker.failingTasks,
+      stateMemory: broker.stateMemory,
       retentionCheckMs: config.retentionCheckMs,
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
       requestPermits: (queueId, request) => requestPermits(this.#sharedDeps, queueId, request),

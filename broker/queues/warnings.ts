@@ -16,6 +16,9 @@ const EXPIRED_WARNING_MS = 24 * 3_600_000
  */
 export const MIXED_ORDERING_WINDOW_MS = 60_000
 
+/** How long the warning lasts after the memory budget has last kept a job waiting. The partition leader polls every second. */
+export const MEMORY_FULL_WARNING_MS = 5000
+
 export interface QueueWarning {
   /** A stable, machine-readable identifier. */
   readonly code: string
@@ -64,6 +67,9 @@ export function warningsOf(
   }
   if (state.trackedCount >= unfinished) {
     const message = `${queue} has reached queues.unfinished (${unfinished}), so newer jobs wait until older ones finish; fix the failing jobs or raise the setting`
+    warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
+  } else if (nowMs < live.memoryFullUntilMs) {
+    const message = `the coordinator of ${queue} has reached limits.state_memory, so newer jobs wait until older ones finish; fix the failing jobs, or give the node a larger heap`
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
   } else if (state.counts.leased >= leases) {
     const message = `${queue} has reached queues.leases (${leases}), so workers wait for jobs; add partitions or raise the setting`

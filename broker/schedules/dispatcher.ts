@@ -7,14 +7,19 @@ import { isRestorable } from '../../controller/metadata/removed-topics.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionOf, pickAvailablePartition } from '../records/new-records.ts'
 import { Alarm } from './alarm.ts'
+import { DueCache } from './due-cache.ts'
 import type { Position } from './due-index.ts'
 import type { PartitionMoverDeps } from './partition-mover.ts'
 import { type DeliveryFailure, type DueRecord, type MoverHost, PartitionMover } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
 import type { Move } from './schedule-records.ts'
 
-/** The maximum number of records that are read and assigned together. */
-const DISPATCH_MAX = 1000
+/** The limits of one pass over the log. A longer pass reads fewer batches repeatedly, but delays its first records. */
+const PASS_RECORDS_MAX = 20_000
+const PASS_BYTES_MAX = 32 * 1024 * 1024
+
+/** The maximum number of records that are assigned together. Those without a key go to the same partition. */
+const ASSIGN_MAX = 1000
 
 /** When there are this many `PartitionMover` instances, the idle ones are dropped. */
 const IDLE_MOVERS_MAX = 1000
@@ -40,6 +45,9 @@ export interface DelayStatus {
   readonly error: string
 }
 
+/** The fields that select a record's target partition. */
+type Destination = Pick<DueRecord, 'offset' | 'topicId' | 'partition' | 'key'>
+
 type Host = MoverHost & { nowMs(): number }
 
 export class Dispatcher {
@@ -48,6 +56,7 @@ export class Dispatcher {
   readonly #pending: PendingRecords
   readonly #onError: (error: TidemarkError) => void
   readonly #alarm: Alarm
+  readonly #cache: DueCache
   readonly #movers = new Map<string, PartitionMover>()
   #rejected: Retry | undefined
   /** The record that each topic has rejected last, by topic id. It stands for the others, which are retried together with it. */
@@ -69,6 +78,7 @@ export class Dispatcher {
     this.#host = host
     this.#pending = pending
     this.#onError = onError
+    this.#cache = new DueCache({ log: host, memory: broker.readMemory, upcoming: (count) => this.#upcoming(count) })
     this.#alarm = new Alarm(
       broker.runtime.timers,
       () => host.nowMs(),
@@ -125,6 +135,7 @@ export class Dispatcher {
   close(): void {
     this.#alarm.cancel()
     this.#movers.clear()
+    this.#cache.close()
   }
 
   #nextOffsets(): number[] {
@@ -139,18 +150,27 @@ export class Dispatcher {
       this.#rejected = undefined
       this.#forgetSettled()
     }
-    return this.#retrying.length > 0 ? this.#retrying.splice(0, DISPATCH_MAX) : this.#pending.takeDue(nowMs, DISPATCH_MAX)
+    const count = Math.min(PASS_RECORDS_MAX, Math.ceil(PASS_BYTES_MAX / this.#cache.recordBytes))
+    return this.#retrying.length > 0 ? this.#retrying.splice(0, count) : this.#pending.takeDue(nowMs, count)
   }
 
   async #dispatch(offsets: readonly number[]): Promise<void> {
-    for (let done = 0; done < offsets.length; ) {
-      const { records, count } = await this.#host.readFirst(offsets.slice(done))
-      await this.#assign(records)
-      done += count
-    }
+    const found = new Map<number, Destination>()
+    // The key is copied, because it shares its buffer with the value.
+    for await (const records of this.#cache.scan(offsets))
+      for (const { offset, topicId, partition, key } of records)
+        found.set(offset, { offset, topicId, partition, key: key && Buffer.from(key) })
+    for (let at = 0; at < offsets.length && !this.#host.isClosed; at += ASSIGN_MAX)
+      await this.#assign(offsets.slice(at, at + ASSIGN_MAX).flatMap((offset) => found.get(offset) ?? []))
   }
 
-  async #assign(records: readonly DueRecord[]): Promise<void> {
+  /** The next records of the target partitions, in equal shares. */
+  #upcoming(count: number): number[] {
+    const movers = [...this.#movers.values()].filter(({ isIdle }) => !isIdle)
+    return movers.flatMap((mover) => mover.upcoming(Math.floor(count / movers.length)))
+  }
+
+  async #assign(records: readonly Destination[]): Promise<void> {
     const { view, catchUp } = this.#broker
     const roundRobin = ++this.#roundRobin
     // Refresh the metadata if a topic is unknown, because a new shard leader may not have received the topic yet.
@@ -172,7 +192,8 @@ export class Dispatcher {
     for (const group of assigned.values()) this.#mover(group.topicId, group.partition).add(group.offsets)
   }
 
-  #hold({ topicId, offset }: DueRecord): void {
+  #hold({ topicId, offset }: Destination): void {
+    this.#cache.delete([offset])
     this.#held ??= { atMs: this.#host.nowMs() + UNKNOWN_TOPIC_RETRY_MS, byTopicId: new Map() }
     const offsets = this.#held.byTopicId.get(topicId) ?? []
     offsets.push(offset)
@@ -200,7 +221,8 @@ export class Dispatcher {
     let mover = this.#movers.get(name)
     if (mover === undefined) {
       if (this.#movers.size >= IDLE_MOVERS_MAX) for (const [other, { isIdle }] of this.#movers) if (isIdle) this.#movers.delete(other)
-      mover = new PartitionMover(this.#broker, this.#host, { topicId, partition }, this.#retryRejected.bind(this))
+      const source = { cache: this.#cache, onRejected: this.#retryRejected.bind(this) }
+      mover = new PartitionMover(this.#broker, this.#host, { topicId, partition }, source)
       this.#movers.set(name, mover)
     }
     return mover

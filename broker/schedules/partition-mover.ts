@@ -25,7 +25,7 @@ import { headersWhenMoved } from './reserved-headers.ts'
 import type { Move } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 
-export type PartitionMoverDeps = Pick<NodeServices, 'catchUp' | 'time'> & AppendDeps
+export type PartitionMoverDeps = Pick<NodeServices, 'catchUp' | 'readMemory' | 'time'> & AppendDeps
 
 /** The maximum record count and size of one batch that is written to the target partition. */
 const RECORDS_MAX = 500
@@ -59,9 +59,7 @@ export interface FirstRecords {
 /** The part of `ScheduleShard` that a `PartitionMover` uses. */
 export interface MoverHost {
   readonly isClosed: boolean
-  /** The records at these offsets, in this order. Omits cancelled records that compaction has removed. */
-  read(offsets: readonly number[]): Promise<DueRecord[]>
-  /** Like `read`, but reads only as many of the leading offsets as fit into a few MiB, and at least one. */
+  /** Like `readAll`, but reads only as many of the leading offsets as fit into a few MiB, and at least one. */
   readFirst(offsets: readonly number[]): Promise<FirstRecords>
   /** Whether the record still has to be delivered. False once it is cancelled or the shard is closed. */
   isPending(record: Position): boolean
@@ -88,19 +86,27 @@ interface OpenMove {
   readonly move: Move
 }
 
-type OnRejected = (record: DueRecord, error: TidemarkError) => void
+/** The part of `Dispatcher` that a `PartitionMover` uses. */
+interface MoverSource {
+  readonly cache: Pick<MoverHost, 'readFirst'> & { delete(offsets: readonly number[]): void }
+  /** Called with a record that the topic rejects. The dispatcher is then responsible for retrying that record. */
+  readonly onRejected: (record: DueRecord, error: TidemarkError) => void
+}
 
 export class PartitionMover {
   readonly #broker: PartitionMoverDeps
   readonly #host: MoverHost
   readonly #topicId: string
   readonly #partition: number
-  readonly #onRejected: OnRejected
+  readonly #source: MoverSource
   readonly #error: LastingError
   /** Batches whose delivery has begun but not ended, including those of a previous leader. */
   readonly #openMoves: OpenMove[] = []
+  /** The records to deliver, in order, from the index `#next` on. */
   #offsets: number[] = []
+  #next = 0
   #isRunning = false
+  #isRepeating = false
   #producer: { readonly id: number; readonly sequence: number } | undefined
   /**
    * The current record limit per batch. It drops to 1 after a batch is rejected, to isolate the offending record so that it does not block
@@ -108,14 +114,13 @@ export class PartitionMover {
    */
   #recordsMax = RECORDS_MAX
 
-  /** `onRejected` is called with a record that the topic rejects. The caller is then responsible for retrying that record. */
   constructor(
     broker: PartitionMoverDeps,
     host: MoverHost,
     { topicId, partition }: Pick<Move, 'topicId' | 'partition'>,
-    onRejected: OnRejected,
+    source: MoverSource,
   ) {
-    this.#onRejected = onRejected
+    this.#source = source
     this.#broker = broker
     this.#error = new LastingError(broker.runtime.clock, broker.router.failoverMs)
     this.#host = host
@@ -131,6 +136,15 @@ export class PartitionMover {
   get failure(): DeliveryFailure | undefined {
     const error = this.#error.blocking
     return error && { topicId: this.#topicId, message: error.message }
+  }
+
+  /** The offsets of the next `count` records to read. Those of an open move are read again if it is repeated. */
+  upcoming(count: number): number[] {
+    return [...(this.#isRepeating ? this.#openMoves.flatMap(({ move }) => move.offsets) : []), ...this.#queued(count)].slice(0, count)
+  }
+
+  #queued(count: number): number[] {
+    return this.#offsets.slice(this.#next, this.#next + count)
   }
 
   resume(offset: number, move: Move): void {
@@ -154,11 +168,8 @@ export class PartitionMover {
     for (let attempt = 0; !this.#host.isClosed && this.#openMoves.length + this.#offsets.length > 0; attempt++) {
       try {
         const openMove = this.#openMoves[0]
-        if (openMove === undefined) await this.#moveNext()
-        else {
-          await this.#completeMove(openMove, await this.#host.read(openMove.move.offsets))
-          this.#openMoves.shift()
-        }
+        this.#isRepeating = openMove !== undefined
+        await (openMove === undefined ? this.#moveNext() : this.#repeat(openMove))
         attempt = -1
         this.#error.clear()
       } catch (error) {
@@ -170,28 +181,45 @@ export class PartitionMover {
     this.#isRunning = false
   }
 
+  async #repeat(openMove: OpenMove): Promise<void> {
+    const { offsets } = openMove.move
+    const { cache } = this.#source
+    await this.#completeMove(openMove, await readAll(cache, offsets))
+    cache.delete(offsets)
+    this.#openMoves.shift()
+  }
+
   async #moveNext(): Promise<void> {
     const topic = await this.#topic()
     const producer = (this.#producer ??= { id: await this.#broker.producerIds.take(), sequence: 0 })
     const recordsMax = Math.min(this.#recordsMax, batchRecordsMax(topic?.config.backlogMaxRecords ?? Number.POSITIVE_INFINITY))
-    const first = await this.#host.readFirst(this.#offsets.slice(0, recordsMax))
-    const candidates = this.#offsets.slice(0, first.count)
+    const first = await this.#source.cache.readFirst(this.#queued(recordsMax))
+    const candidates = this.#queued(first.count)
     // There must be no `await` between this check and `begin`: a record could be cancelled in between.
     const pending = first.records.filter((record) => this.#host.isPending(record))
     if (pending.length === 0) {
-      this.#offsets = this.#offsets.slice(candidates.length)
+      this.#advance(candidates.length)
       return
     }
     const records = firstBatch(pending, topic)
     const offsets = records.map(({ offset }) => offset)
     const move = { topicId: this.#topicId, partition: this.#partition, producerId: producer.id, baseSequence: producer.sequence, offsets }
     const offset = await this.#host.begin(move)
-    this.#offsets = this.#offsets.slice(candidates.indexOf(offsets.at(-1) as number) + 1)
+    this.#advance(candidates.indexOf(offsets.at(-1) as number) + 1)
     this.#producer = { id: producer.id, sequence: sequenceAfter(producer.sequence, offsets.length) }
     // Once the batch is in `#openMoves`, `#moveAll` retries it after any failure until it has ended.
     this.#openMoves.push({ offset, move })
     await this.#completeMove({ offset, move }, records)
     this.#openMoves.shift()
+  }
+
+  /** Copies the list only when half of it is done, because it can have millions of offsets. It is empty when all are done. */
+  #advance(count: number): void {
+    this.#source.cache.delete(this.#queued(count))
+    this.#next += count
+    if (this.#next * 2 < this.#offsets.length) return
+    this.#offsets = this.#offsets.slice(this.#next)
+    this.#next = 0
   }
 
   async #completeMove({ offset, move }: OpenMove, records: readonly DueRecord[]): Promise<void> {
@@ -226,10 +254,11 @@ export class PartitionMover {
     this.#recordsMax = 1
     const [first] = records
     if (records.length > 1 || first === undefined || PRODUCER_ERRORS.includes(error.code)) {
-      this.#offsets = [...records.map(({ offset }) => offset), ...this.#offsets]
+      this.#offsets = records.map(({ offset }) => offset).concat(this.#offsets.slice(this.#next))
+      this.#next = 0
       return
     }
-    this.#onRejected(first, error)
+    this.#source.onRejected(first, error)
     const { code, message } = error
     this.#broker.runtime.log.warn('schedule.refused', { topicId: this.#topicId, partition: this.#partition, code, error: message })
   }
@@ -252,6 +281,17 @@ export class PartitionMover {
     const { code, message } = TidemarkError.from(caught)
     this.#broker.runtime.log.debug('schedule.delayed', { topicId: this.#topicId, partition: this.#partition, code, error: message })
   }
+}
+
+/** The records at these offsets, in this order. Omits cancelled records that compaction has removed. */
+export async function readAll(source: Pick<MoverHost, 'readFirst'>, offsets: readonly number[]): Promise<DueRecord[]> {
+  const records: DueRecord[] = []
+  for (let done = 0; done < offsets.length; ) {
+    const first = await source.readFirst(offsets.slice(done))
+    records.push(...first.records)
+    done += first.count
+  }
+  return records
 }
 
 /** The longest prefix of `records` that fits into one batch, and at least one record. */

@@ -9,6 +9,7 @@
  */
 import { crc32c } from '../../protocol/crc32c.ts'
 import { comparePositions, DueIndex, type IndexEntry, type IndexRange, type Position, WHOLE_INDEX } from './due-index.ts'
+import { KeyIndex } from './key-index.ts'
 import type { Move } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import type { WaitingSummary } from './waiting-summary.ts'
@@ -24,6 +25,9 @@ const KEY_HASHES = 2 ** 32
  * a wrong clock, and later records are not postponed to stay behind it.
  */
 const CLOCK_SKEW_MAX_MS = 60_000
+
+/** The records of a key that has more than this many are found by a scan in due order, which ends as soon as it has enough. */
+const KEY_RECORDS_MAX = 10_000
 
 export interface PendingCounts {
   /** The number of records that are not due yet. */
@@ -44,6 +48,8 @@ interface TopicState {
 export class PendingRecords {
   readonly #waiting = new DueIndex()
   readonly #due = new DueIndex()
+  /** The waiting and due records whose key hash is not 0. */
+  readonly #byKey = new KeyIndex()
   /** The state of each topic that has pending records, by topic id. */
   readonly #topics = new Map<string, TopicState>()
   readonly #slots: (TopicState | undefined)[] = []
@@ -102,6 +108,7 @@ export class PendingRecords {
 
   add(entry: IndexEntry): void {
     this.#waiting.add(entry)
+    if (isKeyed(entry.tag)) this.#byKey.add(entry)
   }
 
   /** Whether the record at `position` is pending. If `topicId` is given, the record must also belong to that topic. */
@@ -119,6 +126,7 @@ export class PendingRecords {
     const due = this.#due.remove(position)
     const entry = due ?? this.#waiting.remove(position)
     if (entry === undefined) return
+    if (isKeyed(entry.tag)) this.#byKey.remove(entry)
     const topic = this.#topicOf(entry)
     topic[due === undefined ? 'waiting' : 'due']--
     if (topic.waiting + topic.due > 0) return
@@ -165,10 +173,12 @@ export class PendingRecords {
     if (topic === undefined) return []
     const from = topic.slot * KEY_HASHES + (key === undefined ? 0 : hashOf(key))
     const to = from + (key === undefined ? KEY_HASHES : 1)
-    return [this.#due, this.#waiting]
-      .flatMap((index) => index.find(range, countMax, (tag) => tag >= from && tag < to))
-      .sort(comparePositions)
-      .slice(0, countMax)
+    const ofKey = isKeyed(from) ? this.#byKey.find(from, KEY_RECORDS_MAX + 1) : undefined
+    const found =
+      ofKey !== undefined && ofKey.length <= KEY_RECORDS_MAX
+        ? ofKey.filter((position) => comparePositions(position, range.after) > 0 && position.dueMs < range.beforeMs)
+        : [this.#due, this.#waiting].flatMap((index) => index.find(range, countMax, (tag) => tag >= from && tag < to))
+    return found.sort(comparePositions).slice(0, countMax)
   }
 
   #markDue(entry: IndexEntry): void {
@@ -189,6 +199,10 @@ export class PendingRecords {
     this.#topics.set(topicId, topic)
     return topic
   }
+}
+
+function isKeyed(tag: number): boolean {
+  return tag % KEY_HASHES !== 0
 }
 
 function hashOf(key: Buffer | null): number {

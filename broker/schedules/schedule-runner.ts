@@ -28,7 +28,7 @@ import { encodeSchedule } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import { SCHEDULES_MAX } from './shard-limits.ts'
 
-export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'time' | 'view'> & {
+export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'stateMemory' | 'time' | 'view'> & {
   readonly router: { readonly failoverMs: number }
 }
 
@@ -42,6 +42,10 @@ const RETRY_MS = 200
 
 /** The number of runs after which `runAhead` yields to the event loop. */
 const RUNS_AHEAD_MAX = 100
+
+/** The memory of a schedule without its key, value and headers, and of a header without its name and value. */
+const SCHEDULE_BYTES = 1024
+const HEADER_BYTES = 256
 
 export interface RunnerHost {
   readonly isClosed: boolean
@@ -62,6 +66,7 @@ export class ScheduleRunner {
   /** The error that keeps due runs from being stored. */
   readonly #runError: LastingError
   #schedules = new Map<string, Schedule>()
+  #memoryBytes = 0
   /** The names of the schedules for which `schedule.blocked` has been logged, because their owner may not write. */
   readonly #blocked = new Set<string>()
   readonly #unsubscribe: () => void
@@ -85,6 +90,7 @@ export class ScheduleRunner {
   start(schedules: Map<string, Schedule>): void {
     this.#schedules = schedules
     for (const schedule of schedules.values()) {
+      this.#memoryBytes += memoryOf(schedule)
       this.#logStatus(schedule)
       const reason = ambiguityOf(schedule)
       if (reason !== undefined) this.#broker.runtime.log.warn('schedule.ambiguous', { schedule: schedule.name, reason })
@@ -129,6 +135,8 @@ export class ScheduleRunner {
           outcome: 'failed',
         },
       )
+    const growthBytes = memoryOf(step.schedule) - memoryOf(current)
+    if (growthBytes > 0) this.#broker.stateMemory.checkNew('store the schedule', growthBytes)
     if (step.runMs !== undefined && this.#topicIdOf(current) === undefined)
       throw new TidemarkError('UNKNOWN_TOPIC', `the schedule's topic ${current?.topic} does not exist`, { outcome: 'failed' })
     await this.#applyStep(change.name, step)
@@ -137,6 +145,10 @@ export class ScheduleRunner {
 
   get count(): number {
     return this.#schedules.size
+  }
+
+  get memoryBytes(): number {
+    return this.#memoryBytes
   }
 
   /** The earliest next run. Infinity if there is none. */
@@ -207,6 +219,7 @@ export class ScheduleRunner {
         ? undefined
         : { ...recordOf(schedule, topicId, runMs), dueMs: runMs }
     const committed = this.#host.writeSchedule(encodeSchedule(name, schedule), run)
+    this.#memoryBytes += memoryOf(schedule) - memoryOf(this.#schedules.get(name))
     if (schedule === undefined) {
       this.#schedules.delete(name)
       this.#blocked.delete(name)
@@ -241,6 +254,12 @@ export class ScheduleRunner {
     const nextMs = this.nextRunMs
     if (nextMs < Number.POSITIVE_INFINITY) this.#alarm.set(Math.max(nextMs, this.#host.nowMs() + minDelayMs))
   }
+}
+
+function memoryOf(schedule: Schedule | undefined): number {
+  if (schedule === undefined) return 0
+  const headerBytes = schedule.headers.reduce((sum, [name, value]) => sum + HEADER_BYTES + name.length + (value?.length ?? 0), 0)
+  return SCHEDULE_BYTES + (schedule.key?.length ?? 0) + (schedule.value?.length ?? 0) + headerBytes
 }
 
 function loadCron(): Promise<typeof import('./cron.ts')> {

@@ -22,9 +22,9 @@ import { ScheduleReplay } from './schedule-replay.ts'
 import type { ScheduleRunnerDeps } from './schedule-runner.ts'
 import { type RunnerHost, ScheduleRunner } from './schedule-runner.ts'
 import type { WaitingRecord } from './waiting-record.ts'
-import { PENDING_MAX } from './shard-limits.ts'
+import { PENDING_MAX, PENDING_RECORD_BYTES } from './shard-limits.ts'
 
-export type ScheduleShardDeps = Pick<NodeServices, 'readMemory'> & ScheduleRunnerDeps & PartitionMoverDeps
+export type ScheduleShardDeps = Pick<NodeServices, 'readMemory' | 'stateMemory'> & ScheduleRunnerDeps & PartitionMoverDeps
 
 /**
  * The maximum number of delayed records per batch in `__scheduled`. Batches are small because reading one record reads its whole batch. The
@@ -84,6 +84,10 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     return this.#active?.pending.dueCount ?? 0
   }
 
+  get memoryBytes(): number {
+    return (this.waitingCount + this.dueCount) * PENDING_RECORD_BYTES + this.recurring.memoryBytes
+  }
+
   /** The earliest due time of the undelivered records. Infinity if there is none. */
   get earliestDueMs(): number {
     const { restorableTopics } = this.#broker.view.image
@@ -113,15 +117,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
   /** Stores records, and resolves with their due times when they are committed. With a `producer`, retries are deduplicated. */
   async store(records: readonly TimedRecord[], producer: ProducerStamp | undefined): Promise<number[]> {
     const pending = this.checkActive()
-    const count = pending.waitingCount + pending.dueCount
-    if (count + records.length > PENDING_MAX)
-      throw new TidemarkError(
-        'LIMIT_EXCEEDED',
-        `cannot store more delayed records: ${this.partition.name} is full, with ${count} undelivered records`,
-        {
-          outcome: 'failed',
-        },
-      )
+    this.#checkRoom(records.length, producer)
     const ordered = pending.inSendOrder(records, this.nowMs())
     const added: IndexEntry[] = []
     const dueTimes: number[] = []
@@ -147,6 +143,18 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     }
     await this.#addWhenCommitted(added, endOffset)
     return dueTimes
+  }
+
+  /** A retry of stored records is not refused, because the refusal would report that they were not stored. */
+  #checkRoom(addedCount: number, producer: ProducerStamp | undefined): void {
+    const firstBatch = producer && { ...producer, producerId: producer.id, recordCount: Math.min(addedCount, BATCH_RECORDS) }
+    if (firstBatch !== undefined && this.partition.log.isDuplicate(firstBatch)) return
+    const count = this.waitingCount + this.dueCount
+    if (count + addedCount > PENDING_MAX) {
+      const message = `cannot store more delayed records: ${this.partition.name} is full, with ${count} undelivered records`
+      throw new TidemarkError('LIMIT_EXCEEDED', message, { outcome: 'failed' })
+    }
+    this.#broker.stateMemory.checkNew('store more delayed records', addedCount * PENDING_RECORD_BYTES)
   }
 
   /** Returns the index of pending records. Throws a retriable error while the log is being replayed, and after the shard is closed. */
@@ -183,16 +191,6 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     if (records.length > 0) this.#log.append(records.map((record) => ({ key: waitingKey(record), value: null })))
     for (const record of records) pending.remove(record)
     await this.#committed(this.partition.log.logEndOffset)
-  }
-
-  async read(offsets: readonly number[]): Promise<DueRecord[]> {
-    const records: DueRecord[] = []
-    for (let done = 0; done < offsets.length; ) {
-      const first = await this.readFirst(offsets.slice(done))
-      records.push(...first.records)
-      done += first.count
-    }
-    return records
   }
 
   async readFirst(offsets: readonly number[]): Promise<FirstRecords> {

@@ -111,6 +111,10 @@ export class Schedules {
     return this.#leadership.shards()
   }
 
+  get memoryBytes(): number {
+    return this.shards().reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
+  }
+
   /** The numbers of undelivered records in the partitions that this node leads: not yet due, and due. */
   get counts(): { readonly waiting: number; readonly due: number } {
     const shards = this.#leadership.shards()

@@ -4,7 +4,7 @@ import { type DelayedId, formatId, positionIn } from './delayed-id.ts'
 import { PageBuilder } from './delayed-pages.ts'
 import type { CancelDelayedRecordsResponse, DelayedRecordFilter, ListDelayedRecordsResponse, PendingRecord } from './delayed-requests.ts'
 import { comparePositions, type Position } from './due-index.ts'
-import type { DueRecord } from './partition-mover.ts'
+import { type DueRecord, readAll } from './partition-mover.ts'
 import { BATCH_RECORDS, type ScheduleShard } from './schedule-shard.ts'
 
 /** The maximum number of records that one request cancels by filter in one shard. */
@@ -80,7 +80,7 @@ async function* readMatching(shard: ScheduleShard, positions: readonly Position[
   const offsets = positions.map(({ offset }) => offset)
   for (let from = 0, to = 0; from < offsets.length; from = to) {
     while (to < offsets.length && Math.abs((offsets[to] as number) - (offsets[from] as number)) < BATCH_RECORDS) to++
-    const records = await shard.read(offsets.slice(from, to)).finally(() => shard.checkActive())
+    const records = await readAll(shard, offsets.slice(from, to)).finally(() => shard.checkActive())
     yield* records.filter((record) => key === undefined || record.key?.equals(key) === true)
   }
 }

@@ -14,6 +14,9 @@ import {
 /** The estimated memory of one entry and its index entries, without its text. */
 const ENTRY_BYTES = 512
 
+/** The memory for each byte that `limits.schema_bytes` counts. One character beyond Latin-1 doubles the size of a whole string. */
+export const MEMORY_PER_BYTE = 2
+
 export interface Version extends StoredVersion {
   readonly subject: string
   readonly version: number
@@ -26,6 +29,7 @@ type VersionName = Pick<SchemaReference, 'subject' | 'version'>
 export class RegistryState implements Entity<RegistryRecord> {
   writtenOffset = 0
   changedOffset = 0
+  countedBytes = 0
   readonly isGone = false
   readonly #schemas = new Map<number, StoredSchema>()
   /** The versions of each subject, in ascending order. */
@@ -41,6 +45,10 @@ export class RegistryState implements Entity<RegistryRecord> {
 
   get bytes(): number {
     return this.#bytes
+  }
+
+  get memoryBytes(): number {
+    return this.#bytes * MEMORY_PER_BYTE
   }
 
   get highestId(): number {

@@ -20,7 +20,7 @@ import type { MatchedRequest } from './endpoints.ts'
 import type { RegistryCall, SchemaParser } from './registry-call.ts'
 import { RegistryError, responseTo } from './registry-errors.ts'
 import { decodeRecord, encodeRecord, type RegistryRecord } from './registry-records.ts'
-import { RegistryState } from './registry-state.ts'
+import { MEMORY_PER_BYTE, RegistryState } from './registry-state.ts'
 import { SerialTasks } from './serial-tasks.ts'
 
 /** After this time, a request starts no further step. */
@@ -75,9 +75,13 @@ export class Registry {
     })
   }
 
-  /** The estimated memory of the registry. 0 unless this node is the coordinator. */
+  /** The size that counts towards `limits.schema_bytes`. 0 unless this node is the coordinator. */
   get bytes(): number {
     return this.#shards.active().reduce((sum, { entities }) => sum + (entities.get(KEY)?.bytes ?? 0), 0)
+  }
+
+  get memoryBytes(): number {
+    return this.#shards.memoryBytes
   }
 
   async create(): Promise<void> {
@@ -171,6 +175,8 @@ export class Registry {
         'notPermitted',
         `The registry has reached limits.schema_bytes (${schemaBytesMax}); permanently delete unused subjects, or raise the limit`,
       )
+    const refusal = growth > 0 ? this.#node.stateMemory.refusalOfNew('add to the registry', growth * MEMORY_PER_BYTE) : undefined
+    if (refusal !== undefined) throw new RegistryError('notPermitted', refusal.message)
   }
 }
 

@@ -15,7 +15,8 @@ export interface TransactionalPartition {
 /** The partitions that this node leads and that have had a transaction, the longest blocked first. */
 export function transactionalPartitions({ partitions, time }: Pick<PartitionServices, 'partitions' | 'time'>): TransactionalPartition[] {
   const nowMs = time.atMost()
-  return [...partitions.open()]
+  return partitions
+    .open()
     .filter(({ isLeader, log }) => isLeader && log.transactions !== undefined)
     .map(({ topic, partition, stableOffset, highWatermark, log }) => {
       const { producerId, startedMs = nowMs } = log.transactions?.oldestOpen ?? {}

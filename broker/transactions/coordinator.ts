@@ -13,7 +13,7 @@ import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import * as decisions from './decisions.ts'
-import { type LiveProducer, PRODUCERS } from './live-producer.ts'
+import { type LiveProducer, PRODUCER_BYTES, PRODUCERS } from './live-producer.ts'
 import type { Inquiry, ProducerEpoch, Resolution } from './markers.ts'
 import type { Participants } from './participants.ts'
 import { checkProducerLimit, evictionFraction, type ProducerKind } from './producer-limit.ts'
@@ -26,7 +26,7 @@ import { libraryId, shardOfId, shardOfProducer } from './transactional-ids.ts'
 const EXPIRY_PERIOD_MS = 60_000
 
 export interface CoordinatorParts
-  extends Pick<PartitionServices, 'config' | 'failingTasks' | 'partitions' | 'producerIds' | 'runtime' | 'time' | 'view'> {
+  extends Pick<PartitionServices, 'config' | 'failingTasks' | 'partitions' | 'producerIds' | 'runtime' | 'stateMemory' | 'time' | 'view'> {
   readonly topic: InternalTopic
   readonly sendMarkers: TransactionShardParts['sendMarkers']
   readonly isUpToDate: () => boolean
@@ -64,6 +64,10 @@ export class TransactionCoordinator {
 
   get producerCount(): number {
     return this.#shards.entityCount
+  }
+
+  get memoryBytes(): number {
+    return this.#shards.memoryBytes
   }
 
   /** The shards that have finished loading. */
@@ -260,14 +264,19 @@ export class TransactionCoordinator {
   }
 
   #checkProducerLimit(kind: ProducerKind): void {
-    checkProducerLimit(kind, this.producerCount, this.#parts.config.limits.transactionsMax)
+    const { config, stateMemory } = this.#parts
+    checkProducerLimit(kind, this.producerCount, config.limits.transactionsMax)
+    if (kind === 'kafka') stateMemory.checkNew('add a transactional id')
+    // An application that uses the library gets a new producer whenever it starts.
+    else if (kind === 'library') stateMemory.checkNeeded('add a transactional producer')
   }
 
   async #expire(): Promise<void> {
     if (this.#isExpiring) return
     this.#isExpiring = true
-    const { config, runtime } = this.#parts
-    const fraction = evictionFraction(this.producerCount, config.limits.transactionsMax)
+    const { config, runtime, stateMemory } = this.#parts
+    const capacity = stateMemory.allowance(this.producerCount, { bytes: PRODUCER_BYTES, isNeeded: false }, 1)
+    const fraction = evictionFraction(this.producerCount, Math.min(config.limits.transactionsMax, capacity))
     await this.#shards.runTask('transaction-expiry', 'transactions.expiry-failed', async (stored) => {
       const shard = this.#open(stored)
       await shard.expire(config.limits.transactionalIdExpiryMs)

@@ -3,7 +3,7 @@ import { LIBRARY_PRODUCER_EXPIRY_MS, PARTICIPANTS_MAX, TRANSACTION_SILENCE_MS } 
 import type { Entity, EntityKind } from '../coordinator/shard.ts'
 import { begin } from './decisions.ts'
 import type { Inquiry } from './markers.ts'
-import { PackedParticipants, type Participant, participantKey } from './participants.ts'
+import { memoryOfParticipants, PackedParticipants, type Participant, participantKey } from './participants.ts'
 import { decodeRecord, encodeRecord, type ProducerRecord, type TransactionalProducer } from './producer-records.ts'
 import { StaleConnectionError } from './stale-connection.ts'
 
@@ -12,6 +12,9 @@ import { StaleConnectionError } from './stale-connection.ts'
  * write per transaction. After a failover, the markers of an unrecorded completion are sent again.
  */
 const RECORD_COMPLETION_AFTER_MS = 1000
+
+/** The memory of a producer without its id and its participants. */
+export const PRODUCER_BYTES = 750
 
 /** An open transaction of the client library. The coordinator learns of it from heartbeats and inquiries. */
 interface LibraryTransaction {
@@ -24,6 +27,7 @@ export class LiveProducer implements Entity<ProducerRecord> {
   readonly id: string
   writtenOffset = 0
   changedOffset = 0
+  countedBytes = 0
   /** Resolves when all markers of the ending transaction are committed. Undefined unless they are being sent. */
   delivery: Promise<void> | undefined
   /** After a failed write, background work on this producer pauses until this monotonic time. */
@@ -48,6 +52,10 @@ export class LiveProducer implements Entity<ProducerRecord> {
 
   get isGone(): boolean {
     return this.#current === undefined
+  }
+
+  get memoryBytes(): number {
+    return PRODUCER_BYTES + 2 * this.id.length + (this.#current === undefined ? 0 : memoryOfParticipants(this.#current.participants))
   }
 
   /** Whether the coordinator has no timeout to watch and nothing to complete. */

@@ -40,6 +40,10 @@ export class PackedParticipants implements Participants {
     this.#json = JSON.stringify(toParticipantSets(participants.values()))
   }
 
+  get memoryBytes(): number {
+    return this.#json.length
+  }
+
   has(key: string): boolean {
     return this.values().some((participant) => participantKey(participant) === key)
   }
@@ -47,6 +51,12 @@ export class PackedParticipants implements Participants {
   values(): Participant[] {
     return fromParticipantSets(JSON.parse(this.#json) as ParticipantSet[])
   }
+}
+
+const PARTICIPANT_BYTES = 250
+
+export function memoryOfParticipants(participants: Participants & { readonly size?: number }): number {
+  return participants instanceof PackedParticipants ? participants.memoryBytes : (participants.size ?? 0) * PARTICIPANT_BYTES
 }
 
 export function participantKey(participant: Participant): string {

@@ -13,7 +13,7 @@ import { MarkerSender, type MarkerSenderDeps } from './marker-sender.ts'
 import type { Inquiry, Resolution } from './markers.ts'
 import { shardOfId, shardOfProducer } from './transactional-ids.ts'
 
-export type TransactionsDeps = MarkerSenderDeps & Pick<PartitionServices, 'config' | 'controller' | 'producerIds' | 'time'>
+export type TransactionsDeps = MarkerSenderDeps & Pick<PartitionServices, 'config' | 'controller' | 'producerIds' | 'stateMemory' | 'time'>
 
 /** Timeout of a call to a coordinator on another node. The coordinator responds once its change is committed or has failed. */
 export const COORDINATOR_TIMEOUT_MS = 15_000
@@ -45,7 +45,18 @@ export class Transactions {
       partitions: config.transactions.statePartitions,
       ...replicationSettings(config),
     })
-    const parts = { config, view, partitions, producerIds, runtime, time, failingTasks, topic: this.topic, ...lease }
+    const parts = {
+      config,
+      view,
+      partitions,
+      producerIds,
+      runtime,
+      time,
+      failingTasks,
+      stateMemory: broker.stateMemory,
+      topic: this.topic,
+      ...lease,
+    }
     this.coordinator = new TransactionCoordinator({ ...parts, sendMarkers: (...delivery) => sender.send(...delivery) })
     this.hanging = new HangingTransactions(broker, (inquiry) => this.inquire(inquiry))
   }

@@ -34,6 +34,9 @@ export const PARTITIONS_MAX = 10_000
 /** Maximum partitions per cluster. Each costs its leader file descriptors and a few kilobytes of memory. */
 export const CLUSTER_PARTITIONS_MAX = 100_000
 
+/** Each dot or underscore in a name doubles the number of its spellings. */
+const SEPARATORS_MAX = 6
+
 export interface CreateContext {
   /** Defaults for values that the request omits. */
   readonly defaults: { readonly partitions: number; readonly replicas: number }
@@ -51,10 +54,9 @@ export function createTopics(image: MetadataImage, request: CreateTopicsRequest,
     request.topics.map(({ name }) => name),
   )
   const taken = new Map<string, string>()
-  // Collect the existing names to detect those that differ only in dots and underscores. Skip the scan if no new name has either character.
-  if (request.topics.some(({ name }) => /[._]/.test(name))) {
-    for (const name of image.topics.keys()) taken.set(topicCollisionKey(name), name)
-  }
+  const spellings = request.topics.map(({ name }) => spellingsOf(name))
+  const candidates = spellings.includes(undefined) ? image.topics.keys() : spellings.flatMap((names) => names ?? [])
+  for (const name of candidates) if (image.topics.has(name)) taken.set(topicCollisionKey(name), name)
   const topics = request.topics.map((requested) =>
     decideEntry<CreateTopicResult>(
       () => {
@@ -185,6 +187,13 @@ class Plan {
     })
     this.#clusterPartitions += added
   }
+}
+
+/** All names that differ from this one only in dots and underscores, and itself. Undefined if it is cheaper to scan the existing names. */
+function spellingsOf(name: string): string[] | undefined {
+  const [first = '', ...parts] = name.split(/[._]/)
+  if (parts.length > SEPARATORS_MAX) return undefined
+  return parts.reduce((prefixes, part) => prefixes.flatMap((prefix) => [`${prefix}.${part}`, `${prefix}_${part}`]), [first])
 }
 
 function checkName(image: MetadataImage, name: string, taken: ReadonlyMap<string, string>): void {

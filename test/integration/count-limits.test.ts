@@ -2,9 +2,11 @@
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { defaultNodeConfig } from '../../broker/config/config.ts'
+import { stateMemoryOf } from '../../broker/limits/memory-limits.ts'
 import type { HealthReason } from '../../broker/monitoring/operations/health.ts'
 import { TransactionsService } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import { CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { nodeRuntime } from '../../runtime/node.ts'
 import type { TestNode } from './cluster-support.ts'
 import { send, untilRoute } from './routes/route-support.ts'
 import { type Deployment, OPEN_NODE, TOPOLOGIES } from './topologies.ts'
@@ -130,7 +132,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 })
 
 it('exports the documented limits, which hold a week of single-use ids and groups without a warning', async () => {
-  const max = await metricOf(await OPEN_NODE.deploy(), 'max')
+  const { 'limits.state_memory': memoryBytes, ...max } = await metricOf(await OPEN_NODE.deploy(), 'max')
+  expect(memoryBytes).toBe(stateMemoryOf(defaults, nodeRuntime()))
   const rows = readFileSync(new URL('../../docs/limits.md', import.meta.url), 'utf8').matchAll(/^\| `(\S+)` \| ([\d,]+) \|/gm)
   expect(max).toEqual(Object.fromEntries(rows.map(([, name = '', value = '']) => [name, Number(value.replaceAll(',', ''))])))
   expect(max['limits.transactions']).toBeGreaterThan((7 * 4 * 8640) / 0.7)

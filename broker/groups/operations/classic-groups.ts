@@ -56,10 +56,13 @@ export async function joinGroup(context: RequestContext, broker: HeartbeatDeps, 
   const { clientId = '', peer, signal } = context
   const name = clientId.slice(0, NAME_LENGTH_MAX) || 'member'
   const newMemberId = `${name}-${Buffer.from(broker.runtime.random.bytes(ID_BYTES)).toString('hex')}`
-  const { memberId, replacedId, response } = await shard.change(group, (live) => {
-    if (live.isGone) checkGroupLimit(broker, live.state.group)
-    return live.classic.join({ ...request, newMemberId, clientId, peer }, broker.groups.classicEnvironment(), signal)
-  })
+  const { memberId, replacedId, response } = await broker.groups.slices.run(() =>
+    shard.change(group, (live) => {
+      if (live.isGone) checkGroupLimit(broker, live.state.group)
+      if (!live.classic.members.has(request.memberId)) broker.stateMemory.checkNeeded(`add a member to group ${group}`)
+      return live.classic.join({ ...request, newMemberId, clientId, peer }, broker.groups.classicEnvironment(), signal)
+    }),
+  )
   return { memberId, replacedId, joined: response && (await whenCommitted(shard, group, response)) }
 }
 
@@ -67,7 +70,9 @@ export async function joinGroup(context: RequestContext, broker: HeartbeatDeps, 
 export async function syncGroup(context: RequestContext, broker: HeartbeatDeps, request: SyncGroupRequest): Promise<SyncResponse> {
   const { group } = request
   const shard = await shardOf(context, broker, group)
-  const { response } = await shard.change(group, ({ classic }) => classic.sync(request, broker.groups.classicEnvironment(), context.signal))
+  const { response } = await broker.groups.slices.run(() =>
+    shard.change(group, ({ classic }) => classic.sync(request, broker.groups.classicEnvironment(), context.signal)),
+  )
   return whenCommitted(shard, group, response)
 }
 
@@ -92,7 +97,9 @@ export async function leaveGroup(
 ): Promise<(TidemarkError | undefined)[]> {
   const shard = await shardOf(context, broker, group)
   shard.checkActive()
-  const left = members.map((member) => shard.change(group, ({ classic }) => classic.leave(member, broker.groups.classicEnvironment())))
+  const left = members.map((member) =>
+    broker.groups.slices.run(() => shard.change(group, ({ classic }) => classic.leave(member, broker.groups.classicEnvironment()))),
+  )
   return (await Promise.allSettled(left)).map((one) => (one.status === 'rejected' ? TidemarkError.from(one.reason) : undefined))
 }
 

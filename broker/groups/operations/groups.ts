@@ -36,7 +36,7 @@ import { dropPendingOffsets, hasPendingOffset, unstableOffsetError } from '../pe
 import { readersOf } from '../readers.ts'
 import { checkNotRouteGroup } from '../route-groups.ts'
 import { liveOffsets, type TopicView } from '../topic-view.ts'
-import { checkGroupLimit, nodeOffsetLimit } from './group-limit.ts'
+import { checkGroupGrowth, checkGroupLimit, nodeOffsetLimit } from './group-limit.ts'
 import type { HeartbeatDeps } from './heartbeat.ts'
 
 export type GroupsDeps = HeartbeatDeps & LogPositionsDeps
@@ -277,6 +277,7 @@ async function commitAllowed(
       : { memberId, instanceId, memberEpoch: generation, partitions, mayGoBack }
     if (state.epoch === 0) checkGroupLimit(broker, group)
     const committed = decideCommit(state, commit, offsetsContext(broker, state))
+    checkGroupGrowth(broker, state, committed.records)
     return {
       records: committed.records,
       respond: () => committed.results,

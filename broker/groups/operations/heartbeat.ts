@@ -10,11 +10,14 @@ import type { GroupRecord } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
 import type { Heartbeat } from '../member-changes.ts'
 import { checkNotRouteGroup } from '../route-groups.ts'
-import { checkGroupLimit } from './group-limit.ts'
+import { checkGroupGrowth, checkGroupLimit } from './group-limit.ts'
 import { type HeartbeatRequest, parseHeartbeat } from './heartbeat-request.ts'
 import { type HeartbeatResult, heartbeatResponse } from './heartbeat-response.ts'
 
-export type HeartbeatDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'config' | 'guard' | 'runtime' | 'time' | 'view'> & {
+export type HeartbeatDeps = Pick<
+  AccessServices,
+  'catchUp' | 'checkServing' | 'config' | 'guard' | 'runtime' | 'stateMemory' | 'time' | 'view'
+> & {
   readonly groups: GroupCoordinator
   readonly disconnects?: Disconnects | undefined
 }
@@ -26,7 +29,9 @@ export async function heartbeat(context: RequestContext, broker: HeartbeatDeps, 
   const { runtime, config } = broker
   const beat = parseHeartbeat(request, config.groups)
   const shard = await prepareHeartbeat(broker, request.group, beat)
-  const response = await shard.change(request.group, (group) => applyHeartbeat(context, broker, group, beat))
+  const response = await changeMember(broker, shard, { ...beat, group: request.group }, (group) =>
+    applyHeartbeat(context, broker, group, beat),
+  )
   if (broker.disconnects !== undefined) watchMember(broker.disconnects, context, shard, request, beat)
   const waitMs = Math.min(request.maxWaitMs, response.heartbeatIntervalMs)
   const hasChanged = response.memberEpoch !== beat.memberEpoch || response.isPaused !== (request.lastPaused ?? response.isPaused)
@@ -80,13 +85,37 @@ export async function prepareHeartbeat(
   return groups.shardOf(group)
 }
 
-/** Applies a heartbeat to its group. Call it inside `Shard.change`. */
+/** The result of a heartbeat. `refresh` builds its response again from the current state of the group. */
+export interface AppliedHeartbeat<Result> extends Decision<GroupRecord, Result> {
+  readonly refresh: (group: LiveGroup) => Result
+}
+
+/** Runs `apply` in the group's shard. A join whose assignment is deferred waits for it, so that its response has the member's partitions. */
+export async function changeMember<Result>(
+  { groups }: HeartbeatDeps,
+  shard: GroupShard,
+  { group, memberEpoch, intent }: Pick<Heartbeat, 'memberEpoch' | 'intent'> & { readonly group: string },
+  apply: (group: LiveGroup) => AppliedHeartbeat<Result>,
+): Promise<Result> {
+  if (intent === 'stay' && memberEpoch > 0) return shard.change(group, apply)
+  const { response, refresh, assigned } = await groups.slices.run(() =>
+    shard.change(group, (live) => {
+      const { records, respond, refresh } = apply(live)
+      return { records, respond: () => ({ response: respond(), refresh, assigned: live.deferredAssignment }) }
+    }),
+  )
+  if (assigned === undefined || intent !== 'stay') return response
+  await assigned
+  return groups.slices.run(() => shard.change(group, (live) => ({ records: [], respond: () => refresh(live) })))
+}
+
+/** Applies a heartbeat to its group. Call it inside `changeMember`. */
 export function applyHeartbeat(
   context: RequestContext,
   broker: HeartbeatDeps,
   group: LiveGroup,
   beat: Heartbeat,
-): Decision<GroupRecord, HeartbeatResult> {
+): AppliedHeartbeat<HeartbeatResult> {
   const { groups, runtime, time, config } = broker
   const hasIdentity = beat.topicPattern !== '' && broker.guard !== undefined
   const identified = hasIdentity ? { ...beat, principal: context.access.principal, host: hostOf(context.peer) } : beat
@@ -98,5 +127,12 @@ export function applyHeartbeat(
     peer: context.peer,
   })
   if (records.length > 0 && group.state.epoch === 0) checkGroupLimit(broker, group.state.group)
-  return { records, respond: () => heartbeatResponse(group, beat, updatedMember(), broker) }
+  // Other heartbeats are not checked, because they only move partitions between members.
+  if (records.length > 0 && beat.intent === 'stay' && String(group.state.members.get(beat.memberId)?.topics) !== String(beat.topics))
+    checkGroupGrowth(broker, group.state, records)
+  return {
+    records,
+    respond: () => heartbeatResponse(group, beat, updatedMember(), broker),
+    refresh: (live) => heartbeatResponse(live, beat, live.state.members.get(beat.memberId), broker),
+  }
 }

@@ -10,8 +10,10 @@ import type { AssignedPartitions } from '../assigned-partitions.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { completeHeartbeat, type KafkaHeartbeat } from '../kafka-heartbeat.ts'
 import type { LiveGroup } from '../live-group.ts'
-import { applyHeartbeat, authorizeMember, type HeartbeatDeps, prepareHeartbeat } from './heartbeat.ts'
+import type { Heartbeat } from '../member-changes.ts'
+import { applyHeartbeat, authorizeMember, changeMember, type HeartbeatDeps, prepareHeartbeat } from './heartbeat.ts'
 import { assignorOf, CLIENT_ID_LENGTH_MAX, type HeartbeatRequest, ownedOf, topicsOf } from './heartbeat-request.ts'
+import type { HeartbeatResult } from './heartbeat-response.ts'
 
 /** The maximum length of the group, member, instance and rack ids. */
 const ID_LENGTH_MAX = 255
@@ -43,13 +45,13 @@ export async function kafkaHeartbeat(
   request: KafkaHeartbeatRequest,
 ): Promise<KafkaHeartbeatResult> {
   broker.checkServing()
-  const { group, memberEpoch, intent } = request
+  const { group, intent } = request
   authorizeMember(context, request)
   if (group !== '') validateGroupId(group)
   const memberId = request.memberId ?? Buffer.from(broker.runtime.random.bytes(ID_BYTES)).toString('base64url')
   const partial = parseRequest(request, memberId, context.clientId)
   const shard = await prepareHeartbeat(broker, group, partial)
-  return shard.change(group, (live) => {
+  return changeMember(broker, shard, request, (live) => {
     checkGroupType(live, partial)
     const { consumerSessionTimeoutMs } = groupConfigOf(broker.view.image, group)
     const sessionTimeoutMs = consumerSessionTimeoutMs || broker.config.groups.sessionTimeoutMs
@@ -57,28 +59,32 @@ export async function kafkaHeartbeat(
     // Authorize the stored subscription too, because most heartbeats omit the topics. A member that has lost access to one of its topics
     // must not keep its partitions.
     if (intent === 'stay') authorizeMember(context, { group, topics: beat.topics })
-    const { records, respond } = applyHeartbeat(context, broker, live, beat)
+    const { records, respond, refresh } = applyHeartbeat(context, broker, live, beat)
     return {
       records,
-      respond: () => {
-        const { assignment, pendingCount, ...response } = respond()
-        const member = live.state.members.get(memberId)
-        if (member !== undefined) live.sessions.recordResponse(member, partial.owned)
-        const hasNamesAndPattern = beat.topics.length > 0 && beat.topicPattern !== ''
-        const sent = hasNamesAndPattern && memberEpoch === 0 ? namedTopicsFirst(assignment, beat.topics) : assignment
-        const isAwaiting = pendingCount > 0 || sent.length < assignment.length
-        // A member that subscribes both by name and by pattern receives its first assignment in two parts (see `namedTopicsFirst`). Its
-        // epoch does not show whether the second part has arrived, so the assignment is sent to it in every response.
-        const mayBeNew = response.memberEpoch !== memberEpoch || isFullRequest(partial) || hasNamesAndPattern
-        return {
-          memberId,
-          memberEpoch: response.memberEpoch,
-          heartbeatIntervalMs: Math.min(response.heartbeatIntervalMs, isAwaiting ? AWAITING_INTERVAL_MS : Number.POSITIVE_INFINITY),
-          assignment: intent === 'stay' && mayBeNew ? sent : undefined,
-        }
-      },
+      respond: () => kafkaResponse(live, partial, beat, respond()),
+      refresh: (current) => kafkaResponse(current, partial, beat, refresh(current)),
     }
   })
+}
+
+function kafkaResponse(live: LiveGroup, partial: KafkaHeartbeat, beat: Heartbeat, response: HeartbeatResult): KafkaHeartbeatResult {
+  const { memberId, memberEpoch, intent } = partial
+  const { assignment, pendingCount } = response
+  const member = live.state.members.get(memberId)
+  if (member !== undefined) live.sessions.recordResponse(member, partial.owned)
+  const hasNamesAndPattern = beat.topics.length > 0 && beat.topicPattern !== ''
+  const sent = hasNamesAndPattern && memberEpoch === 0 ? namedTopicsFirst(assignment, beat.topics) : assignment
+  const isAwaiting = pendingCount > 0 || sent.length < assignment.length
+  // A member that subscribes both by name and by pattern receives its first assignment in two parts (see `namedTopicsFirst`). Its
+  // epoch does not show whether the second part has arrived, so the assignment is sent to it in every response.
+  const mayBeNew = response.memberEpoch !== memberEpoch || isFullRequest(partial) || hasNamesAndPattern
+  return {
+    memberId,
+    memberEpoch: response.memberEpoch,
+    heartbeatIntervalMs: Math.min(response.heartbeatIntervalMs, isAwaiting ? AWAITING_INTERVAL_MS : Number.POSITIVE_INFINITY),
+    assignment: intent === 'stay' && mayBeNew ? sent : undefined,
+  }
 }
 
 /**

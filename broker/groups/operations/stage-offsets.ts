@@ -13,7 +13,7 @@ import { type PartitionKey, partitionKey } from '../partition-keys.ts'
 import { hasPendingOffset } from '../pending-offsets.ts'
 import type { TopicView } from '../topic-view.ts'
 import { type Staging, stageOffsets } from '../transactional-offsets.ts'
-import { checkGroupLimit, nodeOffsetLimit } from './group-limit.ts'
+import { checkGroupGrowth, checkGroupLimit, nodeOffsetLimit } from './group-limit.ts'
 import {
   authorizeCommit,
   type CommitOffsetsRequest,
@@ -84,5 +84,7 @@ export function decideStaging(
     throw new TidemarkError('LIMIT_EXCEEDED', message, { outcome: 'failed' })
   }
   transactions.watch(shard, live)
-  return stageOffsets(state, staging, offsetsContext(broker, state))
+  const staged = stageOffsets(state, staging, offsetsContext(broker, state))
+  checkGroupGrowth(broker, state, staged.records)
+  return staged
 }

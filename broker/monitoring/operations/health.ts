@@ -225,7 +225,7 @@ function replicaReasons(broker: HealthDeps): HealthReason[] {
 
 /** Partitions that this node leads without all of their replicas in sync. */
 export function underReplicated(broker: HealthDeps): Partition[] {
-  return [...broker.partitions.open()].filter(({ isLeader, metadata }) => isLeader && metadata.isr.length < metadata.replicas.length)
+  return broker.partitions.open().filter(({ isLeader, metadata }) => isLeader && metadata.isr.length < metadata.replicas.length)
 }
 
 /** Partitions that this node leads and that reject writes with `NOT_ENOUGH_REPLICAS`. */

@@ -23,7 +23,7 @@ export function salvageWarnings({ status }: RecoveryDeps): Findings {
 
 /** Reports the partitions that have a replica on this node, but stay offline until other replicas report their logs. */
 function comparisonReasons({ config, partitions, view }: RecoveryDeps): Findings {
-  const [example, ...others] = [...partitions.open()].flatMap(({ name, metadata: { leader, elr, replicas } }) => {
+  const [example, ...others] = partitions.open().flatMap(({ name, metadata: { leader, elr, replicas } }) => {
     if (leader >= 0 || !elr.includes(config.nodeId)) return []
     const awaited = replicas.filter((id) => id !== config.nodeId && view.image.nodes.get(id)?.fenced !== false)
     return awaited.length === 0 ? [] : { name, awaited }

@@ -61,8 +61,13 @@ export async function prepareJobs(
       longestMs = Math.max(longestMs, timeOfToken(token) - broker.time.atMost())
     }
   }
-  for (const dependency of queuesOf(all.filter(isValid)))
-    await router.retry(context, router.failoverMs, () => queues.holds.place(dependency, queueId, longestMs))
+  const needed = queuesOf(all.filter(isValid))
+  await broker.catchUp.ensureTopics(needed.map((queue) => queue.topic))
+  await forEachConcurrently(
+    needed.filter((queue) => broker.view.image.topics.has(queue.topic)),
+    CONCURRENT_LOOKUPS,
+    (dependency) => router.retry(context, router.failoverMs, () => queues.holds.place(dependency, queueId, longestMs)),
+  )
   await broker.time.whenKnown()
   if (delayMs > 0) broker.time.checkDecided()
   const nowMs = delayMs > 0 ? (await broker.lazySchedules.load()).nowMs() : broker.time.now()
@@ -92,13 +97,16 @@ export async function withDependencies(
 
 async function describeAll(
   context: RequestContext,
-  { router, queues }: JobDependencyDeps,
+  { router, queues, catchUp }: JobDependencyDeps,
   ids: readonly string[],
 ): Promise<Map<string, JobStatus>> {
   const statuses = new Map<string, JobStatus>()
-  await forEachConcurrently([...Map.groupBy(new Set(ids), partitionOfId).values()], CONCURRENT_LOOKUPS, async (all) => {
+  const byPartition = [...Map.groupBy(new Set(ids), partitionOfId).values()]
+  // One request to the controller covers all unknown partitions.
+  await router.retry(context, router.failoverMs, () => catchUp.ensureAll(byPartition.map(([id]) => parseJobId(id))))
+  await forEachConcurrently(byPartition, CONCURRENT_LOOKUPS, async (all) => {
     for (let at = 0; at < all.length; at += DESCRIBED_JOBS_MAX) {
-      const attempt = () => queues.jobs.describeIds(all.slice(at, at + DESCRIBED_JOBS_MAX), 0, context.signal)
+      const attempt = () => queues.jobs.describeIds(all.slice(at, at + DESCRIBED_JOBS_MAX), 0, context.signal, true)
       for (const status of await router.retry(context, router.failoverMs, attempt)) statuses.set(status.id as string, status)
     }
   })

@@ -9,14 +9,19 @@ import { GROUPS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
 import { authorizeMember } from '../../groups/operations/heartbeat.ts'
 import { CLIENT_ID_LENGTH_MAX, topicsOf } from '../../groups/operations/heartbeat-request.ts'
 import { checkCount, checkLength } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
 import type { ShareGroup, ShareGroups, ShareMember } from '../shares/share-groups.ts'
 import type { DescribeQueuesDeps } from './describe-queues.ts'
 import { describeQueues } from './describe-queues.ts'
 
-export type ShareGroupOperationDeps = DescribeQueuesDeps & { readonly groups: GroupCoordinator; readonly shares: ShareGroups }
+export type ShareGroupOperationDeps = DescribeQueuesDeps &
+  Pick<NodeServices, 'stateMemory'> & { readonly groups: GroupCoordinator; readonly shares: ShareGroups }
 
 /** Maximum length of a member id or rack id. */
 const ID_LENGTH_MAX = 255
+
+/** The heartbeat interval while the group's assignment is deferred. */
+const AWAITING_INTERVAL_MS = 500
 
 export interface ShareHeartbeatRequest {
   readonly group: string
@@ -61,11 +66,18 @@ export async function shareHeartbeat(
     authorizeMember(context, { group, topics: broker.shares.find(group, shard)?.members.get(memberId)?.topics })
   const heartbeat = { memberId, memberEpoch, isLeaving, rackId, topics: topics && topicsOf(topics) }
   const caller = { clientId: (context.clientId ?? '').slice(0, CLIENT_ID_LENGTH_MAX), peer: context.peer }
-  const member = broker.shares.heartbeat(group, shard, { ...heartbeat, ...caller }, broker.groups.topics)
+  const apply = async (): Promise<ShareMember | undefined> => {
+    shard.checkActive()
+    if (!isLeaving && topics !== undefined && broker.shares.find(group, shard)?.members.has(memberId) !== true)
+      broker.stateMemory.checkNeeded(`add a member to group ${group}`)
+    return broker.shares.heartbeat(group, shard, { ...heartbeat, ...caller }, broker.groups.topics)
+  }
+  const member = await (memberEpoch === 0 ? broker.groups.slices.run(apply) : apply())
+  const isAwaiting = member?.assigned.size === 0 && broker.shares.find(group, shard)?.isAssignmentDeferred === true
   const isNew = member !== undefined && (member.epoch !== memberEpoch || topics !== undefined)
   return {
     memberEpoch: member?.epoch ?? memberEpoch,
-    heartbeatIntervalMs: broker.config.groups.heartbeatIntervalMs,
+    heartbeatIntervalMs: Math.min(broker.config.groups.heartbeatIntervalMs, isAwaiting ? AWAITING_INTERVAL_MS : Number.POSITIVE_INFINITY),
     assignment: isNew ? assignmentOf(broker, member) : undefined,
   }
 }

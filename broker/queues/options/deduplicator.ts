@@ -9,6 +9,7 @@ import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { gapAt } from '../../../protocol/offset-gaps.ts'
 import { listQueues } from '../list-queues.ts'
+import { DEDUPE_ID } from '../queue-memory.ts'
 import type { QueueId, QueueState } from '../queue-state.ts'
 import type { ClaimRecord, ClaimResult, ClaimRules, ClaimTable } from './claim-table.ts'
 import { isRecordLost } from './lost-records.ts'
@@ -45,7 +46,7 @@ export class Deduplicator {
   /** Resolves once the claims are committed. */
   async claim(request: ClaimRequest): Promise<ClaimResult> {
     const { topic, topicId, partition, leaderEpoch, claims, forgetFrom } = request
-    const { queues, view, config, catchUp } = this.#broker
+    const { queues, view, catchUp } = this.#broker
     const queueId = optionsQueueOf(request)
     if (forgetFrom !== undefined) await this.#remove(topic, queueId, (table) => table.forget(partition, leaderEpoch, forgetFrom))
     await catchUp.ensurePartitions(topic, [{ partition }])
@@ -57,7 +58,7 @@ export class Deduplicator {
         throw new TidemarkError('FENCED_LEADER_EPOCH', `leader epoch ${leaderEpoch} of ${topic}-${partition} is stale`, {
           outcome: 'failed',
         })
-      const [windowMs, max] = [source.config.dedupeWindowMs, config.queues.dedupeIds]
+      const [windowMs, max] = [source.config.dedupeWindowMs, this.#capacityOf(state)]
       const nearMs = (this.#evictions.get(state)?.watermarkMs ?? 0) + Math.max(windowMs, EVICT_MS)
       const rules: ClaimRules = {
         windowMs,
@@ -71,15 +72,20 @@ export class Deduplicator {
   }
 
   tick(state: QueueState): void {
-    const { runtime, config } = this.#broker
+    const { runtime } = this.#broker
     const eviction = this.#evictions.get(state) ?? { endedMs: Number.NEGATIVE_INFINITY, watermarkMs: 0 }
-    const isCrowded = state.options.claimCount + 1 > config.queues.dedupeIds / 2
+    const isCrowded = state.options.claimCount + 1 > this.#capacityOf(state) / 2
     this.#evictions.set(state, eviction)
     if (runtime.clock.monotonic() < eviction.endedMs + (isCrowded ? CROWDED_EVICT_MS : EVICT_MS)) return
     eviction.endedMs = Number.POSITIVE_INFINITY
     void this.#evict(state, eviction, isCrowded)
       .catch((error: unknown) => runtime.log.debug('queue.unwritten', { ...state.queueId, error: TidemarkError.from(error).message }))
       .finally(() => (eviction.endedMs = runtime.clock.monotonic()))
+  }
+
+  #capacityOf({ options }: QueueState): number {
+    const { queues, config } = this.#broker
+    return queues.coordinator.capacity(config.queues.dedupeIds, options.claimCount, DEDUPE_ID)
   }
 
   /** Removes the matching claims whose records other partitions have lost. Their new leaders do that only once they serve a worker. */

@@ -89,11 +89,11 @@ export class JobResolver {
    * Makes one attempt to describe jobs of one queue partition on its coordinator, without their results and without checking permissions.
    * The jobs of a topic or partition that does not exist are unknown.
    */
-  async describeIds(ids: string[], maxWaitMs: number, signal: AbortSignal): Promise<readonly JobStatus[]> {
+  async describeIds(ids: string[], maxWaitMs: number, signal: AbortSignal, isMetadataCurrent = false): Promise<readonly JobStatus[]> {
     const { view, catchUp } = this.#broker
     const { topic, group, partition } = parseJobId(ids[0])
     const exists = (): boolean => !isInternalTopic(topic) && view.image.topics.get(topic)?.partitions[partition] !== undefined
-    if (!exists()) await catchUp.requireSync()
+    if (!exists() && !isMetadataCurrent) await catchUp.requireSync()
     if (!exists()) return ids.map((id) => ({ ...plainStatus(0, 'unknown'), id, reason: `there is no partition ${topic}-${partition}` }))
     return this.#route(
       { topic, group, partition, offsets: [], byId: { ids }, maxWaitMs, finishedOnly: maxWaitMs > 0, omitsResults: true },

@@ -1,5 +1,6 @@
 /** The part of a queue's state that serves job options: indexes of its jobs, and the records that only these options need. Pure. */
 import { isTimedToken } from '../../../protocol/job-ids.ts'
+import { BLOCKED_JOB_BYTES, DEDUPE_ID, ENTRY_BYTES } from '../queue-memory.ts'
 import { TimeQueue } from '../time-queue.ts'
 import { type ClaimRecord, ClaimTable } from './claim-table.ts'
 
@@ -70,6 +71,10 @@ export class OptionState {
   /** Whether this is the state of `OPTIONS_PARTITION`, which exists without a progress record. */
   get isShared(): boolean {
     return this.claimCount > 0 || this.#holds.length > 0
+  }
+
+  get memoryBytes(): number {
+    return this.claimCount * DEDUPE_ID.bytes + this.blocked.size * BLOCKED_JOB_BYTES + this.cancelled.size * ENTRY_BYTES
   }
 
   get needsBackgroundWork(): boolean {

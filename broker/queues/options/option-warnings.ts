@@ -13,7 +13,7 @@ export function optionWarningsOf(queue: LiveQueue, name: string, nowMs: number):
   const { blocked, unwatched } = queue.state.options
   const warnings = []
   if (nowMs < queue.dedupeFullUntilMs) {
-    const message = `${name} cannot store more deduplication ids (queues.dedupe_ids), so newer jobs wait; raise the setting, shorten jobs.dedupe.window.ms of the topic, or let its other partitions catch up`
+    const message = `${name} cannot store more deduplication ids (queues.dedupe_ids or limits.state_memory), so newer jobs wait; raise the limit, shorten jobs.dedupe.window.ms of the topic, or let its other partitions catch up`
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
   } else if (queue.hasTooManyDependencies && unwatched.size > 0) {
     const message = `the jobs of ${name} wait for too many dependencies, so those of ${unwatched.size} newer jobs are checked only in turns; raise queues.unfinished`

@@ -10,6 +10,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import type { Shard } from '../../coordinator/shard.ts'
 import type { LiveQueue } from '../live-queue.ts'
+import { queueKey } from '../queue-records.ts'
 import type { QueueRecord, QueueState } from '../queue-state.ts'
 import { dropExpiredPages, indexStep, nextStep, relocate } from './archive-decisions.ts'
 import type { ResultsTopic, WriteResults } from './results-topic.ts'
@@ -76,7 +77,7 @@ export class Archiver {
   tick(shard: QueueShard): void {
     const nowMs = this.#parts.runtime.clock.monotonic()
     let bytes = 0
-    for (const [key, queue] of shard.entities) {
+    for (const queue of shard.busy) {
       const { location, unarchivedBytes, pages } = queue.state.results
       if (location === undefined || this.#parts.view.image.restorableTopics.has(queue.state.queueId.topicId)) continue
       bytes += unarchivedBytes
@@ -85,6 +86,7 @@ export class Archiver {
       const schedule = this.#schedules.get(queue) ?? { isRunning: false, archiveAtMs: 0, expireAtMs: 0 }
       this.#schedules.set(queue, schedule)
       if (schedule.isRunning || this.#runningCount >= CONCURRENT_MAX) continue
+      const key = queueKey(queue.state.queueId)
       const isLarge = unarchivedBytes >= COLLECT_BYTES && queue.resultFailures.isEmpty
       if (pages.size > 0 && nowMs >= schedule.expireAtMs) void this.#run(schedule, () => this.#expire(shard, key, queue, schedule))
       else if (unarchivedBytes > 0 && (isLarge || nowMs >= schedule.archiveAtMs))

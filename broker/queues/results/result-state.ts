@@ -45,6 +45,13 @@ export function sizeOfOutcome({ result, reason }: JobOutcome): number {
   return OUTCOME_OVERHEAD_BYTES + (result?.length ?? 0) + reason.length
 }
 
+/** The memory of an index page without the contents of its arrays. */
+const PAGE_OVERHEAD_BYTES = 512
+
+function sizeOfPage(page: IndexPage | null | undefined): number {
+  return page ? PAGE_OVERHEAD_BYTES + page.runs.byteLength + (page.tokens?.entries.byteLength ?? 0) : 0
+}
+
 export class ResultState {
   #location: ResultsLocation | undefined
   readonly #slots = new Map<number, readonly JobOutcome[]>()
@@ -54,6 +61,7 @@ export class ResultState {
   readonly #byToken = new Map<string, JobOutcome>()
   readonly #pages = new Map<number, IndexPage>()
   #unarchivedBytes = 0
+  #pageBytes = 0
   /** All slots below this one are in use. */
   #firstFreeSlot = 0
 
@@ -73,6 +81,10 @@ export class ResultState {
 
   get unarchivedBytes(): number {
     return this.#unarchivedBytes
+  }
+
+  get memoryBytes(): number {
+    return this.#unarchivedBytes + this.#pageBytes
   }
 
   get freeSlot(): number {
@@ -97,8 +109,7 @@ export class ResultState {
   apply(record: ResultRecord): void {
     if (record.kind === 'results') this.#location = record.value ?? undefined
     else if (record.kind === 'outcomes') this.#setSlot(record.slot, record.value)
-    else if (record.value === null) this.#pages.delete(record.page)
-    else this.#pages.set(record.page, record.value)
+    else this.#setPage(record.page, record.value)
   }
 
   /** The records that delete this state. The location comes last, so that they can be written in several batches. */
@@ -127,6 +138,12 @@ export class ResultState {
     if (location !== undefined && location.expiredUpTo > offset)
       records.push({ kind: 'results', value: { ...location, expiredUpTo: offset } })
     return records
+  }
+
+  #setPage(number: number, page: IndexPage | null): void {
+    this.#pageBytes += sizeOfPage(page) - sizeOfPage(this.#pages.get(number))
+    if (page === null) this.#pages.delete(number)
+    else this.#pages.set(number, page)
   }
 
   #setSlot(slot: number, outcomes: readonly JobOutcome[] | null): void {

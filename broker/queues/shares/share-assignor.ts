@@ -68,11 +68,13 @@ function assignIdleMembers(assignees: readonly Assignee[]): void {
   if (idle.length === 0) return
   const counts = new Map<PartitionKey, number>()
   for (const { partitions } of assignees) for (const key of partitions) counts.set(key, 1)
+  const partitionLists = new Map<readonly KnownTopic[], readonly PartitionKey[]>()
   for (const { subscriber, partitions } of idle) {
-    const possible = subscriber.topics.flatMap(partitionsOf)
+    const possible = partitionLists.get(subscriber.topics) ?? subscriber.topics.flatMap(partitionsOf)
+    partitionLists.set(subscriber.topics, possible)
     const least = possible.reduce((min, key) => Math.min(min, counts.get(key) ?? 0), Number.POSITIVE_INFINITY)
     const isFair = (key: PartitionKey): boolean => (counts.get(key) ?? 0) === least
-    const key = possible.find((one) => isFair(one) && subscriber.assigned.has(one)) ?? possible.find(isFair)
+    const key = possible.find((one) => subscriber.assigned.has(one) && isFair(one)) ?? possible.find(isFair)
     if (key === undefined) continue
     partitions.add(key)
     counts.set(key, least + 1)

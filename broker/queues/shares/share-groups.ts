@@ -8,10 +8,12 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Clock, Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
+import { AssignmentThrottle } from '../../groups/assignment-throttle.ts'
 import type { GroupShard } from '../../groups/coordinator.ts'
+import { GROUP_BYTES, memoryOfMember } from '../../groups/group-memory.ts'
 import { unknownMember } from '../../groups/member-changes.ts'
 import type { PartitionKey } from '../../groups/partition-keys.ts'
-import { subscribedTopics, type TopicView } from '../../groups/topic-view.ts'
+import { subscriptionResolver, type TopicView } from '../../groups/topic-view.ts'
 import { assignShares } from './share-assignor.ts'
 import { ShareSessions } from './share-sessions.ts'
 
@@ -46,10 +48,15 @@ export class ShareGroups {
   readonly #groups = new Map<string, ShareGroup>()
   /** The timer that expires sessions. It runs only while there are groups. */
   #tick: Timer | undefined
+  #memoryBytes = 0
 
   constructor(runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>, config: Pick<NodeConfig, 'limits' | 'groups'>) {
     this.#runtime = runtime
     this.#config = config
+  }
+
+  get memoryBytes(): number {
+    return this.#memoryBytes
   }
 
   /** The share groups that this node coordinates and that have members. */
@@ -71,9 +78,11 @@ export class ShareGroups {
     const known = this.find(group, shard)
     if (known === undefined && (request.isLeaving || request.memberEpoch > 0)) throw unknownMember(group, request.memberId)
     const present = known ?? this.#add(group, shard)
+    const beforeBytes = present.memoryBytes
     try {
       return present.heartbeat(request, topics, this.#config.limits.groupMembersMax)
     } finally {
+      this.#memoryBytes += present.memoryBytes - beforeBytes
       if (present.members.size === 0) this.#groups.delete(group)
     }
   }
@@ -100,6 +109,7 @@ export class ShareGroups {
       for (const memberId of group.removeExpired(sessionTimeoutMs)) this.#runtime.log.info('member.removed', { group: name, memberId })
       if (group.members.size === 0 || !group.shard.isActive) this.#groups.delete(name)
     }
+    this.#memoryBytes = this.#groups.values().reduce((sum, { memoryBytes }) => sum + memoryBytes, 0)
     if (this.#groups.size > 0) return
     this.#tick?.cancel()
     this.#tick = undefined
@@ -117,11 +127,22 @@ export class ShareGroup {
   readonly #lastHeartbeatMs = new Map<string, number>()
   /** The metadata version that the assignment was computed from. Undefined if members or subscriptions have changed since. */
   #assignedVersion: number | undefined
+  readonly #throttle = new AssignmentThrottle()
+  #memberBytes = 0
 
   constructor(group: string, shard: GroupShard, clock: Clock) {
     this.group = group
     this.shard = shard
     this.#clock = clock
+  }
+
+  get memoryBytes(): number {
+    return this.members.size === 0 ? 0 : GROUP_BYTES + this.#memberBytes
+  }
+
+  /** Whether members have joined or left since the last assignment. A heartbeat computes it as soon as the throttle allows. */
+  get isAssignmentDeferred(): boolean {
+    return this.#assignedVersion === undefined
   }
 
   heartbeat(request: ShareHeartbeat, topics: TopicView, membersMax: number): ShareMember | undefined {
@@ -143,10 +164,10 @@ export class ShareGroup {
     if (known === undefined || String(wanted) !== String(known.topics)) this.#assignedVersion = undefined
     this.#lastHeartbeatMs.set(memberId, this.#clock.monotonic())
     const rackId = request.rackId ?? known?.rackId
-    this.members.set(memberId, { memberId, clientId, peer, rackId, topics: wanted, epoch: 0, assigned: known?.assigned ?? new Set() })
+    this.#set({ memberId, clientId, peer, rackId, topics: wanted, epoch: 0, assigned: known?.assigned ?? new Set() })
     this.#assign(topics)
     const member = { ...(this.members.get(memberId) as ShareMember), epoch: this.epoch }
-    this.members.set(memberId, member)
+    this.#set(member)
     return member
   }
 
@@ -160,27 +181,40 @@ export class ShareGroup {
     return expired
   }
 
+  #set(member: ShareMember): void {
+    this.#memberBytes += memoryOf(member) - memoryOf(this.members.get(member.memberId))
+    this.members.set(member.memberId, member)
+  }
+
   #remove(memberId: string): void {
+    this.#memberBytes -= memoryOf(this.members.get(memberId))
     this.members.delete(memberId)
     this.#lastHeartbeatMs.delete(memberId)
     this.#assignedVersion = undefined
   }
 
   #assign(topics: TopicView): void {
-    if (this.#assignedVersion === topics.version) return
+    const nowMs = this.#clock.monotonic()
+    if (this.#assignedVersion === topics.version || this.#throttle.isThrottled(nowMs)) return
+    const resolve = subscriptionResolver(topics)
     const subscribers = [...this.members.values()]
       .sort((a, b) => (a.memberId < b.memberId ? -1 : 1))
       .map(({ memberId, assigned, topics: names }) => ({
         memberId,
         assigned,
-        topics: subscribedTopics({ topics: names, topicPattern: '' }, topics),
+        topics: resolve({ topics: names, topicPattern: '' }),
       }))
     const shares = assignShares(subscribers)
     const isSame = subscribers.every(({ memberId, assigned }) => assigned.symmetricDifference(shares.get(memberId) ?? new Set()).size === 0)
     // A group starts at epoch 1, even if there is nothing to assign.
     if (!isSame || this.epoch === 0) this.epoch++
-    for (const member of this.members.values())
-      this.members.set(member.memberId, { ...member, assigned: shares.get(member.memberId) ?? new Set() })
+    for (const member of this.members.values()) this.#set({ ...member, assigned: shares.get(member.memberId) ?? new Set() })
     this.#assignedVersion = topics.version
+    const itemCount = this.members.values().reduce((sum, member) => sum + 1 + member.topics.length + member.assigned.size, 0)
+    this.#throttle.assigned(itemCount, nowMs)
   }
+}
+
+function memoryOf(member: ShareMember | undefined): number {
+  return member === undefined ? 0 : memoryOfMember(member.topics, member.assigned.size)
 }

@@ -3,7 +3,9 @@ import { machineCount } from '../../../controller/machines.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
+import { PARTITIONS_MAX } from '../../../controller/metadata/topics.ts'
 import type {
+  CreateTopic,
   CreateTopicResult,
   CreateTopicsRequest,
   CreateTopicsResponse,
@@ -27,10 +29,11 @@ import { withCurrentImage } from '../../membership/current-image.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { settingsOwner, targetRefusal } from '../dead-letter-target.ts'
+import { type AddedPartitions, withPartitionMemory } from '../partition-memory.ts'
 
 export type TopicsDeps = Pick<
   PartitionServices,
-  'catchUp' | 'checkServing' | 'config' | 'controller' | 'controllerId' | 'onStop' | 'partitions' | 'runtime' | 'view'
+  'catchUp' | 'checkServing' | 'config' | 'controller' | 'controllerId' | 'onStop' | 'partitions' | 'runtime' | 'stateMemory' | 'view'
 >
 
 export interface DeletionDeps extends TopicsDeps {
@@ -222,11 +225,18 @@ function nameForDeletion({ access }: RequestContext, image: MetadataImage, topic
 
 export async function growTopics(context: RequestContext, broker: TopicsDeps, request: GrowTopicsRequest): Promise<TopicResults> {
   broker.checkServing()
-  const topics = await onlyAllowed(
-    request.topics,
-    ({ name }) => context.access.refusal('alter', 'topic', name),
-    async (allowed) => (await broker.controller.send('growTopics', { ...request, topics: allowed }, context)).topics,
-    ({ name }, error) => ({ name, error }),
+  const addedBy = ({ name, partitions: total }: GrowTopicsRequest['topics'][number]): AddedPartitions => {
+    const { partitions } = broker.view.image.topics.get(name) ?? {}
+    const isChecked = partitions !== undefined && total <= PARTITIONS_MAX && !context.isForwarded
+    return { topic: name, count: isChecked ? total - partitions.length : 0, replicas: partitions?.[0]?.replicas.length ?? 1 }
+  }
+  const topics = await withPartitionMemory(broker, (reserve) =>
+    onlyAllowed(
+      request.topics,
+      (topic) => context.access.refusal('alter', 'topic', topic.name) ?? reserve(addedBy(topic)),
+      async (allowed) => (await broker.controller.send('growTopics', { ...request, topics: allowed }, context)).topics,
+      ({ name }, error) => ({ name, error }),
+    ),
   )
   await broker.partitions.opened(request.topics.map(({ name }) => name))
   return { topics }
@@ -264,9 +274,28 @@ async function createAndOpen(
   request: CreateTopicsRequest,
   caller: Pick<RequestContext, 'access' | 'peer'> & Partial<RequestContext>,
 ): Promise<CreateTopicsResponse> {
-  const response = await broker.controller.send('createTopics', request, caller)
+  const topics = await withPartitionMemory(broker, (reserve) =>
+    onlyAllowed(
+      request.topics,
+      // A forwarded request was checked where it entered, or is for a topic that a node needs, such as a dead-letter topic.
+      (topic) => (caller.isForwarded === true ? undefined : reserve(partitionsAddedBy(broker, topic))),
+      async (allowed) => (await broker.controller.send('createTopics', { ...request, topics: allowed }, caller)).topics,
+      ({ name }, error): CreateTopicResult => ({ name, error }),
+    ),
+  )
   await broker.partitions.opened(request.topics.map(({ name }) => name))
-  return response
+  return { topics }
+}
+
+/** Counts no partitions for a topic that exists or is too large, so that the controller reports that instead. */
+function partitionsAddedBy(broker: TopicsDeps, { name, partitions, replicas, places }: CreateTopic): AddedPartitions {
+  const { topics, clusterConfigs } = broker.view.image
+  const count = places?.length ?? partitions ?? Number(clusterConfigs['num.partitions'] ?? broker.config.defaultPartitions)
+  return {
+    topic: name,
+    count: topics.has(name) || count > PARTITIONS_MAX ? 0 : count,
+    replicas: places?.[0]?.length ?? replicas ?? defaultReplicas(broker),
+  }
 }
 
 function describeNamed(image: MetadataImage, name: string, access: Access): DescribedTopic {

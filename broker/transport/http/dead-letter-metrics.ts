@@ -46,10 +46,12 @@ export async function renderDeadLetterMetrics(broker: Broker, isShown: TopicFilt
   // The name of a dead-letter topic contains the name of its source.
   const sourcesOf = (topic: string): string[] => deadLetterSources(topic).filter((source) => topics.has(source))
   const targets = new Set(topics.values().map(({ config }) => config.deadLetterTopic))
-  const partitions = [...broker.partitions.open()].filter(
-    ({ isLeader, topic }) =>
-      isLeader && (targets.has(topic) || sourcesOf(topic).length > 0 || truncatedCompanionSource(topic, ['dead']) !== undefined),
-  )
+  const partitions = broker.partitions
+    .open()
+    .filter(
+      ({ isLeader, topic }) =>
+        isLeader && (targets.has(topic) || sourcesOf(topic).length > 0 || truncatedCompanionSource(topic, ['dead']) !== undefined),
+    )
   if (partitions.length === 0) return ''
   await waitAtMost(broker.runtime.timers, READ_TIMEOUT_MS, Promise.all(partitions.map(refresh)))
   const max = broker.config.limits.groupMetricsMax

@@ -56,7 +56,15 @@ function limitLines(broker: Broker): string[] {
     { name: 'tidemark_limit_used', help: 'Entries that count against each limit', read: ({ used }) => used(broker) },
     { name: 'tidemark_limit_max', help: 'Maximum number of entries for each limit', read: ({ max }) => max(broker) },
   ]
-  return familyLines(families, COUNT_LIMITS, ({ name }) => ({ limit: name }))
+  const memory: Family<{ readonly kind: string; readonly bytes: number }> = {
+    name: 'tidemark_state_memory_bytes',
+    help: 'The part of limits.state_memory that each kind of state uses',
+    read: ({ bytes }) => bytes,
+  }
+  return [
+    ...familyLines(families, COUNT_LIMITS, ({ name }) => ({ limit: name })),
+    ...familyLines([memory], broker.stateMemory.usage(), ({ kind }) => ({ kind })),
+  ]
 }
 
 const DISK_GAUGES: readonly (readonly [field: keyof DiskUsage, name: string, help: string])[] = [

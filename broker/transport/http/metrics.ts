@@ -26,7 +26,7 @@ const SAMPLES: readonly Sample[] = [
     name: 'tidemark_node_leader_partitions',
     help: 'Partitions that this node leads',
     type: 'gauge',
-    read: (broker) => [...broker.partitions.open()].filter(({ isLeader }) => isLeader).length,
+    read: (broker) => broker.partitions.open().filter(({ isLeader }) => isLeader).length,
   },
   {
     name: 'tidemark_node_failed_partitions',

@@ -59,7 +59,7 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
   condition(
     'limit_reached',
     'QUEUE_LIMIT_REACHED',
-    'Whether jobs wait because of queues.unfinished, queues.leases or queues.dedupe_ids: 1 or 0',
+    'Whether jobs wait because of queues.unfinished, queues.leases, queues.dedupe_ids or limits.state_memory: 1 or 0',
   ),
 ]
 
@@ -83,11 +83,15 @@ function hasWarning({ warnings }: Pick<QueueDescription, 'warnings'>, code: stri
 
 /** Renders the metrics of the queues that this node coordinates. A queue is omitted if its partition leader does not respond. */
 export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
+  const nextTurn = (): Promise<void> => new Promise((resolve) => broker.runtime.timers.nextTurn(resolve))
   const unstarted = await ownUnstarted(broker)
+  // Each step takes time in proportion to the number of queues.
+  await nextTurn()
   const queues = [...broker.queues.coordinator.list(undefined, undefined).queues, ...unstarted]
   const max = broker.config.limits.groupMetricsMax
   const selected = await selectQueues(broker, queues, max)
   const described = (await describe(broker, selected)).filter(({ error, topic }) => error === undefined && isShown(topic))
+  await nextTurn()
   const lines = [
     ...gauge('tidemark_queues', 'Queues that this node coordinates, counting each pair of group and partition', queues.length),
     ...gauge(
@@ -98,6 +102,7 @@ export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): 
     ...familyLines(FAMILIES, described, groupLabels),
     ...dedupeLines(broker, isShown, max),
   ]
+  await nextTurn()
   return `${lines.join('\n')}\n`
 }
 

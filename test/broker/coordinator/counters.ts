@@ -11,6 +11,7 @@ export class Counter implements Entity<CounterRecord> {
   readonly key: string
   writtenOffset = 0
   changedOffset = 0
+  countedBytes = 0
   value = 0
   /** The last change time that the shard reported. */
   changedAtMs: number | undefined
@@ -22,6 +23,10 @@ export class Counter implements Entity<CounterRecord> {
 
   get isGone(): boolean {
     return this.value === 0
+  }
+
+  get memoryBytes(): number {
+    return 100 + this.value
   }
 
   apply({ value }: CounterRecord): void {
@@ -55,6 +60,7 @@ export const COUNTERS: EntityKind<Counter, CounterRecord> = {
   plural: 'counters',
   create: (key) => new Counter(key),
   keyOf: ({ key }) => key,
+  subjectOf: ({ key }) => key.charAt(0),
   encode: ({ key, value }) => ({ key: Buffer.from(key), value: value === null ? null : Buffer.from(String(value)) }),
   decode: (key, value) => ({ key: String(key), value: value && Number(value) }),
 }

@@ -39,6 +39,21 @@ const codeOf = (change: Promise<unknown>): Promise<string> =>
   )
 
 describe('a change', () => {
+  it('updates the memory and the entities of a subject, which the next shard computes from the log', async () => {
+    const { shard, log, time } = await openActive()
+    const stateOf = (one: typeof shard) => [one.memoryBytes, Array.from(one.entitiesOf('a'), ({ key }) => key)]
+    for (const key of ['a1', 'a2', 'a1', 'b1', 'a3']) void shard.change(key, (counter) => counter.add(1))
+    void shard.change('a2', (counter) => counter.remove())
+    void shard.change('a4', (counter) => counter.read())
+    expect(stateOf(shard)).toEqual([304, ['a1', 'a3']])
+    await time.advance(5000)
+    const next = openShard(time, streamOf(2, 'log'), log.succeed())
+    await time.advance(5000)
+    expect(stateOf(next.shard)).toEqual([304, ['a1', 'a3']])
+    shard.close(new TidemarkError('NOT_COORDINATOR'))
+    expect(stateOf(shard)).toEqual([0, []])
+  })
+
   it('updates the busy entities and the item count', async () => {
     const { shard } = await openActive()
     const add = (key: string, amount: number) => {

@@ -119,7 +119,7 @@ describe('a member that stays', () => {
     await timers.advance(4999)
     expect(isAnswered).toBe(false)
     made.beat({ memberId: 'b' })
-    live.parked.wakeChanged(made.state.members)
+    live.parked.wakeChanged(made.state.members, ['a', 'b'])
     await answered
     await park()
   })

@@ -135,6 +135,10 @@ export class SimCoordinator implements MemberTarget {
 
   #endSessions(): void {
     const group = this.shard.isActive ? this.shard.entities.get(GROUP) : undefined
+    if (group?.isAssignmentDue(this.#parts.time.monotonic())) {
+      this.followTopics()
+      group.assigned(this.#parts.time.monotonic())
+    }
     const ended = group?.expireSessions({ ...this.#context(), monotonicMs: this.#parts.time.monotonic() })
     if (ended !== undefined && ended.expired.length > 0) this.#write(() => ended.records)
   }

@@ -1,4 +1,6 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { AssignmentThrottle } from '../../../broker/groups/assignment-throttle.ts'
+import { streamOf } from '../../support/random.ts'
 import type { Mistakes } from './sim-coordinator.ts'
 import { keyOf } from './sim-coordinator.ts'
 import { SimWorld } from './sim-world.ts'
@@ -29,6 +31,14 @@ describe('a group under random faults', () => {
       expect(world.takeoverCount).toBeGreaterThan(0)
     },
   )
+})
+
+describe('a throttled group under random faults', () => {
+  it.each(Array.from({ length: SEEDS / 2 }, (_, index) => index + 1))('preserves its invariants (seed %i)', async (seed) => {
+    const chance = streamOf(seed, 'throttle')
+    using _ = vi.spyOn(AssignmentThrottle.prototype, 'isThrottled').mockImplementation(() => chance() < 0.8)
+    expect(await problemOf(seed)).toBeUndefined()
+  })
 })
 
 describe('a run', () => {

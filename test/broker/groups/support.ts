@@ -131,7 +131,8 @@ export class TestGroup {
       this.written.push({ key, value })
       this.state.apply(decodeRecord(key, value))
     }
-    this.sessions.syncMembers(this.state.members, this.nowMs)
+    const changedIds = records.flatMap((record) => (record.kind === 'member' ? [record.memberId] : []))
+    this.sessions.syncMembers(this.state.members, changedIds, this.nowMs)
     checkState(this.state)
   }
 

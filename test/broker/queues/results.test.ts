@@ -169,7 +169,7 @@ it('reuses the keys of its state records, and frees the index as results expire'
 })
 
 it('a node refuses results beyond 256 MiB that are not archived, until its queues have drained', () => {
-  const shards = [{ entities: new Map() }, { entities: new Map() }] as never[]
+  const shards = [{ busy: new Set() }, { busy: new Set() }] as never[]
   const archiver = new Archiver({ shards: () => shards, runtime: { clock: { monotonic: () => 0 } } } as never)
   for (let at = 0; at < 256; at++) archiver.admit(shards[at % 2]!, 1024 * 1024)
   expect(() => archiver.admit(shards[0]!, 1)).toThrow(/holds 268435456 bytes of results/)

@@ -1,7 +1,7 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { formatId, parseId, positionIn } from '../../../broker/schedules/delayed-id.ts'
 import { mergePages } from '../../../broker/schedules/delayed-pages.ts'
-import { comparePositions, WHOLE_INDEX } from '../../../broker/schedules/due-index.ts'
+import { comparePositions, DueIndex, WHOLE_INDEX } from '../../../broker/schedules/due-index.ts'
 import { PendingRecords } from '../../../broker/schedules/pending-records.ts'
 import { encodeWaiting } from '../../../broker/schedules/schedule-records.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
@@ -79,4 +79,43 @@ it('merged pages return every record once and in order, wherever the pages of th
       )
     }),
   )
+})
+
+describe('the records of a key', () => {
+  const add = (pending: PendingRecords, offset: number, dueMs: number, key: string, topicId = 'a'): void =>
+    pending.add(pending.register({ topicId, key: Buffer.from(key), delayStartMs: undefined }, dueMs, offset))
+
+  it('are found in due order within a range, whether they are waiting or due, until they are removed', () => {
+    const record = fc.record({
+      dueMs: fc.nat(20),
+      key: fc.constantFrom('', 'x', 'y'),
+      topicId: fc.constantFrom('a', 'b'),
+      isRemoved: fc.boolean(),
+    })
+    const range = fc.record({ after: fc.record({ dueMs: fc.nat(10), offset: fc.nat(50) }), beforeMs: fc.nat(25) })
+    fc.assert(
+      fc.property(fc.array(record, { maxLength: 80, size: 'max' }), range, fc.nat(20), fc.nat(10), (records, within, nowMs, countMax) => {
+        const pending = new PendingRecords()
+        const all = records.map((one, offset) => ({ ...one, offset }))
+        for (const { offset, dueMs, key, topicId } of all) add(pending, offset, dueMs, key, topicId)
+        pending.takeDue(nowMs, 1000)
+        for (const one of all) if (one.isRemoved) pending.remove(one)
+        const left = all.filter((one) => !one.isRemoved && comparePositions(one, within.after) > 0 && one.dueMs < within.beforeMs)
+        for (const key of ['', 'x']) {
+          const expected = left.filter((one) => one.key === key && one.topicId === 'a').sort(comparePositions)
+          const found = pending.find('a', within, Buffer.from(key), countMax)
+          expect(found.map(({ offset }) => offset)).toEqual(expected.slice(0, countMax).map(({ offset }) => offset))
+        }
+      }),
+    )
+  })
+
+  it('are found without visiting the records of other keys, and completely if there are very many', () => {
+    const pending = new PendingRecords()
+    for (let offset = 0; offset < 12_000; offset++) add(pending, offset, 20_000 - offset, offset === 7 ? 'rare' : 'common')
+    using find = vi.spyOn(DueIndex.prototype, 'find')
+    expect(pending.find('a', WHOLE_INDEX, Buffer.from('rare'), 10)).toMatchObject([{ offset: 7 }])
+    expect(find.mock.calls.map(([range]) => range)).not.toContain(WHOLE_INDEX)
+    expect(pending.find('a', WHOLE_INDEX, Buffer.from('common'), 1)).toMatchObject([{ offset: 11_999 }])
+  })
 })

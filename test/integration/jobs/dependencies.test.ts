@@ -1,6 +1,8 @@
 /** Jobs that wait for other jobs. */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { MetadataCatchUp } from '../../../broker/membership/metadata-catch-up.ts'
 import { Reject } from '../../../client/index.ts'
+import { formatJobId, parseJobId } from '../../../protocol/job-ids.ts'
 import { SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
 import { endOffsetOf, failureOf, newQueue, queueSettings, startWorker, textQueue, times } from './job-support.ts'
 
@@ -32,6 +34,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const worker = startWorker(parts, { concurrency: 100 })
     startWorker(joins, {}, async (job) => `${worker.started.length} ${(await job.resultsOf(parts)).join()}`)
     expect(await joins.result(id)).toBe(`10000 ${times(10_000, (at) => `P${at}`).join()}`)
+  })
+
+  it('refuses dependencies in 10,000 unknown topics after a few requests to the controller', async () => {
+    const [parts, joins] = await pair('unknown-topics')
+    const known = parseJobId(await parts.add('part'))
+    const after = times(10_000, (at) => formatJobId({ ...known, topic: `missing-${at}` }))
+    using sync = vi.spyOn(MetadataCatchUp.prototype, 'sync')
+    expect(await failureOf(joins.add('join', { after }))).toContain('missing-')
+    expect(sync.mock.calls.length).toBeLessThan(100)
   })
 
   it.each(['failed', 'cancelled', 'purged', 'deleted'])('fails the jobs behind a %s dependency, unless they run anyway', async (fate) => {

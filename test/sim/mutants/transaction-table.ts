@@ -326,8 +326,8 @@ const LOG_MUTANTS: readonly Mutant[] = [
     id: 'XL12',
     what: 'an aborted record supersedes a committed one in compaction',
     file: 'log/compaction-pass.ts',
-    find: '< cleanOffset || isAborted || isControl(',
-    replace: '< cleanOffset || isControl(',
+    find: '< from || isAborted || isControl(',
+    replace: '< from || isControl(',
     tests: LOG_MODEL,
   },
   {
