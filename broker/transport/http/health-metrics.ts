@@ -61,9 +61,10 @@ function limitLines(broker: Broker): string[] {
     help: 'The part of limits.state_memory that each kind of state uses',
     read: ({ bytes }) => bytes,
   }
+  const inUse = broker.stateMemory.usage().filter(({ bytes }) => bytes > 0)
   return [
     ...familyLines(families, COUNT_LIMITS, ({ name }) => ({ limit: name })),
-    ...familyLines([memory], broker.stateMemory.usage(), ({ kind }) => ({ kind })),
+    ...familyLines([memory], inUse, ({ kind }) => ({ kind })),
   ]
 }
 
