@@ -176,9 +176,7 @@ export class SimCluster {
   /** Advances virtual time, and checks the invariants after every event. */
   async advance(ms: number): Promise<void> {
     const untilMs = this.time.nowMs + ms
-    // Run the events that are already due, so that operations which the caller just started can begin.
-    await this.time.advance(0)
-    this.oracles.touched()
+    await this.#runDueEvents()
     while (await this.time.step(untilMs)) this.oracles.check()
     this.time.nowMs = untilMs
   }
@@ -186,8 +184,7 @@ export class SimCluster {
   /** Advances virtual time until `isTrue` holds. Returns false after `timeoutMs`. */
   async until(isTrue: () => boolean, timeoutMs: number): Promise<boolean> {
     const untilMs = this.time.nowMs + timeoutMs
-    await this.time.advance(0)
-    this.oracles.touched()
+    await this.#runDueEvents()
     while (!isTrue()) {
       if (!(await this.time.step(untilMs))) {
         this.time.nowMs = untilMs
@@ -196,6 +193,14 @@ export class SimCluster {
       this.oracles.check()
     }
     return true
+  }
+
+  /** Lets the operations begin that the caller has just started. The oracles must see these events before a client sees their effects. */
+  async #runDueEvents(): Promise<void> {
+    const { eventCount } = this.time
+    await this.time.advance(0)
+    this.oracles.touched()
+    if (this.time.eventCount > eventCount) this.oracles.check()
   }
 
   /** Advances virtual time until `work` settles, and returns its result. */
