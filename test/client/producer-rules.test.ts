@@ -125,18 +125,20 @@ describe('a batch that is rejected', () => {
     await using patient = patientClientOf(broker)
     const producer = patient.producer()
     const refused = new Set<number>()
-    broker.refuse = ({ partition }) =>
-      refused.size < refused.add(partition).size
-        ? new TidemarkError('BUSY', undefined, { retryAfterMs: Math.floor(partition / 10) })
-        : undefined
     using visit = vi.spyOn(PartitionQueue.prototype, 'isSendable')
+    const visitsAtRetry: number[] = []
+    broker.refuse = ({ partition }) => {
+      if (refused.size < refused.add(partition).size) return new TidemarkError('BUSY', undefined, { retryAfterMs: partition >> 3 })
+      visitsAtRetry.push(visit.mock.calls.length)
+      return undefined
+    }
     const receipts = await producer.send(
       'wide',
       Array.from({ length: partitionCount }, (_, partition) => ({ partition, value: 'v' })),
     )
     expect(receipts.map(({ offset }) => offset)).toEqual(Array(partitionCount).fill(0n))
-    // Each of the last 256 partitions visits those that are left.
-    expect(visit.mock.calls.length).toBeLessThan(20 * partitionCount + 2 * 256 ** 2)
+    // With up to 256 partitions, every event visits all of them. At the end, the number of such events depends on the responses' timing.
+    expect(visitsAtRetry[700]).toBeLessThan(20 * partitionCount + 256 ** 2)
   })
 
   it("does not wait for the end of its backoff once another partition's lookup has shown a new leader", async () => {
