@@ -3,6 +3,7 @@
  */
 import { createDeferred } from '../runtime/deferred.ts'
 import type { Runtime } from '../runtime/runtime.ts'
+import { nextTurn } from '../runtime/turns.ts'
 
 /** How long compaction runs before it yields. */
 const TIME_SLICE_MS = 2
@@ -31,7 +32,7 @@ export class CompactionPace {
 
   /** Yields to the event loop. Rejects with the signal's reason if aborted. */
   async pause(signal: AbortSignal): Promise<void> {
-    await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
+    await nextTurn(this.#runtime.timers)
     this.#sliceStartMs = this.#runtime.clock.monotonic()
     signal.throwIfAborted()
   }

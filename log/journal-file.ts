@@ -1,6 +1,7 @@
 /** Appends records to one journal file. As in `LogWriter`, one write and one fsync run at a time, and they overlap. */
 import { totalBytes } from '../protocol/buffers.ts'
 import type { FileHandle, Runtime } from '../runtime/runtime.ts'
+import { nextTurn } from '../runtime/turns.ts'
 import { type DirectoryHealth, isDiskFull } from './directory-health.ts'
 import { encodeHeader, encodeLink, encodeSyncMark, type JournalRecord } from './journal-format.ts'
 
@@ -88,7 +89,7 @@ export class JournalFile {
   async #writeLoop(): Promise<void> {
     const { runtime, health, handle, salt, previousBytes } = this.#parts
     while (this.#queue.length > 0) {
-      await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
+      await nextTurn(runtime.timers)
       const entries = this.#queue
       this.#queue = []
       const buffers: Buffer[] = this.#syncedBytes > 0 ? [encodeSyncMark(salt, this.#syncedBytes)] : []

@@ -5,6 +5,7 @@ import { readRecords } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import { readLog, verifyRead } from '../partitions/log-reads.ts'
 import type { Reached } from '../partitions/offset-waiters.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -87,7 +88,7 @@ export class PartitionShardLog implements ShardLog {
         for (const record of records) apply(record.key, record.value)
         offset = readLastOffset(batch) + 1
       }
-      await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
+      await nextTurn(this.#runtime.timers)
     }
     // Wait until the replayed records are committed, which cannot happen while the ISR is too small.
     while (!shouldStop() && !(await this.#isCommitted(endOffset))) {

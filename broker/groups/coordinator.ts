@@ -10,6 +10,7 @@ import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import { Lazy } from '../../runtime/lazy.ts'
 import type { Clock, Runtime, Timer } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { AccessControl } from '../access/access-control.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
@@ -319,7 +320,7 @@ export class GroupCoordinator {
         const expiring = some.filter((group) => decide(group).length > 0)
         await Promise.all(expiring.map((group) => expire(shard, group)))
         keptCount += this.#countKept(some)
-        await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
+        await nextTurn(runtime.timers)
       }
       this.#keptCounts.set(shard, keptCount)
     })

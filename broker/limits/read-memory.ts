@@ -13,6 +13,7 @@
 import type { DecompressionPacer, ScannerOptions } from '../../protocol/record-scanner.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import { ByteBudget } from './backpressure.ts'
 
 const FREE_BYTES = 256 * 1024
@@ -170,7 +171,7 @@ export class ReadMemory {
       for await (const chunk of chunks) {
         yield chunk
         // Yield to other work after each chunk, because snappy and lz4 decompress on the event loop.
-        await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
+        await nextTurn(this.#runtime.timers)
       }
     } finally {
       this.#decompressions.release()

@@ -8,6 +8,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
 import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
@@ -199,7 +200,7 @@ export class LagHistory {
 
   /** Yields to the event loop. */
   #yield(): Promise<void> {
-    return new Promise((resolve) => this.#broker.runtime.timers.nextTurn(resolve))
+    return nextTurn(this.#broker.runtime.timers)
   }
 }
 

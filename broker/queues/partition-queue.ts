@@ -9,6 +9,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../protocol/retry.ts'
 import type { Clock, Log, Random, Timer, Timers } from '../../runtime/runtime.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { Deadlines } from '../limits/deadlines.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -302,7 +303,7 @@ export class PartitionQueue {
       while (this.#needsRound()) {
         await this.#runRound()
         // Yield to the event loop, so that the calls that arrive meanwhile are batched into the next round.
-        await new Promise<void>((resolve) => this.#parts.timers.nextTurn(resolve))
+        await nextTurn(this.#parts.timers)
       }
     } finally {
       this.#isRunning = false

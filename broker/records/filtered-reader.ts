@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { memoryOf } from '../../protocol/record-scanner.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 import { type DecodingFilter, inPartition } from './decoding-filter.ts'
 import type { ReadRecord } from './record-merge.ts'
@@ -137,7 +138,7 @@ export class FilteredReader {
       this.#turnBytes += bytes
       if (this.#turnBytes < TURN_BYTES) continue
       this.#turnBytes = 0
-      await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
+      await nextTurn(this.#runtime.timers)
     }
     // The reader's positions also include new partitions and offsets without records.
     this.#positions = new Map(this.#reader.positions)

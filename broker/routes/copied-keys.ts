@@ -7,6 +7,7 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import { decodablePortions, logRangeOf, readBatches } from '../records/read-batches.ts'
 import { KeySet } from './key-set.ts'
 import { isCopyFrom } from './origin.ts'
@@ -63,7 +64,7 @@ export class CopiedKeys {
           for await (const records of decodablePortions(this.#broker.readMemory, batch, { from })) this.#addCopies(records)
         const last = batches.at(-1)
         from = this.#offsets[partition] = last === undefined ? highWatermark : readLastOffset(last) + 1
-        await new Promise<void>((resolve) => this.#broker.runtime.timers.nextTurn(resolve))
+        await nextTurn(this.#broker.runtime.timers)
       }
     }
     this.#initialSize ??= this.#keys.size

@@ -8,6 +8,7 @@ import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep, waitAtMost } from '../../protocol/retry.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import { accessOfOwner } from '../access/owner-access.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import { ReadLease } from '../limits/read-memory.ts'
@@ -222,7 +223,7 @@ export class Copier {
         if (error.code === 'BACKLOG_FULL' && cursor.position.copied > cursor.committed.copied) return
         this.errors.add(partition, error)
       }
-      await new Promise<void>((resolve) => timers.nextTurn(resolve))
+      await nextTurn(timers)
     }
   }
 

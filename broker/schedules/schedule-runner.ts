@@ -6,6 +6,7 @@
  * skipped.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { Access } from '../access/access.ts'
 import type { AccessServices } from '../access/services.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
@@ -166,7 +167,7 @@ export class ScheduleRunner {
       for (let runMs = this.nextRunMs; runMs <= untilMs && runs.length < RUNS_AHEAD_MAX; runMs = this.nextRunMs)
         for (const schedule of this.#schedules.values()) if (schedule.nextMs === runMs) runs.push(this.#run(schedule, runMs, nextRun))
       await Promise.all(runs)
-      await new Promise<void>((resolve) => this.#broker.runtime.timers.nextTurn(resolve))
+      await nextTurn(this.#broker.runtime.timers)
     }
   }
 

@@ -1,6 +1,7 @@
 /** Converts framed keys and values to JSON text: finds their schemas, and sends them to the decoding thread in chunks. */
 import { hash } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import { type Frame, isJsonContainer, type SchemaId } from '../../schemas/framing.ts'
 import type { Decoded, DecodeOptions, FrameDecoder } from '../records/framed-records.ts'
 import { BoundedCache } from './bounded-cache.ts'
@@ -81,7 +82,7 @@ export class Decoder implements FrameDecoder {
   async *#decodeChunk(chunk: readonly (Work | Decoded)[]): AsyncGenerator<Decoded> {
     const remaining = chunk.filter((entry) => 'schema' in entry)
     // Without a thread to wait for, a large batch would never yield to the event loop.
-    if (remaining.length === 0) await new Promise<void>((resolve) => this.#node.runtime.timers.nextTurn(resolve))
+    if (remaining.length === 0) await nextTurn(this.#node.runtime.timers)
     let ready: Decoded[] = []
     for (const entry of chunk) {
       if ('schema' in entry && ready.length === 0) {

@@ -7,6 +7,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../protocol/transactions.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
@@ -281,7 +282,7 @@ export class TransactionCoordinator {
       const shard = this.#open(stored)
       await shard.expire(config.limits.transactionalIdExpiryMs)
       await shard.evict(fraction)
-      await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
+      await nextTurn(runtime.timers)
     })
     this.#isExpiring = false
   }

@@ -6,6 +6,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import type { MessageBatch, UndecodableHandler } from '../consumer/messages.ts'
@@ -499,7 +500,7 @@ export class GroupSession<K, V> {
     for (const work of this.#inFlight) this.warnings.interrupted(work, 'closeTimeout')
     this.#assignment.abortAll(new TidemarkError('CLOSED', 'the consumer is closed'))
     // Give handlers one event loop turn to react to the abort.
-    await new Promise<void>((resolve) => timers.nextTurn(resolve))
+    await nextTurn(timers)
     const pending = new Set([...this.assigned].filter(({ state }) => state !== 'starting'))
     const last = Promise.all([...pending].map((assigned) => this.#lastCommit(assigned).then(() => pending.delete(assigned))))
     await waitAtMost(timers, Math.max(LAST_COMMIT_MS, this.#settings.closeTimeoutMs / 2), last)

@@ -9,6 +9,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, type RetryRuntime, sleep } from '../../protocol/retry.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import { placeOf } from '../serialization.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import type { TransactionRunner } from '../transactions/runner.ts'
@@ -121,7 +122,7 @@ export class TransactionalCommits {
     const { runtime, leaving, failed } = this.#parts
     this.#isSending = true
     // Lets the handlers that finish in this event loop turn share the transaction.
-    await new Promise<void>((resolve) => runtime.timers.nextTurn(resolve))
+    await nextTurn(runtime.timers)
     for (let failureCount = 0; this.#due.size > 0 && this.failure === undefined && !leaving.aborted; ) {
       const error = await this.#commitDue()
       failureCount = error === undefined ? 0 : failureCount + 1

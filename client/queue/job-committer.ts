@@ -8,6 +8,7 @@ import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../protocol/retry.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
 import type { TransactionRunner } from '../transactions/runner.ts'
 import { isTransientFailure, TOPIC_CODES } from '../transactions/transient-errors.ts'
@@ -81,7 +82,7 @@ export class JobCommitter {
   async #run(): Promise<void> {
     while (this.#waiting.length > 0) {
       // Let the handlers that finish in this event loop turn share the transaction.
-      await new Promise<void>((resolve) => this.#parts.runtime.timers.nextTurn(resolve))
+      await nextTurn(this.#parts.runtime.timers)
       const jobs = this.#waiting
       this.#waiting = []
       this.#waitingBytes = 0

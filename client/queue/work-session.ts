@@ -3,6 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { formatDuration } from '../../protocol/units.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { isInterruption, reasonWithCauses } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
@@ -139,7 +140,7 @@ export class WorkSession<K, V> {
     await waitAtMost(timers, closeTimeoutMs, this.#committer === undefined ? handled : handled.then(() => this.#committer?.idle()))
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
     await waitAtMost(timers, Math.min(ABORT_GRACE_MS, closeTimeoutMs), handled)
-    await new Promise<void>((resolve) => timers.nextTurn(resolve))
+    await nextTurn(timers)
     for (const lease of this.#running.keys()) if (!this.#worker.blocksOthers(lease)) this.#worker.releaseInterrupted(lease)
     await waitAtMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#settled())
     this.#committer?.close()

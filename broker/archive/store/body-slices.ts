@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import { sleep } from '../../../protocol/retry.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { Semaphore } from '../../../runtime/semaphore.ts'
+import { nextTurn } from '../../../runtime/turns.ts'
 import { type IsPaced, PACED_STEP_BYTES, PAUSE_MS } from './pacing.ts'
 
 /** Hashing or encrypting a slice takes about 0.4 ms on a CPU with SHA and AES instructions. */
@@ -44,7 +45,7 @@ export class BodyHasher {
       if (isPaced?.() === true) await sleep(PAUSE_MS, this.#timers)
       signal.throwIfAborted()
       await this.#turn.acquire()
-      await new Promise<void>((resolve) => this.#timers.nextTurn(resolve))
+      await nextTurn(this.#timers)
       this.#turn.release()
       for (const piece of slice) hash.update(piece)
     }

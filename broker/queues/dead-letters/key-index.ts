@@ -12,6 +12,7 @@ import { KeyOffsets } from '../../../log/key-offsets.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
 import { countOffsets, stepBack } from '../../../protocol/offset-gaps.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
+import { nextTurn } from '../../../runtime/turns.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'
 import { READ_STEP_BYTES } from '../../partitions/log-reads.ts'
 import type { Partition } from '../../partitions/partition.ts'
@@ -110,7 +111,7 @@ export class KeyIndex {
       for (const batch of batches) await this.#add(batch)
       // Compaction has removed the rest of the committed records.
       if (batches.length === 0) this.#next = Math.max(this.#next, from, stableOffset)
-      if (!this.isCurrent) await new Promise<void>((resolve) => timers.nextTurn(resolve))
+      if (!this.isCurrent) await nextTurn(timers)
     }
     this.#isBuilt = true
     return true

@@ -3,6 +3,7 @@ import type { RecordView } from '../../../protocol/batch-reader.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { memoryOf } from '../../../protocol/record-scanner.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
+import { nextTurn } from '../../../runtime/turns.ts'
 import type { DecodingFilter } from '../../records/decoding-filter.ts'
 import type { RecordReader } from '../record-reader.ts'
 
@@ -55,6 +56,6 @@ export async function scanFiltered<Match>(reader: RecordReader, scan: FilteredSc
     recordCount += range.records.length
     const isComplete = range.records.length === 0 || matches.length >= count || recordCount >= SCAN_RECORDS_MAX || bytes >= SCAN_BYTES_MAX
     if (isComplete || !mayContinue()) return { upTo, matches, filtered }
-    await new Promise<void>((resolve) => timers.nextTurn(resolve))
+    await nextTurn(timers)
   }
 }

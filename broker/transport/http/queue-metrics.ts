@@ -1,5 +1,6 @@
 /** The queue metrics, suitable for autoscaling. `limits.group_metrics` bounds their cardinality. */
 import { waitAtMost } from '../../../protocol/retry.ts'
+import { nextTurn } from '../../../runtime/turns.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
@@ -83,15 +84,15 @@ function hasWarning({ warnings }: Pick<QueueDescription, 'warnings'>, code: stri
 
 /** Renders the metrics of the queues that this node coordinates. A queue is omitted if its partition leader does not respond. */
 export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
-  const nextTurn = (): Promise<void> => new Promise((resolve) => broker.runtime.timers.nextTurn(resolve))
+  const { timers } = broker.runtime
   const unstarted = await ownUnstarted(broker)
   // Each step takes time in proportion to the number of queues.
-  await nextTurn()
+  await nextTurn(timers)
   const queues = [...broker.queues.coordinator.list(undefined, undefined).queues, ...unstarted]
   const max = broker.config.limits.groupMetricsMax
   const selected = await selectQueues(broker, queues, max)
   const described = (await describe(broker, selected)).filter(({ error, topic }) => error === undefined && isShown(topic))
-  await nextTurn()
+  await nextTurn(timers)
   const lines = [
     ...gauge('tidemark_queues', 'Queues that this node coordinates, counting each pair of group and partition', queues.length),
     ...gauge(
@@ -102,7 +103,7 @@ export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): 
     ...familyLines(FAMILIES, described, groupLabels),
     ...dedupeLines(broker, isShown, max),
   ]
-  await nextTurn()
+  await nextTurn(timers)
   return `${lines.join('\n')}\n`
 }
 

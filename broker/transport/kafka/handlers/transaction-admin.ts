@@ -1,5 +1,6 @@
 /** The APIs of `kafka-transactions.sh`: ListTransactions, DescribeTransactions, DescribeProducers and WriteTxnMarkers. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import { nextTurn } from '../../../../runtime/turns.ts'
 import { TopicPatterns } from '../../../groups/topic-patterns.ts'
 import { checkCount } from '../../../limits/request-checks.ts'
 import {
@@ -79,7 +80,7 @@ async function matching(
   const matched: TransactionalProducer[] = []
   for (let at = 0; at < producers.length; at += MATCHES_PER_TURN) {
     matched.push(...producers.slice(at, at + MATCHES_PER_TURN).filter(({ id }) => patterns.matches(pattern, id)))
-    await new Promise<void>((resolve) => broker.runtime.timers.nextTurn(resolve))
+    await nextTurn(broker.runtime.timers)
   }
   return matched
 }
