@@ -13,10 +13,15 @@ import { drainReplicas, fillNodes, preferLeaders } from './metadata/balancing.ts
 import { bypassDegraded } from './metadata/degradation.ts'
 import type { MetadataDelta, MetadataImage } from './metadata/image.ts'
 import { cancelMovesOnFullDisks } from './metadata/local-moves.ts'
+import { allBrokers } from './metadata/lookup.ts'
 import { endFillThrottle, fenceNodes, hasFillThrottle } from './metadata/node-states.ts'
 import { awaitedByInternalTopics, raiseInternal } from './metadata/raise-internal.ts'
 import { spreadRacks } from './metadata/spread-racks.ts'
+import { REPLICAS_USUAL } from './metadata/topic-defaults.ts'
 import type { NodeSessions } from './node-sessions.ts'
+
+/** The approximate number of partitions that one batch changes when several nodes are fenced. */
+const FENCED_PARTITIONS_MAX = 10_000
 
 /** Computes the records of one step. */
 export type BalancingStep = (image: MetadataImage) => MetadataRecord[]
@@ -30,8 +35,8 @@ export class Balancer {
   #members: ReadonlyMap<number, string> = new Map()
   /** True from a change of the members or their racks until replicas are spread. At other times, manual assignments stay in place. */
   #isSpreading = false
-  /** The image for which the last round found no work. Balancing is skipped until the image changes. */
-  #settled: MetadataImage | undefined
+  /** True if the last round found no work. Balancing is skipped until more than archive states changes. */
+  #isSettled = false
   #isRunning = false
 
   constructor(sessions: NodeSessions, log: Log) {
@@ -42,17 +47,19 @@ export class Balancer {
   /** Called when this node becomes the active controller. Marks nodes for filling if they hold no replicas or are receiving some. */
   restart(image: MetadataImage): void {
     this.#filling.clear()
-    this.#settled = undefined
+    this.#isSettled = false
     this.#isSpreading = false
-    const partitions = [...image.topics.values()].flatMap((topic) => topic.partitions)
-    const held = new Set(partitions.flatMap(({ replicas, addingReplicas }) => replicas.filter((id) => !addingReplicas.includes(id))))
-    const receiving = new Set(partitions.flatMap(({ addingReplicas }) => addingReplicas))
+    const [held, receiving] = [new Set<number>(), new Set<number>()]
+    for (const { partitions } of image.topics.values())
+      for (const { replicas, addingReplicas } of partitions)
+        for (const id of replicas) (addingReplicas.includes(id) ? receiving : held).add(id)
     for (const nodeId of image.nodes.keys()) if (!held.has(nodeId) || receiving.has(nodeId)) this.#filling.add(nodeId)
     this.#members = membersOf(image)
   }
 
   /** Called after each metadata change. Marks nodes that have just joined or stopped draining, so that replicas are reassigned to them. */
-  follow(image: MetadataImage, { changedNodes, removedNodes }: Pick<MetadataDelta, 'changedNodes' | 'removedNodes'>): void {
+  follow(image: MetadataImage, { changedNodes, removedNodes, isArchiveProgress }: MetadataDelta): void {
+    if (!isArchiveProgress) this.#isSettled = false
     if (changedNodes.length === 0 && removedNodes.length === 0) return
     const members = membersOf(image)
     for (const nodeId of members.keys()) if (!this.#members.has(nodeId)) this.#filling.add(nodeId)
@@ -67,6 +74,7 @@ export class Balancer {
     try {
       await this.#round(decide)
     } catch (error) {
+      this.#isSettled = false
       // Losing leadership is expected. Other errors are logged, and the next round retries.
       const { code } = TidemarkError.from(error)
       if (code !== 'NOT_CONTROLLER' && code !== 'SHUTTING_DOWN') this.#log.warn('duties.failed', { error })
@@ -76,28 +84,30 @@ export class Balancer {
   }
 
   async #round(decide: (step: BalancingStep) => Promise<void>): Promise<void> {
+    while (await this.#fenceExpired(decide)) continue
+    if (this.#isSettled) return
+    // Any change during the round, including its own, makes `follow` reset this.
+    this.#isSettled = true
+    for (const step of [bypassDegraded, preferLeaders, drainReplicas, (image: MetadataImage) => this.#fill(image)]) await decide(step)
+  }
+
+  /** Returns true if more sessions have expired. One batch for a whole rack of a large cluster would stall every node that applies it. */
+  async #fenceExpired(decide: (step: BalancingStep) => Promise<void>): Promise<boolean> {
     let expired: readonly number[] = []
+    let fenced: readonly number[] = []
     let stopped: readonly number[] = []
     await decide((image) => {
+      const replicasPerNode = (REPLICAS_USUAL * image.partitionCount) / allBrokers(image).length
       expired = this.#sessions.expired(image)
-      stopped = expired.filter((nodeId) => image.nodes.get(nodeId)?.shuttingDown)
-      return fenceNodes(image, expired)
+      fenced =
+        image.partitionCount > FENCED_PARTITIONS_MAX ? expired.slice(0, Math.max(1, FENCED_PARTITIONS_MAX / replicasPerNode)) : expired
+      stopped = fenced.filter((nodeId) => image.nodes.get(nodeId)?.shuttingDown)
+      return fenceNodes(image, fenced)
     })
-    const silent = expired.filter((nodeId) => !stopped.includes(nodeId))
+    const silent = fenced.filter((nodeId) => !stopped.includes(nodeId))
     if (silent.length > 0) this.#log.warn('nodes.fenced', { nodeIds: silent, reason: 'session expired' })
     if (stopped.length > 0) this.#log.info('nodes.fenced', { nodeIds: stopped, reason: 'shut down' })
-    let isSettled = true
-    let firstImage: MetadataImage | undefined
-    for (const next of [bypassDegraded, preferLeaders, drainReplicas, (image: MetadataImage) => this.#fill(image)]) {
-      await decide((image) => {
-        firstImage ??= image
-        if (image === this.#settled) return []
-        const records = next(image)
-        isSettled &&= records.length === 0 && image === firstImage && this.#filling.size === 0
-        return records
-      })
-    }
-    if (isSettled) this.#settled = firstImage
+    return fenced.length < expired.length
   }
 
   #spread(image: MetadataImage): MetadataRecord[] {
@@ -134,6 +144,7 @@ export class Balancer {
     if (spread.length > 0) return spread
     const { records, filled } = fillNodes(image, this.#filling)
     for (const nodeId of filled) this.#filling.delete(nodeId)
+    if (filled.length > 0) this.#isSettled = false
     return [...records, ...filled.flatMap((nodeId) => endFillThrottle(image.nodes.get(nodeId)))]
   }
 }

@@ -8,7 +8,9 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { encodeUuid } from '../protocol/ids.ts'
+import { sleep } from '../protocol/retry.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
+import { nextTurn } from '../runtime/turns.ts'
 import { allocateSchemaId } from './metadata/schema-ids.ts'
 import { RequestBatcher, type RequestBatcherParts } from './request-batcher.ts'
 import { Balancer } from './balancer.ts'
@@ -52,6 +54,13 @@ const BALANCE_INTERVAL_RATIO = 0.1
 /** How long a heartbeat's response waits for the change that the heartbeat causes. It must be well below the node's request timeout. */
 const HEARTBEAT_WAIT_MAX_MS = 500
 
+/** Every node fetches and applies every batch, so in a large cluster archive commits wait for each other to share one. */
+const LINGER_NODES_MIN = 10
+const LINGER_MS_PER_NODE = 1
+
+/** From this size on, deciding, checking and proposing a change to a node's partitions each get their own turn of the event loop. */
+const PACED_PARTITIONS_MIN = 5000
+
 export interface ControllerParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
   /** A node is fenced after this long without a heartbeat. */
@@ -89,6 +98,7 @@ export class Controller implements requests.ControllerCalls {
   readonly #balanceTimer: Timer
   /** For each node in controlled shutdown, the metadata version at which the shutdown began. */
   readonly #shutdownVersions = new Map<number, number>()
+  #archiveLinger: Promise<void> | undefined
   #closing: Promise<void> | undefined
 
   /** Subscribes to the log. Throws `DATA_DIR_INVALID` if this version cannot apply its records. */
@@ -127,6 +137,7 @@ export class Controller implements requests.ControllerCalls {
       }),
       view.subscribe((image, delta) => {
         this.#trackShutdowns(image, delta.changedNodes)
+        this.#conditions.recordVersion(image.version)
         this.#balancer.follow(image, delta)
         this.#demotions.follow(delta, this.leadership.isActive)
       }),
@@ -186,7 +197,14 @@ export class Controller implements requests.ControllerCalls {
     return this.#decideForClient((image) => alterRoute(image, request), signal)
   }
 
-  commitArchives(request: requests.CommitArchivesRequest, signal?: AbortSignal): Promise<requests.CommitArchivesResponse> {
+  async commitArchives(request: requests.CommitArchivesRequest, signal?: AbortSignal): Promise<requests.CommitArchivesResponse> {
+    const nodeCount = this.image.nodes.size
+    if (nodeCount >= LINGER_NODES_MIN) {
+      this.#archiveLinger ??= sleep(nodeCount * LINGER_MS_PER_NODE, this.#parts.runtime.timers).then(() => {
+        this.#archiveLinger = undefined
+      })
+      await this.#archiveLinger
+    }
     // These requests can wait, so they must not delay heartbeats and ISR changes.
     return this.#decideForClient((image) => commitArchives(image, request), signal)
   }
@@ -414,13 +432,23 @@ export class Controller implements requests.ControllerCalls {
 
   async #decideAndCommit<Response>(decide: (image: MetadataImage) => Decision<Response>): Promise<Response> {
     this.#checkActive()
+    const { image } = this
     const { records, response } = await this.#decideAsLeader(decide)
+    if (image.partitionCount >= PACED_PARTITIONS_MIN) await this.#pause(image)
     if (records.length === 0) return response
     const batch = { records: [...records] }
     // Apply the batch as a dry run. A decision that contradicts the image is a bug, and must fail this request rather than corrupt the log.
     applyBatch(this.image, this.image.version, batch)
+    if (records.length >= PACED_PARTITIONS_MIN) await this.#pause(image)
     await this.#log.propose(batch)
     return response
+  }
+
+  /** Lets heartbeats through. The queue stays blocked, so only another controller can have changed the metadata. */
+  async #pause(image: MetadataImage): Promise<void> {
+    await nextTurn(this.#parts.runtime.timers)
+    this.#checkActive()
+    if (this.image !== image) throw this.#log.notController()
   }
 
   #checkActive(): void {

@@ -6,6 +6,7 @@
  */
 import type { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataBatch, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
+import type { LazySnapshot } from './metadata/snapshot.ts'
 import type { AlterQuorumRequest, DescribeQuorumResponse } from './requests.ts'
 
 /**
@@ -18,7 +19,7 @@ export interface LogFollower {
   /** Replaces all state with the snapshot. The next batch has offset `snapshot.version`. */
   load(snapshot: MetadataSnapshot): void
   /** Returns a snapshot of the batches applied so far. */
-  takeSnapshot?(): MetadataSnapshot
+  takeSnapshot?(): LazySnapshot
 }
 
 /** Ends a subscription. Idempotent. */

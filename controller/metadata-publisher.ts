@@ -4,22 +4,19 @@
  * It retains the newest batches and a snapshot of the earlier ones. A subscriber that starts before the retained batches receives the
  * snapshot first.
  */
-import type { MetadataBatch, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
+import { type MetadataBatch, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { LogFollower, Unfollow } from './metadata-log.ts'
+import type { LazySnapshot } from './metadata/snapshot.ts'
 
 export class MetadataPublisher {
   readonly #followers = new Set<LogFollower>()
-  /** Returns the newest snapshot, which covers the batches below `#snapshotVersion`. */
-  #snapshot: () => MetadataSnapshot
+  /** The newest snapshot as an encoded `MetadataSnapshot`, which covers the batches below `#snapshotVersion`. */
+  #snapshot: Uint8Array = new Uint8Array()
   #snapshotVersion = 0
   #batches: MetadataBatch[] = []
   /** Offset of the first of `#batches`; not above `#snapshotVersion`. */
   #start = 0
-
-  constructor() {
-    this.#snapshot = () => ({ version: 0, records: [] })
-  }
 
   /** Offset of the next batch. */
   get nextOffset(): number {
@@ -41,7 +38,7 @@ export class MetadataPublisher {
     const follower: LogFollower = takeSnapshot === undefined ? { apply, load } : { apply, load, takeSnapshot }
     let next = fromOffset
     if (!this.reaches(next)) {
-      follower.load(this.#snapshot())
+      follower.load(MetadataSnapshot.decode(this.#snapshot))
       next = this.#snapshotVersion
     }
     for (const [index, batch] of this.#batches.slice(next - this.#start).entries()) follower.apply(next + index, batch)
@@ -55,8 +52,8 @@ export class MetadataPublisher {
     return this.#batches.slice(fromOffset - this.#start, fromOffset - this.#start + maxCount)
   }
 
-  snapshot(): MetadataSnapshot {
-    return this.#snapshot()
+  get encodedSnapshot(): Uint8Array {
+    return this.#snapshot
   }
 
   /** Delivers the next batch to every subscriber and returns its offset. */
@@ -72,16 +69,16 @@ export class MetadataPublisher {
   }
 
   /** Resets the publisher and every subscriber to a snapshot. */
-  replace(version: number, snapshot: () => MetadataSnapshot): void {
+  replace(snapshot: MetadataSnapshot, encoded: Uint8Array): void {
     this.#batches = []
-    this.#start = version
-    this.#snapshotVersion = version
-    this.#snapshot = snapshot
-    for (const follower of [...this.#followers]) follower.load(snapshot())
+    this.#start = snapshot.version
+    this.#snapshotVersion = snapshot.version
+    this.#snapshot = encoded
+    for (const follower of [...this.#followers]) follower.load(snapshot)
   }
 
   /** Takes a snapshot from the first subscriber that supports it. Returns undefined if none does. */
-  takeSnapshot(): MetadataSnapshot | undefined {
+  takeSnapshot(): LazySnapshot | undefined {
     for (const { takeSnapshot } of this.#followers) if (takeSnapshot !== undefined) return takeSnapshot()
     return undefined
   }
@@ -90,7 +87,7 @@ export class MetadataPublisher {
    * Replaces the batches below `version` with `snapshot`. The last `kept` of those batches are retained, so that a node that lags slightly
    * does not need the snapshot.
    */
-  compact(version: number, snapshot: () => MetadataSnapshot, kept: number): void {
+  compact(version: number, snapshot: Uint8Array, kept: number): void {
     this.#snapshot = snapshot
     this.#snapshotVersion = version
     const droppedCount = Math.max(0, version - kept - this.#start)

@@ -6,7 +6,7 @@ import type { Timers } from '../runtime/runtime.ts'
 import { type Applied, applyBatch } from './metadata/apply.ts'
 import { checkFeatureLevel } from './metadata/feature-levels.ts'
 import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage } from './metadata/image.ts'
-import { compareImages, imageFromSnapshot, imageToSnapshot } from './metadata/snapshot.ts'
+import { compareImages, imageFromSnapshot, type LazySnapshot, lazySnapshot } from './metadata/snapshot.ts'
 import type { LogFollower } from './metadata-log.ts'
 
 /** Maximum number of requests waiting for newer metadata. Each uses a few hundred bytes, and every change scans all of them. */
@@ -55,8 +55,8 @@ export class MetadataView implements LogFollower {
     })
   }
 
-  takeSnapshot(): MetadataSnapshot {
-    return imageToSnapshot(this.#image)
+  takeSnapshot(): LazySnapshot {
+    return lazySnapshot(this.#image)
   }
 
   /** Releases all waiting requests and removes all listeners. */

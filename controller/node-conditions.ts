@@ -5,7 +5,7 @@
  * |------------------|-----------------------------------------------------------------------------------------------|
  * | `unreachable`    | the node responds neither to this controller nor to its witnesses (`stall-detector.ts`)       |
  * | `broken-link`    | another broker cannot reach the node, or the reverse (`broker/membership/link-monitor.ts`)    |
- * | `stale-metadata` | the node needs longer than the session timeout to apply a metadata change                     |
+ * | `stale-metadata` | the node needs the session timeout to apply a metadata change, or keeps lagging by a second   |
  * | `slow-disk`      | the node's fsyncs take several times as long as those of the other machines, for some seconds |
  */
 import type { Degradation } from '../protocol/gen/tidemark/v1/metadata.ts'
@@ -24,8 +24,18 @@ export const SLOW_SYNC_FACTOR = 4
 const SLOW_SAMPLES_MIN = 3
 export const SLOW_FOR_MS = 5000
 
+/** Requests that need current metadata wait this long for it, so they all fail on a node that keeps lagging by more. */
+export const CATCH_UP_MS = 1000
+
 /** A node that returns from isolation has not reached its peers yet either. Its reports count once its pending pings have ended. */
 const RECONNECT_MIN_MS = 5000
+
+/** Consecutive bad samples. */
+interface Run {
+  readonly sinceMs: number
+  readonly lastMs: number
+  readonly count: number
+}
 
 interface Condition {
   readonly nodeEpoch: number
@@ -34,13 +44,15 @@ interface Condition {
   target: { readonly version: number; readonly atMs: number }
   /** Whether the node was late for this target or the previous one. */
   isStale: boolean
+  /** The current run of heartbeats whose metadata was more than `CATCH_UP_MS` behind. */
+  lagging: Run | undefined
   /** The brokers that the node cannot reach, as of its last heartbeat. */
   unreachable: readonly ReplicaState[]
   /** When a heartbeat last found the node fenced. */
   fencedAtMs: number
   syncMs: number | undefined
   /** The current run of slow samples. `othersMs` is the median that the last one was compared with. */
-  slow: { readonly sinceMs: number; readonly lastMs: number; readonly count: number; readonly othersMs: number } | undefined
+  slow: (Run & { readonly othersMs: number }) | undefined
   /** When any evidence was last observed, or else when the observation began. */
   suspectedAtMs: number
 }
@@ -49,6 +61,9 @@ export class NodeConditions {
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #sessionTimeoutMs: number
   readonly #conditions = new Map<number, Condition>()
+  /** When this controller applied the metadata versions of the last `CATCH_UP_MS`, and the version before them. */
+  readonly #recentVersions = new Map<number, number>()
+  #dueVersion = 0
 
   constructor(clock: Pick<Clock, 'monotonic'>, sessionTimeoutMs: number) {
     this.#clock = clock
@@ -57,6 +72,11 @@ export class NodeConditions {
 
   clear(): void {
     this.#conditions.clear()
+  }
+
+  recordVersion(version: number): void {
+    this.#recentVersions.set(version, this.#clock.monotonic())
+    this.#advanceDueVersion()
   }
 
   recordReachable(node: NodeMetadata, isReachable: boolean): void {
@@ -74,12 +94,14 @@ export class NodeConditions {
     const isOverdue = nowMs - condition.target.atMs > this.#sessionTimeoutMs
     condition.isStale = isReached ? isOverdue && condition.isStale : isOverdue || condition.isStale
     if (isReached) condition.target = { version: image.version, atMs: nowMs }
+    this.#advanceDueVersion()
+    condition.lagging = metadataVersion < this.#dueVersion && !node.fenced ? extended(condition.lagging, nowMs) : undefined
     if (syncMs !== undefined) this.#recordSync(image, node, syncMs)
     if (node.fenced) condition.fencedAtMs = nowMs
     const isReconnecting = nowMs - condition.fencedAtMs < Math.max(RECONNECT_MIN_MS, this.#sessionTimeoutMs)
     // The reports of a degraded node count only against itself.
     condition.unreachable = isReconnecting && node.degradation === undefined ? [] : unreachable
-    if (condition.isStale) condition.suspectedAtMs = nowMs
+    if (condition.isStale || condition.lagging !== undefined) condition.suspectedAtMs = nowMs
     if (unreachable.length > 0) for (const { blamed } of this.#brokenLinks(image)) this.#of(blamed).suspectedAtMs = nowMs
   }
 
@@ -96,10 +118,12 @@ export class NodeConditions {
   }
 
   #evidenceOf(node: NodeMetadata): Degradation | undefined {
-    const { unreachableSinceMs, isStale, slow, syncMs, suspectedAtMs } = this.#of(node)
+    const { unreachableSinceMs, isStale, lagging, slow, syncMs, suspectedAtMs } = this.#of(node)
     if (unreachableSinceMs !== undefined) return { cause: 'unreachable', evidence: 'it stopped responding to the other nodes' }
     if (isStale) return { cause: 'stale-metadata', evidence: 'it took longer than session_timeout to apply a metadata change' }
-    if (slow === undefined || slow.count < SLOW_SAMPLES_MIN || slow.lastMs - slow.sinceMs < SLOW_FOR_MS) return undefined
+    if (lagging !== undefined && isLasting(lagging))
+      return { cause: 'stale-metadata', evidence: 'its metadata stayed more than a second behind' }
+    if (slow === undefined || !isLasting(slow)) return undefined
     // A disk that has become idle yields no more samples.
     if (this.#clock.monotonic() - suspectedAtMs > SLOW_FOR_MS) return undefined
     const evidence = `an fsync took ${syncMs} ms, compared with ${slow.othersMs} ms on the other nodes`
@@ -137,6 +161,14 @@ export class NodeConditions {
     return links.map(({ from, to }) => ({ from, to, blamed: weightOf(from) > weightOf(to) ? from : to }))
   }
 
+  #advanceDueVersion(): void {
+    for (const [version, atMs] of this.#recentVersions) {
+      if (this.#clock.monotonic() - atMs < CATCH_UP_MS) return
+      this.#dueVersion = version
+      this.#recentVersions.delete(version)
+    }
+  }
+
   #recordSync(image: MetadataImage, node: NodeMetadata, syncMs: number): void {
     const condition = this.#of(node)
     const nowMs = this.#clock.monotonic()
@@ -146,9 +178,8 @@ export class NodeConditions {
       .sort((a, b) => a - b)
     const othersMs = others[others.length >> 1]
     const isSlow = othersMs !== undefined && syncMs >= Math.max(SLOW_SYNC_MIN_MS, SLOW_SYNC_FACTOR * othersMs)
-    const { sinceMs = nowMs, count = 0 } = condition.slow ?? {}
     condition.syncMs = syncMs
-    condition.slow = isSlow ? { sinceMs, lastMs: nowMs, count: count + 1, othersMs } : undefined
+    condition.slow = isSlow ? { ...extended(condition.slow, nowMs), othersMs } : undefined
     if (isSlow) condition.suspectedAtMs = nowMs
   }
 
@@ -163,6 +194,7 @@ export class NodeConditions {
       unreachableSinceMs: wasCutOff || degradation?.cause === 'unreachable' ? nowMs : undefined,
       target: { version: wasCutOff ? changedVersion : 0, atMs: wasCutOff ? Number.NEGATIVE_INFINITY : nowMs },
       isStale: false,
+      lagging: undefined,
       unreachable: [],
       fencedAtMs: Number.NEGATIVE_INFINITY,
       syncMs: undefined,
@@ -172,4 +204,12 @@ export class NodeConditions {
     this.#conditions.set(nodeId, condition)
     return condition
   }
+}
+
+function extended(run: Run | undefined, nowMs: number): Run {
+  return { sinceMs: run?.sinceMs ?? nowMs, lastMs: nowMs, count: (run?.count ?? 0) + 1 }
+}
+
+function isLasting({ sinceMs, lastMs, count }: Run): boolean {
+  return count >= SLOW_SAMPLES_MIN && lastMs - sinceMs >= SLOW_FOR_MS
 }

@@ -79,19 +79,18 @@ export function placeReplicas(nodes: readonly PlacementNode[], partitionCount: n
 
 function placePartition(ring: readonly Load[], replicas: number, start: number): number[] {
   const distance = (node: Load): number => (node.ringIndex - (start % ring.length) + ring.length) % ring.length
-  const leader = leastOf(ring, (node) => [node.leaderCount, node.replicaCount, distance(node)])
+  const leader = leastOf(ring, (a, b) => a.leaderCount - b.leaderCount || a.replicaCount - b.replicaCount || distance(a) - distance(b))
   const holders = [leader]
+  const inRack = (node: Load): number => holders.reduce((count, { rack }) => count + Number(rack === node.rack), 0)
   while (holders.length < replicas) {
     const others = ring.filter((node) => holders.every(({ machine }) => machine !== node.machine))
     // Among nodes with equal replica counts, prefer the one that leads more partitions. The others will gain a replica anyway when they are
     // chosen as leaders.
     holders.push(
-      leastOf(others, (node) => [
-        holders.filter(({ rack }) => rack === node.rack).length,
-        node.replicaCount,
-        -node.leaderCount,
-        distance(node),
-      ]),
+      leastOf(
+        others,
+        (a, b) => inRack(a) - inRack(b) || a.replicaCount - b.replicaCount || b.leaderCount - a.leaderCount || distance(a) - distance(b),
+      ),
     )
   }
   leader.leaderCount++
@@ -99,15 +98,9 @@ function placePartition(ring: readonly Load[], replicas: number, start: number):
   return holders.map(({ nodeId }) => nodeId)
 }
 
-function leastOf(nodes: readonly Load[], rank: (node: Load) => readonly number[]): Load {
-  const [first, ...others] = nodes
-  invariant(first !== undefined, 'there is a node to choose')
-  return others.reduce((least, node) => (isLess(rank(node), rank(least)) ? node : least), first)
-}
-
-function isLess(a: readonly number[], b: readonly number[]): boolean {
-  const different = a.findIndex((value, index) => value !== b[index])
-  return different >= 0 && (a[different] as number) < (b[different] as number)
+function leastOf(nodes: readonly Load[], compare: (a: Load, b: Load) => number): Load {
+  invariant(nodes.length > 0, 'there is a node to choose')
+  return nodes.reduce((least, node) => (compare(node, least) < 0 ? node : least))
 }
 
 /** Orders the nodes round-robin by rack. */

@@ -1,4 +1,6 @@
 /** Serializes Raft entries, messages and snapshots for the store and the network. */
+import { detachSlice } from '../protocol/buffers.ts'
+import { asField, encodedField } from '../protocol/encoded-fields.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
 import {
@@ -93,6 +95,17 @@ export function snapshotFromBytes(data: Uint8Array): Snapshot {
   return { meta: { index, term, confState: { voters: idsOf(voters), learners: idsOf(learners) } }, data }
 }
 
+const METADATA_FIELD = 5
+
+/** Encodes a `QuorumSnapshot` whose metadata is already encoded. */
+export function encodeSnapshot(head: Omit<QuorumSnapshot, 'metadata'>, metadata: readonly Uint8Array[]): Buffer {
+  return Buffer.concat([QuorumSnapshot.encode({ ...head, metadata: undefined }).finish(), ...asField(METADATA_FIELD, metadata)])
+}
+
+export function encodedMetadataOf(snapshot: Uint8Array): Uint8Array {
+  return encodedField(snapshot, METADATA_FIELD)
+}
+
 type WholeSnapshot = QuorumSnapshot & { readonly metadata: MetadataSnapshot }
 
 /**
@@ -128,7 +141,7 @@ function entryFromWire({ index, term, payload }: QuorumEntry): Entry {
     case 'change':
       return { index, term, type: 'confChange', change: changeFromWire(payload.value) }
     case 'data':
-      return { index, term, type: 'normal', data: payload.value }
+      return { index, term, type: 'normal', data: detachSlice(payload.value) }
     case undefined:
       return { index, term, type: 'normal', data: Buffer.alloc(0) }
   }

@@ -12,18 +12,19 @@
  */
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
-import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
 import { thrownMessage } from '../runtime/identity.ts'
 import { invariant } from '../runtime/invariant.ts'
-import { isOutOfFiles, type Runtime, type Timer } from '../runtime/runtime.ts'
+import type { Runtime, Timer } from '../runtime/runtime.ts'
+import { nextTurn } from '../runtime/turns.ts'
 import { Bootstrap } from './bootstrap.ts'
 import { EarlyElection } from './early-election.ts'
 import { FollowerTimes } from './follower-times.ts'
 import { historyConflict } from './history-conflict.ts'
 import { MetadataPublisher } from './metadata-publisher.ts'
-import { decodeSnapshot } from './quorum-codec.ts'
+import { decodeSnapshot, encodedMetadataOf } from './quorum-codec.ts'
 import type { QuorumMembers } from './quorum-members.ts'
 import type { OpenQuorumTransport, QuorumReceiver, QuorumSender, QuorumTransport } from './quorum-transport.ts'
+import { RaftSnapshots, SNAPSHOT_EVERY } from './raft-snapshots.ts'
 import { type Entry, type Message, type MessageType, NO_NODE, payloadBytes } from './raft/messages.ts'
 import { RawNode, type Ready, type ReadState } from './raft/raw-node.ts'
 import type { MemoryStorage } from './raft/storage.ts'
@@ -35,25 +36,12 @@ import { StoreLatency } from './store-latency.ts'
 const MiB = 1024 * 1024
 const LIMITS = {
   maxMessageBytes: MiB,
-  maxCommittedBytes: 8 * MiB,
+  // About 500 records, which one turn of the event loop applies.
+  maxCommittedBytes: MiB / 32,
   maxUncommittedBytes: 64 * MiB,
   maxInflightMessages: 64,
   maxInflightBytes: 16 * MiB,
 }
-
-/** A snapshot is taken after this many batches or bytes. The limits bound memory use and the replay time at startup. */
-export const SNAPSHOT_EVERY = 5000
-export const SNAPSHOT_EVERY_BYTES: number = 16 * MiB
-
-/**
- * Entries retained after a snapshot for followers that lag slightly: a fraction of the snapshot interval, or a small fixed number if the
- * entries are large.
- */
-const ENTRIES_KEPT_RATIO = 0.2
-const LARGE_ENTRIES_KEPT = 10
-
-/** Number of batches after which a failed snapshot is retried. */
-const SNAPSHOT_RETRY_AFTER = 10
 
 /** Fatal errors that are reported unchanged. Any other error is reported as `STORAGE_FAILED`. */
 const NON_STORAGE_ERRORS: ReadonlySet<ErrorCode> = new Set(['DATA_DIR_INVALID', 'DATA_DIR_OUTDATED', 'QUORUM_REPLACED'])
@@ -121,6 +109,7 @@ export class RaftDriver implements QuorumReceiver {
   readonly publisher: MetadataPublisher = new MetadataPublisher()
   readonly #options: RaftDriverOptions
   readonly #storage: MemoryStorage
+  readonly #snapshots: RaftSnapshots
   readonly #transport: QuorumTransport
   readonly #bootstrap: Bootstrap
   readonly #earlyElection: EarlyElection
@@ -130,10 +119,6 @@ export class RaftDriver implements QuorumReceiver {
   #contacts = new Set<number>()
   #appliedIndex = 0
   #appliedTerm = 0
-  /** Size of the entries applied since the last snapshot. */
-  #bytesSinceSnapshot = 0
-  /** After a failed snapshot, the next attempt waits until this offset. */
-  #snapshotNotBefore = 0
   /** How many times quorum recovery has replaced the quorum. See `RaftState.generation`. */
   #generation: number
   /** Resolves when the store has been reset after the quorum was replaced. */
@@ -152,6 +137,7 @@ export class RaftDriver implements QuorumReceiver {
     this.#generation = generation
     this.members = members
     this.addresses = new MemberAddresses(members, options.addressOf)
+    this.#snapshots = new RaftSnapshots({ snapshotEvery: SNAPSHOT_EVERY, ...options, storage, members, publisher: this.publisher })
     const { meta, data } = storage.snapshot()
     this.raw = new RawNode({
       ...LIMITS,
@@ -303,9 +289,9 @@ export class RaftDriver implements QuorumReceiver {
 
   async #drain(): Promise<void> {
     try {
-      while (this.#end === undefined && this.raw.hasReady()) {
-        await this.#processReady(this.raw.ready())
-        if (this.#isSnapshotDue) await this.#snapshot()
+      while (this.#end === undefined && (this.raw.hasReady() || this.#snapshots.isInProgress)) {
+        if (this.raw.hasReady()) await this.#processReady(this.raw.ready())
+        if (this.#snapshots.isInProgress) await this.#snapshots.step()
       }
     } catch (error) {
       this.#fail(error)
@@ -324,7 +310,9 @@ export class RaftDriver implements QuorumReceiver {
     if (ready.snapshot !== undefined && this.raw.status().leader === NO_NODE) this.raw.campaign()
     this.#events.advanced(ready.readStates, this.#appliedIndex)
     // Take a snapshot after a membership change, because a new member ignores a snapshot that does not list it.
-    if (isMembershipNew) await this.#snapshot()
+    if (isMembershipNew || this.#snapshots.isDue) this.#snapshots.begin(this.#appliedIndex, this.raw.status().confState)
+    const appliedBytes = ready.committedEntries.reduce((sum, entry) => sum + payloadBytes(entry), 0)
+    if (appliedBytes > LIMITS.maxCommittedBytes / 2) await nextTurn(this.#options.runtime.timers)
   }
 
   async #persist({ hardState, entries, snapshot, mustSync }: Ready): Promise<void> {
@@ -345,7 +333,7 @@ export class RaftDriver implements QuorumReceiver {
     invariant(entry.index === this.#appliedIndex + 1, `entry ${this.#appliedIndex + 1} is applied next, not ${entry.index}`)
     this.#appliedIndex = entry.index
     this.#appliedTerm = entry.term
-    this.#bytesSinceSnapshot += payloadBytes(entry)
+    this.#snapshots.countApplied(payloadBytes(entry))
     if (entry.type === 'confChange') {
       this.members.apply(entry.change, entry.index)
       this.raw.applyConfChange(entry.change)
@@ -362,47 +350,8 @@ export class RaftDriver implements QuorumReceiver {
     this.#appliedIndex = index
     this.#appliedTerm = term
     this.members.replaceAll([...voters, ...learners], index)
-    this.publisher.replace(metadata.version, () => decodeSnapshot(data).metadata)
-  }
-
-  get #snapshotEvery(): number {
-    return this.#options.snapshotEvery ?? SNAPSHOT_EVERY
-  }
-
-  get #isSnapshotDue(): boolean {
-    const { nextOffset, snapshotVersion } = this.publisher
-    const count = nextOffset - snapshotVersion
-    const isLarge = count > 0 && this.#bytesSinceSnapshot >= SNAPSHOT_EVERY_BYTES
-    return nextOffset >= this.#snapshotNotBefore && (count >= this.#snapshotEvery || isLarge)
-  }
-
-  /**
-   * Takes a snapshot and compacts all but the newest applied entries. If no file descriptor is available, it keeps the entries and retries
-   * later.
-   */
-  async #snapshot(): Promise<void> {
-    const metadata = this.publisher.takeSnapshot()
-    const term = this.#storage.term(this.#appliedIndex)
-    if (metadata === undefined || term === undefined) return
-    const { confState } = this.raw.status()
-    const voters = this.members.describe(confState.voters)
-    const learners = this.members.describe(confState.learners)
-    const data = QuorumSnapshot.encode({ index: this.#appliedIndex, term, voters, learners, metadata }).finish()
-    const snapshot = this.#storage.createSnapshot(this.#appliedIndex, confState, data)
-    const isLarge = this.#bytesSinceSnapshot >= SNAPSHOT_EVERY_BYTES
-    const keptCount = isLarge ? LARGE_ENTRIES_KEPT : Math.ceil(this.#snapshotEvery * ENTRIES_KEPT_RATIO)
-    const compactTo = Math.max(this.#storage.firstIndex() - 1, this.#appliedIndex - keptCount)
-    try {
-      await this.#options.store.saveSnapshot(snapshot, { compactTo, isForeign: false })
-    } catch (error) {
-      if (!isOutOfFiles(error)) throw error
-      this.#options.runtime.log.warn('quorum.snapshot-postponed', { error })
-      this.#snapshotNotBefore = this.publisher.nextOffset + SNAPSHOT_RETRY_AFTER
-      return
-    }
-    this.#storage.compact(compactTo)
-    this.publisher.compact(metadata.version, () => decodeSnapshot(data).metadata, keptCount)
-    this.#bytesSinceSnapshot = 0
+    this.#snapshots.abandon()
+    this.publisher.replace(metadata, encodedMetadataOf(data))
   }
 
   #send(messages: readonly Message[]): void {

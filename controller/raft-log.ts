@@ -1,6 +1,7 @@
 /**
  * The Raft implementation of `MetadataLog`. It tracks leadership and the pending proposals and reads; `raft-driver.ts` runs the Raft core.
  */
+import { asBuffer, detachSlice } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
@@ -99,7 +100,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   }
 
   /** The committed batches and the snapshot, for serving to nodes that are not controllers. */
-  get publisher(): Pick<MetadataPublisher, 'reaches' | 'batchesFrom' | 'snapshot' | 'snapshotVersion' | 'nextOffset'> {
+  get publisher(): Pick<MetadataPublisher, 'reaches' | 'batchesFrom' | 'encodedSnapshot' | 'snapshotVersion' | 'nextOffset'> {
     return this.#driver.publisher
   }
 
@@ -133,7 +134,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
         retryAfterMs: 500,
         outcome: 'failed',
       })
-    const data = Buffer.from(MetadataBatch.encode(batch).finish())
+    const data = detachSlice(asBuffer(MetadataBatch.encode(batch).finish()))
     if (data.length > BATCH_BYTES_MAX)
       throw new TidemarkError('LIMIT_EXCEEDED', `a metadata batch of ${data.length} bytes exceeds the limit of ${BATCH_BYTES_MAX}`)
     invariant(data.length > 0, 'a metadata batch is not empty')

@@ -32,3 +32,11 @@ export function utf8Bytes(text: string): Buffer {
 export function totalBytes(buffers: readonly Uint8Array[]): number {
   return buffers.reduce((sum, { length }) => sum + length, 0)
 }
+
+/** Copies a small slice of a larger buffer. A slice that is cached would keep the whole buffer in memory. */
+export function detachSlice(slice: Buffer): Buffer {
+  if (slice.length * 2 >= slice.buffer.byteLength) return slice
+  const own = Buffer.allocUnsafeSlow(slice.length)
+  slice.copy(own)
+  return own
+}

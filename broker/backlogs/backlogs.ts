@@ -1,4 +1,6 @@
 /** Tracks the backlog of every topic that has `backlog.max.records`. The state is in memory: a new leader measures it again. */
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
+import { topicById } from '../../controller/metadata/lookup.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { type BacklogGate, backlogUnknown, type BacklogWriter } from '../records/backlog-check.ts'
@@ -13,8 +15,10 @@ export class Backlogs implements BacklogGate {
 
   constructor(broker: ProgressDeps) {
     this.#broker = broker
-    this.#unsubscribe = broker.view.subscribe(() => this.#review())
-    this.#review()
+    this.#unsubscribe = broker.view.subscribe((_, { changedTopics, isArchiveProgress }) => {
+      if (!isArchiveProgress) this.#review(changedTopics)
+    })
+    this.#review(broker.view.image.topics.values())
   }
 
   /** The measured partitions that this node leads. */
@@ -44,16 +48,17 @@ export class Backlogs implements BacklogGate {
     for (const topic of this.#topics.values()) topic.close()
   }
 
-  #review(): void {
-    const obsolete = new Map(this.#topics)
-    for (const { topicId, config } of this.#broker.view.image.topics.values()) {
-      if (!Number.isFinite(config.backlogMaxRecords)) continue
-      if (!obsolete.delete(topicId)) this.#topics.set(topicId, new TopicBacklog(this.#broker, topicId))
-      this.of(topicId)?.measureSoon()
-    }
-    for (const [topicId, topic] of obsolete) {
-      topic.close()
-      this.#topics.delete(topicId)
+  #review(changed: Iterable<TopicMetadata>): void {
+    const hasLimit = (topic: TopicMetadata | undefined): boolean => Number.isFinite(topic?.config.backlogMaxRecords)
+    for (const topic of changed)
+      if (hasLimit(topic) && !this.#topics.has(topic.topicId))
+        this.#topics.set(topic.topicId, new TopicBacklog(this.#broker, topic.topicId))
+    for (const [topicId, backlog] of this.#topics) {
+      if (hasLimit(topicById(this.#broker.view.image, topicId))) backlog.measureSoon()
+      else {
+        backlog.close()
+        this.#topics.delete(topicId)
+      }
     }
   }
 }

@@ -390,9 +390,9 @@ const ROWS = {
   },
   'groups.offsets_partitions': {
     field: 'groups.offsetsPartitions',
-    type: integer(1, 1000),
-    defaultText: '12',
-    text: 'Number of partitions of `__consumer_offsets`, which is created when the first group is used. Cannot be changed afterwards. The leaders of these partitions coordinate the groups.',
+    type: integer(0, 1000),
+    defaultText: '0',
+    text: 'Number of partitions of `__consumer_offsets`, which is created when the first group is used. 0 means two per broker, and at least 12. Cannot be changed afterwards. The leaders of these partitions coordinate the groups.',
   },
   'queues.max': {
     field: 'queues.max',
@@ -420,9 +420,9 @@ const ROWS = {
   },
   'queues.state_partitions': {
     field: 'queues.statePartitions',
-    type: integer(1, 1000),
-    defaultText: '12',
-    text: 'Number of partitions of `__queue_state`, which is created when the first queue is used. Cannot be changed afterwards. The leaders of these partitions coordinate the queues.',
+    type: integer(0, 1000),
+    defaultText: '0',
+    text: 'Number of partitions of `__queue_state`, which is created when the first queue is used. 0 means two per broker, and at least 12. Cannot be changed afterwards. The leaders of these partitions coordinate the queues.',
   },
   'transactions.timeout_max': {
     field: 'transactions.timeoutMaxMs',
@@ -432,9 +432,9 @@ const ROWS = {
   },
   'transactions.state_partitions': {
     field: 'transactions.statePartitions',
-    type: integer(1, 1000),
-    defaultText: '12',
-    text: 'Number of partitions of `__transaction_state`, which is created when the first transaction is used. Cannot be changed afterwards. The leaders of these partitions coordinate the transactions.',
+    type: integer(0, 1000),
+    defaultText: '0',
+    text: 'Number of partitions of `__transaction_state`, which is created when the first transaction is used. 0 means two per broker, and at least 12. Cannot be changed afterwards. The leaders of these partitions coordinate the transactions.',
   },
   'limits.connections': {
     field: 'limits.connectionsMax',

@@ -14,12 +14,16 @@ const CATCH_UP_TIMEOUT_MS = 5000
 /** With three replicas, committed records survive the loss of any one node. */
 const DEFAULT_REPLICAS = 3
 
+/** With two shards, the load of a failed broker can go to two others. */
+const SHARDS_PER_BROKER = 2
+const SHARDS_MIN = 12
+
 export interface InternalTopicParts {
   /** One of the topics in `protocol/internal-topics.ts`. */
   readonly name: string
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
-  /** The partition count. It never changes after creation, because existing keys would then hash to other partitions. */
+  /** The partition count, or 0 to derive it from the size of the cluster. It never changes, because keys would hash to other partitions. */
   readonly partitions: number
   /** The replication factor. 0 derives it from the size of the cluster. */
   readonly replicas: number
@@ -80,7 +84,8 @@ export class InternalTopic {
   }
 
   async #create(): Promise<void> {
-    const { view, controller, partitions } = this.#parts
+    const { view, controller } = this.#parts
+    const partitions = this.#parts.partitions || Math.max(SHARDS_MIN, SHARDS_PER_BROKER * undrainedBrokers(view.image).length)
     try {
       const request = { name: this.name, partitions, replicas: await this.#replicas(), configs: {} }
       const { topics } = await controller.send('createTopics', { topics: [request], validateOnly: false })

@@ -13,8 +13,8 @@ import type { Partition } from '../partitions/partition.ts'
 /** How long to wait for a change to be committed. After that, the request fails with an unknown outcome. */
 const COMMIT_TIMEOUT_MS = 10_000
 
-/** The read size during replay. */
-const REPLAY_STEP_BYTES = 1024 * 1024
+/** The read size during replay. All shards that are loading may apply one read in the same turn. */
+const REPLAY_STEP_BYTES = 128 * 1024
 
 /** The delay before checking again whether the replayed records are committed. */
 const RETRY_MS = 100

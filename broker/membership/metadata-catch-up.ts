@@ -5,12 +5,10 @@
 import type { ActiveController } from '../../controller/active-controller.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
+import { CATCH_UP_MS } from '../../controller/node-conditions.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timers } from '../../runtime/runtime.ts'
-
-/** Timeout of one synchronization with the controller. */
-const CATCH_UP_MS = 1000
 
 /** A partition identified in a request. The topic id, if present, takes precedence over the name. */
 interface RequestedPartition {

@@ -3,7 +3,7 @@ import { ACCESS_ENTRIES_MAX } from '../../controller/metadata/access.ts'
 import { GROUP_CONFIGS_MAX } from '../../controller/metadata/configs.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { ROUTES_MAX } from '../../controller/metadata/routes.ts'
-import { CLUSTER_PARTITIONS_MAX } from '../../controller/metadata/topics.ts'
+import { clusterPartitionsMax } from '../../controller/metadata/topics.ts'
 import { WEBHOOKS_MAX } from '../../controller/metadata/webhooks.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
 import type { StateMemory } from '../limits/state-memory.ts'
@@ -132,7 +132,7 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
     entries: 'partitions in the cluster',
     remedy: 'run `tidemark topic delete` for unused topics',
     used: ({ view }) => view.image.partitionCount,
-    max: () => CLUSTER_PARTITIONS_MAX,
+    max: ({ view }) => clusterPartitionsMax(view.image),
   },
   {
     name: 'follower_partitions',

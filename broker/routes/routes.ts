@@ -42,12 +42,14 @@ export class Routes {
   constructor(broker: RouteServices) {
     this.#broker = broker
     let { routes } = broker.view.image
-    this.#unsubscribe = broker.view.subscribe((image, { changedTopics, removedTopics, changedGroups, changedAccess }) => {
-      const changeCount = changedTopics.length + removedTopics.length + changedGroups.length + changedAccess.length
-      if (image.routes === routes && changeCount === 0) return
-      routes = image.routes
-      this.#reconcile(image)
-    })
+    this.#unsubscribe = broker.view.subscribe(
+      (image, { changedTopics, removedTopics, changedGroups, changedAccess, isArchiveProgress }) => {
+        const changeCount = changedTopics.length + removedTopics.length + changedGroups.length + changedAccess.length
+        if (isArchiveProgress || (image.routes === routes && changeCount === 0)) return
+        routes = image.routes
+        this.#reconcile(image)
+      },
+    )
     this.#reconcile(broker.view.image)
   }
 

@@ -110,7 +110,7 @@ export class YamlTree {
     if (max === undefined || section === undefined || (this.#flushed.get(section)?.length ?? 0) <= max) return undefined
     return {
       offset: key?.offset ?? 0,
-      message: `${name}: the section has more than ${max} entries, but a cluster can store at most ${max}`,
+      message: `${name}: the section has more than ${max} entries, but the limit is ${max}`,
     }
   }
 

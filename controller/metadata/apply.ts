@@ -50,7 +50,9 @@ export function applyBatches(image: MetadataImage, offset: number, batches: read
   for (const [index, { records }] of batches.entries()) {
     for (const record of records) draft.apply(record, offset + index + 1)
   }
-  return draft.finish(offset + batches.length)
+  const applied = draft.finish(offset + batches.length)
+  const isProgress = batches.every(({ records }) => records.length > 0 && records.every(({ record }) => record?.$case === 'archive'))
+  return isProgress ? { ...applied, delta: { ...applied.delta, isArchiveProgress: true } } : applied
 }
 
 /** A copy-on-write draft of an image. */

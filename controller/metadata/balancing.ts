@@ -3,7 +3,7 @@
  * is left.
  *
  * - Leadership returns to the preferred replica once it is in sync.
- * - Replicas are reassigned from drained nodes and to new nodes. Only a few run at a time, because each copies a whole partition.
+ * - Replicas are reassigned from drained nodes and to new nodes. Only a few run at a time (`move-slots.ts`).
  * - Internal topics get the standard replication factor as nodes are added (`raise-internal.ts`).
  * - Replicas that share a rack move to other racks when the nodes or their racks change (`spread-racks.ts`).
  *
@@ -14,15 +14,13 @@ import { wantsPreferred } from './elections.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 import { LocalMoveSlots } from './local-moves.ts'
 import { brokersOf, isReassigning, targetReplicas, undrainedBrokers } from './lookup.ts'
+import { balancingScale, MoveSlots } from './move-slots.ts'
 import { changePartition, isFitToLead, type NodeStates, nodeStates } from './partition-change.ts'
 import { reassignmentTo } from './reassign.ts'
 import { ReplicaLoads, type Share } from './replica-loads.ts'
 
-/** Maximum leader changes per step. Each one forces clients to refresh their metadata. */
+/** Maximum leader changes per step in a small cluster. Each one forces clients to refresh their metadata. */
 export const ELECTIONS_MAX = 100
-
-/** Maximum concurrent reassignments, not counting those waiting for a node that is down. */
-export const REASSIGNMENTS_MAX = 16
 
 interface PartitionEntry {
   readonly topic: TopicMetadata
@@ -34,9 +32,10 @@ interface PartitionEntry {
 export function preferLeaders(image: MetadataImage): MetadataRecord[] {
   const nodes = nodeStates(image)
   const records: MetadataRecord[] = []
-  for (const { topic, partition, state } of partitionsOf(image)) {
-    if (records.length === ELECTIONS_MAX) break
-    const record = wantsPreferred(state, nodes) ? changePartition(topic, partition, { election: 'preferred' }, nodes) : undefined
+  const max = ELECTIONS_MAX * balancingScale(image)
+  for (const { topic, partition } of partitionsOf(image, (state) => wantsPreferred(state, nodes))) {
+    if (records.length === max) break
+    const record = changePartition(topic, partition, { election: 'preferred' }, nodes)
     if (record !== undefined) records.push(record)
   }
   return records
@@ -44,35 +43,39 @@ export function preferLeaders(image: MetadataImage): MetadataRecord[] {
 
 /** Starts reassignments away from draining nodes. */
 export function drainReplicas(image: MetadataImage): MetadataRecord[] {
-  const isDraining = (id: number): boolean => image.nodes.get(id)?.draining ?? false
-  if (![...image.nodes.keys()].some(isDraining)) return []
+  const draining = [...image.nodes.values()].flatMap((node) => (node.draining ? node.nodeId : []))
+  if (draining.length === 0) return []
+  const isDraining = (id: number): boolean => draining.includes(id)
   const nodes = nodeStates(image)
+  const slots = new MoveSlots(image, nodes)
+  const affected = slots.isFull ? [] : [...partitionsOf(image, ({ replicas }) => replicas.some(isDraining))]
+  if (affected.length === 0) return []
   const brokers = brokersOf(image)
   const members = undrainedBrokers(image)
   const loads = new ReplicaLoads(image)
   const records: MetadataRecord[] = []
   const localMoves = new LocalMoveSlots(image, nodes)
-  let free = freeReassignmentSlots(image, nodes)
-  for (const { topic, partition, state } of partitionsOf(image)) {
-    if (free <= 0) break
+  for (const { topic, partition, state } of affected) {
+    if (slots.isFull) break
     // Whether a replica that an earlier drain step added is on a node that has since gone down. Another node must then be chosen.
     const isLost = (id: number): boolean =>
       !nodes.isAlive(id) && state.addingReplicas.includes(id) && state.removingReplicas.some(isDraining)
     let target = targetReplicas(state)
     for (const leaving of target.filter((id) => isDraining(id) || isLost(id))) {
       const staying = target.filter((id) => id !== leaving && !isDraining(id))
-      const next = loads.bestFor(brokers, target, leaving, staying)
-      if (next === undefined) continue
-      // Wait for a node that is down or full if the available nodes would put the partition in fewer racks.
-      const racks = loads.racks([...staying, next])
-      if (members.some(({ nodeId }) => loads.racks([...staying, nodeId]) > racks)) continue
+      const receivers = slots.receivers(brokers)
+      // Wait for a node that is down, full or busy if the available nodes would put the partition in fewer racks.
+      const needsRack = loads.hasOtherRack(members, staying)
+      if (needsRack && !loads.hasOtherRack(receivers, staying)) continue
+      const next = loads.bestFor(receivers, target, leaving, staying)
+      if (next === undefined || (needsRack && !loads.hasOtherRack([{ nodeId: next }], staying))) continue
       target = loads.relieveLeader(target.with(target.indexOf(leaving), next), leaving === target[0])
     }
     const record = target.some(isDraining) ? undefined : startReassignment({ topic, partition, state }, target, nodes)
     if (record === undefined || !localMoves.take(state, target)) continue
     loads.moved(targetReplicas(state), target)
     records.push(record)
-    free--
+    slots.take(state, target)
   }
   return records
 }
@@ -96,16 +99,16 @@ export function fillNodes(image: MetadataImage, filling: Iterable<number>): { re
     nodes,
     brokers: brokersOf(image),
     loads: new ReplicaLoads(image),
-    free: freeReassignmentSlots(image, nodes),
+    slots: new MoveSlots(image, nodes),
     localMoves: new LocalMoveSlots(image, nodes),
   }
+  const receiving = new Set(partitionsOf(image, isReassigning).flatMap(({ state }) => state.addingReplicas))
   for (const nodeId of available) {
-    if (plan.localMoves.busy.has(nodes.machineOf(nodeId))) continue
+    if (!plan.slots.mayReceive(nodeId) || plan.localMoves.busy.has(nodes.machineOf(nodeId))) continue
     const records = fillNode(image, nodeId, plan)
     // Fill one node per step, because a step must not reassign the same partition twice.
     if (records.length > 0) return { records, filled }
-    const isReceiving = partitionsOf(image).some(({ state }) => state.addingReplicas.includes(nodeId))
-    if (plan.free > 0 && !isReceiving && !plan.localMoves.busy.has(nodes.machineOf(nodeId))) filled.push(nodeId)
+    if (!receiving.has(nodeId) && !plan.localMoves.busy.has(nodes.machineOf(nodeId))) filled.push(nodeId)
   }
   return { records: [], filled }
 }
@@ -114,22 +117,23 @@ interface Plan {
   readonly nodes: NodeStates
   readonly brokers: readonly NodeMetadata[]
   readonly loads: ReplicaLoads
-  readonly free: number
+  readonly slots: MoveSlots
   readonly localMoves: LocalMoveSlots
 }
 
-function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads, free, localMoves }: Plan): MetadataRecord[] {
+function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads, slots, localMoves }: Plan): MetadataRecord[] {
   const share = loads.shareOf(brokers, nodeId)
   const records: MetadataRecord[] = []
-  for (const { topic, partition, state } of partitionsOf(image)) {
-    if (records.length >= free) break
-    if (isReassigning(state)) continue
+  for (const { topic, partition, state } of partitionsOf(image, (one) => !isReassigning(one))) {
+    const hasShare = loads.replicaCount(nodeId) >= share.replicaCount && loads.leaderCount(nodeId) >= share.leaderCount
+    if (hasShare || !slots.mayReceive(nodeId)) break
     const target = targetReplicas(state)
     const next = withNode(target, nodeId, loads, share)
     if (next === undefined) continue
     const record = startReassignment({ topic, partition, state }, next, nodes)
     if (record === undefined || !localMoves.take(state, next)) continue
     loads.moved(target, next)
+    slots.take(state, next)
     records.push(record)
   }
   return records
@@ -170,14 +174,11 @@ export function startReassignment(
   return changePartition(topic, partition, reassignmentTo(state, target), nodes)
 }
 
-/** Returns how many more reassignments may start. */
-export function freeReassignmentSlots(image: MetadataImage, { isAlive }: NodeStates): number {
-  return partitionsOf(image).reduce((free, { state }) => {
-    const isStuck = state.addingReplicas.some((id) => !isAlive(id) && !state.removingReplicas.includes(id))
-    return isReassigning(state) && !isStuck ? free - 1 : free
-  }, REASSIGNMENTS_MAX)
-}
-
-function partitionsOf(image: MetadataImage): PartitionEntry[] {
-  return [...image.topics.values()].flatMap((topic) => topic.partitions.map((state, partition) => ({ topic, partition, state })))
+function* partitionsOf(image: MetadataImage, isWanted: (state: PartitionMetadata) => boolean): Generator<PartitionEntry> {
+  for (const topic of image.topics.values()) {
+    for (let partition = 0; partition < topic.partitions.length; partition++) {
+      const state = topic.partitions[partition] as PartitionMetadata
+      if (isWanted(state)) yield { topic, partition, state }
+    }
+  }
 }

@@ -100,7 +100,7 @@ export interface TopicMetadata {
   /** Indexed by partition number. */
   readonly partitions: readonly PartitionMetadata[]
   /** The archive states, by partition number. Absent if no partition has one. */
-  readonly archives?: ReadonlyMap<number, ArchiveState>
+  readonly archives?: ReadonlyMap<number, ArchiveState> | undefined
   /** Identifies the request that has restored the topic. */
   readonly restoreId?: string | undefined
   /** True if partitions were added, which moves keys. Absent if that happened before a snapshot of an earlier version. */
@@ -173,6 +173,8 @@ export interface MetadataDelta {
   readonly changedAccess: readonly AccessChange[]
   /** Names of groups whose settings changed. */
   readonly changedGroups: readonly string[]
+  /** Set if only archive states changed. A large cluster has many such batches, and they concern few subscribers. */
+  readonly isArchiveProgress?: true
 }
 
 export const EMPTY_IMAGE: MetadataImage = Object.freeze({

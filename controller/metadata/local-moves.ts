@@ -18,7 +18,8 @@ export class LocalMoveSlots {
   constructor(image: MetadataImage, nodes: NodeStates) {
     this.#nodes = nodes
     for (const { partitions } of image.topics.values()) {
-      for (const state of partitions) this.#use(localReceivers(state, nodes).filter(nodes.isAlive).map(nodes.machineOf))
+      for (const state of partitions)
+        if (state.addingReplicas.length > 0) this.#use(localReceivers(state, nodes).filter(nodes.isAlive).map(nodes.machineOf))
     }
   }
 

@@ -8,9 +8,10 @@ import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'
 import { machineCount } from '../machines.ts'
 import { setMinIsr } from './configs.ts'
-import { startReassignment, freeReassignmentSlots } from './balancing.ts'
+import { startReassignment } from './balancing.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
 import { brokersOf, isReassigning, targetReplicas, undrainedBrokers } from './lookup.ts'
+import { MoveSlots } from './move-slots.ts'
 import { nodeStates } from './partition-change.ts'
 import { ReplicaLoads } from './replica-loads.ts'
 import { REPLICAS_USUAL, USUAL_MIN_ISR } from './topic-defaults.ts'
@@ -26,20 +27,21 @@ export function raiseInternal(image: MetadataImage): MetadataRecord[] {
   if (machineCount(brokers) < REPLICAS_USUAL) return []
   const members = undrainedBrokers(image)
   const nodes = nodeStates(image)
-  const loads = new ReplicaLoads(image)
+  let loads: ReplicaLoads | undefined
   const records: MetadataRecord[] = []
-  let free = freeReassignmentSlots(image, nodes)
+  const slots = new MoveSlots(image, nodes)
   for (const topic of image.topics.values()) {
     if (!isInternalTopic(topic.name)) continue
     for (const [partition, state] of topic.partitions.entries()) {
       const before = targetReplicas(state)
-      if (free <= 0 || isReassigning(state) || before.length >= REPLICAS_USUAL) continue
+      if (slots.isFull || isReassigning(state) || before.length >= REPLICAS_USUAL) continue
+      loads ??= new ReplicaLoads(image)
       const target = withUsualReplicas(before, brokers, members, loads)
       const record = startReassignment({ topic, partition, state }, target, nodes)
       if (record === undefined) continue
       loads.moved(before, target)
       records.push(record)
-      free--
+      slots.take(state, target)
     }
     // Raise `min.insync.replicas` only after all reassignments complete, or the topic would reject writes.
     const isFullyReplicated = topic.partitions.every((state) => !isReassigning(state) && state.replicas.length >= REPLICAS_USUAL)

@@ -15,12 +15,14 @@ export class ReplicaLoads {
   readonly #image: MetadataImage
   readonly #replicaCounts = new Map<number, number>()
   readonly #leaderCounts = new Map<number, number>()
+  readonly #racks: ReadonlyMap<number, string>
   #replicas = 0
 
   constructor(image: MetadataImage) {
     this.#image = image
+    this.#racks = new Map(image.nodes.values().map((node) => [node.nodeId, rackOf(node)]))
     for (const { partitions } of image.topics.values()) {
-      for (const state of partitions) this.#count(targetReplicas(state), 1)
+      for (const state of partitions) this.#count(state.removingReplicas.length === 0 ? state.replicas : targetReplicas(state), 1)
     }
   }
 
@@ -52,6 +54,12 @@ export class ReplicaLoads {
   /** The number of different racks among the nodes. */
   racks(nodeIds: readonly number[]): number {
     return new Set(nodeIds.map((id) => this.#rackOf(id))).size
+  }
+
+  /** Whether one of `nodes` is in a rack that has none of `nodeIds`. */
+  hasOtherRack(nodes: readonly { readonly nodeId: number }[], nodeIds: readonly number[]): boolean {
+    const used = nodeIds.map((id) => this.#rackOf(id))
+    return nodes.some(({ nodeId }) => !used.includes(this.#rackOf(nodeId)))
   }
 
   areOnSeparateMachines(nodeIds: readonly number[]): boolean {
@@ -101,6 +109,6 @@ export class ReplicaLoads {
   }
 
   #rackOf(nodeId: number): string {
-    return rackOf(this.#image.nodes.get(nodeId) ?? { nodeId, rack: '' })
+    return this.#racks.get(nodeId) ?? rackOf({ nodeId, rack: '' })
   }
 }

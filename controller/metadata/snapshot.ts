@@ -10,25 +10,40 @@ import { nodeConfigRecords } from './node-configs.ts'
 import { routeRecords } from './routes.ts'
 import { webhookRecords } from './webhooks.ts'
 
+/** A snapshot whose records are created while they are read. They can be read once, at any later time. */
+export type LazySnapshot = Omit<MetadataSnapshot, 'records'> & { readonly records: Iterable<MetadataRecord> }
+
 export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
-  const { version, clusterId, featureLevel, nextProducerId } = image
-  const records: MetadataRecord[] = []
-  if (clusterId !== '' || featureLevel > 0) records.push({ record: { $case: 'cluster', value: { clusterId, featureLevel } } })
-  if (nextProducerId > 0) records.push({ record: { $case: 'producerIdBlock', value: { nodeId: -1, firstProducerId: 0, nextProducerId } } })
-  if (image.highestSchemaId > 0) records.push({ record: { $case: 'schemaId', value: { highest: image.highestSchemaId } } })
-  for (const node of [...image.nodes.values()].sort((a, b) => a.nodeId - b.nodeId)) records.push(...nodeRecords(node))
-  // Sort by name, so that the same image serializes identically on every node.
-  for (const topic of [...image.topics.values()].sort((a, b) => (a.name < b.name ? -1 : 1))) records.push(...topicRecords(topic))
+  const snapshot = lazySnapshot(image)
+  return { ...snapshot, records: [...snapshot.records] }
+}
+
+export function lazySnapshot(image: MetadataImage): LazySnapshot {
+  const { forgottenVersion, versions } = image.removedTopics
+  const topics = [...versions].map(([name, version]) => ({ name, version }))
+  const removedTopics = { forgottenVersion, topics, restorable: [...image.restorableTopics.values()] }
+  return {
+    version: image.version,
+    records: recordsOf(image),
+    removedTopics,
+    clusterConfigsVersion: image.clusterConfigsVersion || undefined,
+  }
+}
+
+/** Entries are sorted by name, so that the same image serializes identically on every node. */
+function* recordsOf(image: MetadataImage): Generator<MetadataRecord> {
+  const { clusterId, featureLevel, nextProducerId } = image
+  if (clusterId !== '' || featureLevel > 0) yield { record: { $case: 'cluster', value: { clusterId, featureLevel } } }
+  if (nextProducerId > 0) yield { record: { $case: 'producerIdBlock', value: { nodeId: -1, firstProducerId: 0, nextProducerId } } }
+  if (image.highestSchemaId > 0) yield { record: { $case: 'schemaId', value: { highest: image.highestSchemaId } } }
+  for (const node of [...image.nodes.values()].sort((a, b) => a.nodeId - b.nodeId)) yield* nodeRecords(node)
+  for (const topic of [...image.topics.values()].sort((a, b) => (a.name < b.name ? -1 : 1))) yield* topicRecords(topic)
   for (const [, entry] of [...image.access].sort(([a], [b]) => (a < b ? -1 : 1)))
-    records.push({ record: { $case: 'access', value: { entry, removed: false } } })
+    yield { record: { $case: 'access', value: { entry, removed: false } } }
   for (const [group, configs] of [...image.groupConfigs].sort(([a], [b]) => (a < b ? -1 : 1)))
     for (const [key, value] of Object.entries(configs).sort(([a], [b]) => (a < b ? -1 : 1)))
-      records.push({ record: { $case: 'groupConfig', value: { group, key, value } } })
-  records.push(...webhookRecords(image.pushes), ...routeRecords(image.routes), ...nodeConfigRecords(image))
-  const { forgottenVersion, versions } = image.removedTopics
-  const topics = [...versions].map(([name, removed]) => ({ name, version: removed }))
-  const removedTopics = { forgottenVersion, topics, restorable: [...image.restorableTopics.values()] }
-  return { version, records, removedTopics, clusterConfigsVersion: image.clusterConfigsVersion || undefined }
+      yield { record: { $case: 'groupConfig', value: { group, key, value } } }
+  yield* [...webhookRecords(image.pushes), ...routeRecords(image.routes), ...nodeConfigRecords(image)]
 }
 
 export function imageFromSnapshot({

@@ -5,9 +5,10 @@
  */
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { rackOf } from '../placement.ts'
-import { freeReassignmentSlots, startReassignment } from './balancing.ts'
+import { startReassignment } from './balancing.ts'
 import type { MetadataImage } from './image.ts'
 import { brokersOf, isReassigning, targetReplicas, undrainedBrokers } from './lookup.ts'
+import { MoveSlots } from './move-slots.ts'
 import { nodeStates } from './partition-change.ts'
 import { ReplicaLoads } from './replica-loads.ts'
 
@@ -18,22 +19,24 @@ export function spreadRacks(image: MetadataImage): { records: MetadataRecord[]; 
   if (members.some(({ rack }) => rack === '')) return { records: [], isDone: true }
   const rackCount = new Set(members.map(rackOf)).size
   const nodes = nodeStates(image)
-  const brokers = brokersOf(image)
   const loads = new ReplicaLoads(image)
   const records: MetadataRecord[] = []
-  const free = freeReassignmentSlots(image, nodes)
+  const slots = new MoveSlots(image, nodes)
+  let receivers = slots.receivers(brokersOf(image))
   let isDone = true
   for (const topic of image.topics.values()) {
     for (const [partition, state] of topic.partitions.entries()) {
       const before = targetReplicas(state)
       if (loads.racks(before) >= Math.min(before.length, rackCount)) continue
       isDone = false
-      if (records.length >= free) return { records, isDone }
-      if (isReassigning(state)) continue
-      const target = withMoreRacks(before, brokers, loads)
+      if (slots.isFull) return { records, isDone }
+      if (isReassigning(state) || !loads.hasOtherRack(receivers, before)) continue
+      const target = withMoreRacks(before, receivers, loads)
       const record = startReassignment({ topic, partition, state }, target, nodes)
       if (record === undefined) continue
       loads.moved(before, target)
+      slots.take(state, target)
+      receivers = slots.receivers(receivers)
       records.push(record)
     }
   }

@@ -37,9 +37,17 @@ export function builtInDefaults(replicas: number): Texts {
   return replicas >= REPLICAS_USUAL ? IMPLICIT : {}
 }
 
+/** Most topics have one of a few sets of settings. Parsing them for each topic would take most of the time of loading the metadata. */
+const parsedConfigs = new Map<string, TopicConfig>()
+const PARSED_CONFIGS_MAX = 64
+
 export function effectiveConfig(clusterConfigs: Texts, topic: TopicMetadata): TopicConfig {
   const { own, cluster, builtIn } = configLayers(clusterConfigs, topic)
-  return parseTopicConfig(own, { ...builtIn, ...cluster })
+  const key = JSON.stringify([own, cluster, builtIn])
+  const config = parsedConfigs.get(key) ?? parseTopicConfig(own, { ...builtIn, ...cluster })
+  if (parsedConfigs.size >= PARSED_CONFIGS_MAX) parsedConfigs.clear()
+  parsedConfigs.set(key, config)
+  return config
 }
 
 /**

@@ -54,8 +54,20 @@ export class TopicDraft {
     const where = `partition ${partition} of ${this.name}`
     invariant(partition >= 0 && partition <= this.#partitions.length, `${where}: partitions are created in order`)
     checkPartition(record, this.#partitions[partition], where)
-    const { topicId: _topicId, partition: _partition, ...state } = record
-    this.#partitions[partition] = { ...state, changedVersion: Math.max(record.changedVersion ?? 0, version) }
+    this.#partitions[partition] = {
+      replicas: compact(record.replicas),
+      isr: compact(record.isr),
+      leader: record.leader,
+      leaderEpoch: record.leaderEpoch,
+      partitionEpoch: record.partitionEpoch,
+      elr: compact(record.elr),
+      addingReplicas: compact(record.addingReplicas),
+      removingReplicas: compact(record.removingReplicas),
+      moveThrottle: record.moveThrottle,
+      lastKnownLeader: record.lastKnownLeader,
+      unverifiedEpoch: record.unverifiedEpoch,
+      changedVersion: Math.max(record.changedVersion ?? 0, version),
+    } satisfies Required<PartitionMetadata>
     this.changedPartitions.add(partition)
   }
 
@@ -88,19 +100,24 @@ export class TopicDraft {
    * setting.
    */
   finish(clusterConfigs: Readonly<Record<string, string>>, hasNewDefaults: boolean): TopicMetadata {
-    const { archives: before, ...base } = this.#base
-    const archives = this.#archives ?? before
+    const base = this.#base
+    const archives = this.#archives ?? base.archives
     const topic = {
-      ...base,
-      ...(archives !== undefined && archives.size > 0 && { archives }),
-      ...(this.#hasGrown && { hasGrown: true }),
-      ...(this.#deadLetters && { deadLetters: this.#deadLetters }),
-      configs: this.#configs === undefined ? this.#base.configs : Object.fromEntries(this.#configs),
+      name: base.name,
+      topicId: base.topicId,
+      internal: base.internal,
+      restoreId: base.restoreId,
+      archives: archives?.size === 0 ? undefined : archives,
+      hasGrown: this.#hasGrown || base.hasGrown,
+      deadLetters: this.#deadLetters ?? base.deadLetters,
+      configs: this.#configs === undefined ? base.configs : Object.fromEntries(this.#configs),
+      config: base.config,
       hasImplicitMinIsr: this.#hasImplicitMinIsr,
       changedVersion: this.#changedVersion,
-      partitions: this.#partitions ?? this.#base.partitions,
-    }
-    return this.#configs === undefined && !hasNewDefaults ? topic : { ...topic, config: effectiveConfig(clusterConfigs, topic) }
+      partitions: this.#partitions ?? base.partitions,
+    } satisfies Required<TopicMetadata>
+    if (this.#configs !== undefined || hasNewDefaults) topic.config = effectiveConfig(clusterConfigs, topic)
+    return topic
   }
 
   /**
@@ -110,6 +127,13 @@ export class TopicDraft {
   #changed(version: number): void {
     this.#changedVersion = Math.max(this.#changedVersion, version)
   }
+}
+
+const NO_NODES: readonly number[] = []
+
+/** A decoded list has spare capacity, and most lists are empty. Scans of all partitions are limited by the memory that they touch. */
+function compact(nodeIds: readonly number[]): readonly number[] {
+  return nodeIds.length === 0 ? NO_NODES : nodeIds.slice()
 }
 
 function checkPartition(record: PartitionRecord, before: PartitionMetadata | undefined, where: string): void {

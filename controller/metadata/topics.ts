@@ -31,8 +31,11 @@ import { MIN_ISR_KEY, REPLICAS_USUAL, USUAL_MIN_ISR } from './topic-defaults.ts'
 
 /** Maximum partitions per topic. */
 export const PARTITIONS_MAX = 10_000
-/** Maximum partitions per cluster. Each costs its leader file descriptors and a few kilobytes of memory. */
+/** Maximum partitions of a small cluster. Each costs its replicas file descriptors and a few kilobytes of memory. */
 export const CLUSTER_PARTITIONS_MAX = 100_000
+const PARTITIONS_PER_BROKER = 4000
+/** Every node holds the whole metadata, and receives its snapshot in one message. */
+const LARGE_CLUSTER_PARTITIONS_MAX = 500_000
 
 /** Each dot or underscore in a name doubles the number of its spellings. */
 const SEPARATORS_MAX = 6
@@ -44,6 +47,10 @@ export interface CreateContext {
   readonly newTopicId: () => string
   /** A restore adds topics in any order, so their dead-letter targets are not checked. */
   readonly isRestore?: boolean
+}
+
+export function clusterPartitionsMax(image: MetadataImage): number {
+  return Math.min(LARGE_CLUSTER_PARTITIONS_MAX, Math.max(CLUSTER_PARTITIONS_MAX, PARTITIONS_PER_BROKER * undrainedBrokers(image).length))
 }
 
 export function createTopics(image: MetadataImage, request: CreateTopicsRequest, context: CreateContext): Decision<CreateTopicsResponse> {
@@ -147,11 +154,9 @@ class Plan {
         `${partitions} partitions were requested, but a topic can have at most ${PARTITIONS_MAX}`,
       )
     const total = this.#clusterPartitions + added
-    if (added > 0 && total > CLUSTER_PARTITIONS_MAX) {
-      throw new TidemarkError(
-        'INVALID_PARTITIONS',
-        `the cluster would have ${total} partitions, at most ${CLUSTER_PARTITIONS_MAX} are allowed`,
-      )
+    const max = clusterPartitionsMax(this.#image)
+    if (added > 0 && total > max) {
+      throw new TidemarkError('INVALID_PARTITIONS', `the cluster would have ${total} partitions, at most ${max} are allowed`)
     }
   }
 

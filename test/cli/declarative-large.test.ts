@@ -86,7 +86,7 @@ it('refuses more resources than a cluster can store', async () => {
   const acls = list(Math.ceil((entries + 1) / operation.length), (at) => ({ user: `u${at}`, operation, topic: 't' }))
   const { root } = await readConfiguration({ topics: list(CLUSTER_PARTITIONS_MAX + 1, String), acls })
   expect(root.problems).toEqual([
-    { path: ['topics'], message: 'the section has 100001 entries, but a cluster can store at most 100000' },
+    { path: ['topics'], message: 'the section has 100001 entries, but the limit is 100000' },
     { path: ['acls'], message: 'a cluster can store at most 200000 ACLs, and each operation counts as one' },
   ])
 })
@@ -97,7 +97,7 @@ it.each([
 ])('stops parsing %s at a section that a cluster cannot store', (_, write) => {
   const names = list(5 * ROUTES_MAX, (at) => `r${at}`)
   expect(new YamlFile(`${write(names)}\n]`).problems).toEqual([
-    { line: 2, column: 1, message: 'routes: the section has more than 1000 entries, but a cluster can store at most 1000' },
+    { line: 2, column: 1, message: 'routes: the section has more than 1000 entries, but the limit is 1000' },
   ])
   expect(new YamlFile(write(names.slice(0, ROUTES_MAX))).problems).toEqual([])
 })

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
-import { SNAPSHOT_EVERY, SNAPSHOT_EVERY_BYTES } from '../../controller/raft-driver.ts'
+import { SNAPSHOT_EVERY, SNAPSHOT_EVERY_BYTES } from '../../controller/raft-snapshots.ts'
 import type { RaftLog } from '../../controller/raft-log.ts'
 import { idOf } from './fixtures.ts'
 import { activeOf, batchOf, followNames, Hub, start, voter } from './quorum-fixtures.ts'

@@ -1,11 +1,16 @@
 /** The `Controller` service, which other nodes call on a controller. */
-import { fetchMetadata } from '../../../controller/metadata-feed.ts'
+import { fetchMetadata, serializeFeedResponse } from '../../../controller/metadata-feed.ts'
 import { toWireHandler, type WireRequestOf, type WireResponseOf } from '../../../controller/request-codec.ts'
 import type { ControllerCall } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { ControllerServer } from '../../../protocol/gen/tidemark/v1/controller.ts'
+import { type ControllerServer, ControllerService } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import type { ClusterMember, ControllerNode } from '../../membership/controller-node.ts'
 import { signalOf, unary } from './calls.ts'
+
+export const CONTROLLER_SERVICE: typeof ControllerService = {
+  ...ControllerService,
+  fetchMetadata: { ...ControllerService.fetchMetadata, responseSerialize: serializeFeedResponse },
+}
 
 export function createControllerService({ controllerNode, probeNode }: ClusterMember): ControllerServer {
   const existing = (): ControllerNode => {

@@ -2,7 +2,6 @@
 import type * as grpc from '@grpc/grpc-js'
 import { HealthService } from '../../../protocol/gen/grpc/health/v1/health.ts'
 import { ClusterService } from '../../../protocol/gen/tidemark/v1/cluster.ts'
-import { ControllerService } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { QuorumService } from '../../../protocol/gen/tidemark/v1/quorum.ts'
 import { logService } from '../../../protocol/log-codec.ts'
 import { replicaService } from '../../../protocol/replica-codec.ts'
@@ -13,7 +12,7 @@ import type { Limits } from '../../config/node-config.ts'
 import type { ClusterMember } from '../../membership/controller-node.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
 import { createClusterService } from './cluster-service.ts'
-import { createControllerService } from './controller-service.ts'
+import { CONTROLLER_SERVICE, createControllerService } from './controller-service.ts'
 import { createGrpcServer, type GrpcServer } from './grpc-server.ts'
 import { createHealthService } from './health-service.ts'
 import { identifyCallers } from './identify-callers.ts'
@@ -58,7 +57,7 @@ export function addNodeServices(server: ServiceHost, node: ClusterMember): void 
     decodable(QuorumService),
     createQuorumService(() => node.controllerNode()?.log.receiver),
   )
-  server.addService(decodable(ControllerService), createControllerService(node))
+  server.addService(decodable(CONTROLLER_SERVICE), createControllerService(node))
 }
 
 /** Adds the broker's services. Until the broker has started, calls fail with a retriable `UNAVAILABLE`. */

@@ -1,7 +1,7 @@
 /** The numbers of resources that a cluster can store. A larger section is refused before it is read, which bounds the memory for a plan. */
 import type { Field } from './field.ts'
 
-/** The controller enforces these limits. ACLs and quotas share theirs with credentials and tokens, and a topic needs at least one partition. */
+/** The controller's limits. ACLs and quotas share theirs with credentials and tokens, and that of topics is a small cluster's for partitions. */
 export const SECTION_LIMITS = { topics: 100_000, acls: 200_000, quotas: 200_000, webhooks: 10_000, routes: 1000 } as const
 
 type Section = keyof typeof SECTION_LIMITS
@@ -12,6 +12,6 @@ export function limitedSection(root: Field, name: Section): Field {
   const { value } = section
   const count = Array.isArray(value) ? value.length : typeof value === 'object' && value !== null ? Object.keys(value).length : 0
   if (count <= SECTION_LIMITS[name]) return section
-  section.fail(`the section has ${count} entries, but a cluster can store at most ${SECTION_LIMITS[name]}`)
+  section.fail(`the section has ${count} entries, but the limit is ${SECTION_LIMITS[name]}`)
   return section.withValue(undefined)
 }

@@ -13,6 +13,7 @@ import {
   readAttributes,
   readBatchSize,
 } from '../../../../protocol/batch-header.ts'
+import { detachSlice } from '../../../../protocol/buffers.ts'
 import { codecNumber } from '../../../../protocol/compression.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
@@ -153,14 +154,6 @@ function checked(request: Request): { readonly acks: Acks; readonly timeoutMs: n
   const name = ACKS.get(acks)
   if (name === undefined) throw new TidemarkError('INVALID_ACKS', `acks is ${acks}, expected -1, 0 or 1`, { outcome: 'failed' })
   return { acks: name, timeoutMs: timeoutOf(request) }
-}
-
-/** Copies a batch that is a small slice of a larger buffer. The log caches batches, and a slice would keep the whole buffer in memory. */
-function detachSlice(batch: Buffer): Buffer {
-  if (batch.length * 2 >= batch.buffer.byteLength) return batch
-  const own = Buffer.allocUnsafeSlow(batch.length)
-  batch.copy(own)
-  return own
 }
 
 /** Completes a request with acks=0. It has no response, so an error is signalled by closing the connection. */
