@@ -48,6 +48,7 @@ export function reconcile(draft: MembersDraft): void {
 
 /** Assigns partitions that `releaser` no longer holds to their target members. Unlike `reconcile`, it does not copy the whole group. */
 export function handOver(draft: MembersDraft, members: Iterable<Member>, releaser: string, released: readonly PartitionKey[]): void {
+  if (released.length === 0) return
   for (const member of members) {
     const keys = member.memberId === releaser ? [] : released.filter((key) => member.target.has(key))
     if (keys.length > 0) assignPartitions(draft, member, keys)

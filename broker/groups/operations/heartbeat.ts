@@ -1,5 +1,6 @@
 /** The heartbeat operation: authorizes the member, applies the heartbeat to its group, and long-polls for a change if there is none. */
 import { validateGroupId } from '../../../protocol/names.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
 import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
@@ -70,17 +71,22 @@ export function authorizeMember(
  * pattern is invalid.
  */
 export async function prepareHeartbeat(
-  { groups, catchUp, view }: HeartbeatDeps,
+  { groups, catchUp, view, runtime, config }: HeartbeatDeps,
   group: string,
-  { memberEpoch, intent, topicPattern = '' }: Pick<Heartbeat, 'memberEpoch' | 'intent'> & { readonly topicPattern: string | undefined },
+  {
+    memberEpoch,
+    intent,
+    topicPattern = '',
+    sessionTimeoutMs = config.groups.sessionTimeoutMs,
+  }: Pick<Heartbeat, 'memberEpoch' | 'intent'> & { readonly topicPattern: string | undefined; readonly sessionTimeoutMs?: number },
 ): Promise<GroupShard> {
   if (topicPattern !== '') {
     await groups.patterns.load()
     groups.patterns.check(topicPattern)
   }
   // Refresh the metadata before a join. Otherwise an existing partition could appear later, be mistaken for a new one, and be read from
-  // its start.
-  if (memberEpoch === 0 && intent === 'stay') await catchUp.sync()
+  // its start. A member waits a third of its session for the response, and could never join if this wait were as long.
+  if (memberEpoch === 0 && intent === 'stay') await waitAtMost(runtime.timers, sessionTimeoutMs / 4, catchUp.sync())
   if (intent === 'stay') checkNotRouteGroup(view.image, group)
   return groups.shardOf(group)
 }

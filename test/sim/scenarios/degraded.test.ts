@@ -1,6 +1,7 @@
 /** Tests of degraded nodes and of a slow controller, with the production timeouts and in simulated time. */
 import { describe, expect, it } from 'vitest'
 import { isNodeReady } from '../../../broker/monitoring/operations/health.ts'
+import { SIM_CONFIG } from '../cluster.ts'
 import type { SimNode } from '../node.ts'
 import { play, type Scenario, type ScenarioOptions, TOPIC } from './scenario.ts'
 
@@ -221,5 +222,46 @@ describe('a controller that needs 4 s per commit', () => {
       for (const node of s.cluster.nodes) expect(brokerOf(node).status.controllerSilenceMs()).toBeLessThan(1100)
       expect(s.cluster.stateOf(TOPIC)?.isr).toHaveLength(3)
       s.node(1).disk.extraMs = {}
+    }))
+})
+
+describe('metadata that cannot be confirmed within a second', () => {
+  /** Returns a function that ends the fault. */
+  function slowDown(s: Scenario, node: SimNode): () => void {
+    node.disk.extraMs = { save: 1700 }
+    let count = 0
+    const change = () => s.admin.alterConfigs(TOPIC, { set: { 'retention.ms': String(1e9 + count++) } }).catch(() => {})
+    const changes = s.cluster.time.every(700, () => void change())
+    return () => {
+      changes.cancel()
+      node.disk.extraMs = {}
+    }
+  }
+
+  it('gets its node demoted once, but not fenced', () =>
+    playShipped({}, async (s) => {
+      const node = s.node(s.nodesByController.slice(0, 2).find((id) => id !== 1) as number)
+      const end = slowDown(s, node)
+      await s.until('the node is demoted', () => causeOf(s, node) === 'stale-metadata', 12_000)
+      await s.advance(20_000)
+      expect(['node.degraded', 'node.readmitted', 'node.fenced'].map((event) => s.countOf(event))).toEqual([1, 0, 0])
+      end()
+      await s.untilInSync(1, 2, 3)
+    }))
+
+  it('does not keep a member with a short session from rejoining', () =>
+    playShipped({ controllerCount: 1, config: { groups: { ...SIM_CONFIG.groups, offsetsPartitions: 1 } } }, async (s) => {
+      let lastOffset = -1
+      const consumer = s.cluster.openClient('member').tm.consumer(TOPIC, { group: 'billing', start: 'earliest', sessionTimeout: '3s' })
+      const running = consumer.run(({ offset }) => void (lastOffset = Number(offset)))
+      await s.until('the member reads', () => lastOffset === 2)
+      const holds = [2, 3].map((id) => s.holdCalls(id, 'Controller/ReadMetadataVersion', 'answered to'))
+      const heartbeats = s.cluster.network.hold(({ path }) => path.endsWith('Groups/Heartbeat'))
+      await s.advance(5000)
+      heartbeats.release()
+      await s.send(1)
+      await s.until('the member has rejoined', () => lastOffset === 3)
+      for (const hold of holds) hold.release()
+      await s.cluster.run(Promise.all([consumer.close(), running]))
     }))
 })
