@@ -1,8 +1,7 @@
 /** The archive service of a node. It schedules the work of the partitions that the node leads, and reports its progress. */
-import { hasArchiveStates } from '../../controller/metadata/lookup.ts'
 import { enableFeature } from '../../controller/enable-feature.ts'
 import { levelOf } from '../../controller/metadata/feature-levels.ts'
-import type { MetadataImage } from '../../controller/metadata/image.ts'
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timer } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
@@ -69,7 +68,8 @@ export class Archive implements ArchiveServices {
   readonly #stepCounts = new Map<Step, number>()
   /** The partitions whose due steps are all at their limit. */
   readonly #queued = new Set<Partition>()
-  #lenders: { readonly image: MetadataImage; readonly ids: ReadonlySet<string> } | undefined
+  /** For each restored topic that still borrows objects, the ids of the topics that own them. */
+  readonly #lenders = new Map<string, ReadonlySet<string>>()
   #pointListing: { readonly points: Promise<PointName[]>; readonly untilMs: number } | undefined
   #isWorkingForCluster = false
   #error: TidemarkError | undefined
@@ -83,9 +83,11 @@ export class Archive implements ArchiveServices {
     this.#backup = new ClusterBackup(this)
     this.points = new RestorePoints(this, this.#backup, () => this.#archivedPartitions())
     this.#log = quietLog(runtime.log, runtime.clock)
-    this.#startTicksIfUsed()
-    this.#unsubscribe = view.subscribe((_, { changedPartitions, removedTopics }) => {
-      this.#startTicksIfUsed()
+    this.#follow([...view.image.topics.values()])
+    this.#unsubscribe = view.subscribe(({ version }, { changedTopics, changedPartitions, removedTopics, isArchiveProgress }) => {
+      if (!isArchiveProgress) this.#backup.contentVersion = version
+      for (const { topicId } of removedTopics) this.#lenders.delete(topicId)
+      this.#follow(changedTopics)
       if (changedPartitions.length + removedTopics.length > 0) this.#endLostEpochs()
     })
     runtime.timers.nextTurn(() => this.#tick())
@@ -100,12 +102,7 @@ export class Archive implements ArchiveServices {
   }
 
   isLender(topicId: string): boolean {
-    const { image } = this.node.view
-    if (this.#lenders?.image !== image) {
-      const states = image.topics.values().flatMap(({ archives }) => archives?.values() ?? [])
-      this.#lenders = { image, ids: new Set(states.flatMap(({ lenderIds }) => lenderIds)) }
-    }
-    return this.#lenders.ids.has(topicId)
+    return this.#lenders.values().some((ids) => ids.has(topicId))
   }
 
   recentPoints(): Promise<readonly PointName[]> {
@@ -148,7 +145,7 @@ export class Archive implements ArchiveServices {
     return { partitions, error: this.#error ?? this.#backup.error ?? this.sharedStore.error }
   }
 
-  /** Not part of `report`, because it encodes and hashes the whole metadata, which metrics and health checks do not need. */
+  /** Not part of `report`, because metrics and health checks do not need it. */
   reportCluster(): Pick<NodeProgress, 'metadata' | 'point' | 'coverage'> {
     const { taker, participant } = this.points
     const { progress } = taker
@@ -202,11 +199,15 @@ export class Archive implements ArchiveServices {
     }
   }
 
-  /** Other features also raise the feature level that loads this service. It has no periodic work until the cluster uses an archive. */
-  #startTicksIfUsed(): void {
-    const { runtime, config, view } = this.node
-    if (this.#timer !== undefined) return
-    if (config.archive.url !== '' || hasArchiveStates(view.image))
+  #follow(changed: readonly TopicMetadata[]): void {
+    const { runtime, config } = this.node
+    for (const { topicId, archives } of changed) {
+      const ids = new Set(archives?.values().flatMap(({ lenderIds }) => lenderIds))
+      if (ids.size > 0) this.#lenders.set(topicId, ids)
+      else this.#lenders.delete(topicId)
+    }
+    // Other features also raise the feature level that loads this service. It has no periodic work until the cluster uses an archive.
+    if (this.#timer === undefined && (config.archive.url !== '' || changed.some(({ archives }) => archives !== undefined)))
       this.#timer = runtime.timers.every(Math.min(TICK_MS, config.archive.everyMs / 2), () => this.#tick())
   }
 

@@ -2,16 +2,15 @@
  * The work that one node does for the whole cluster: it copies the metadata to the store, and purges deleted topics. That node is the
  * available broker with the lowest id. It is harmless if two nodes briefly do the work at once.
  */
-import { createHash } from 'node:crypto'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
-import { imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { purgeDeletedTopics } from './deleted-topics.ts'
 import { wasSkipped } from './diverged.ts'
 import { encodeDocument, ifCorrupt, readDocument } from './documents.ts'
 import { isSnapshotKey, snapshotFolder, snapshotKey } from './layout.ts'
+import { snapshotDocument } from './metadata-documents.ts'
 import type { MetadataProgress } from './progress.ts'
 import { type ArchiveServices, sweepPeriodMs } from './services.ts'
 import type { ObjectStore } from './store/object-store.ts'
@@ -27,9 +26,9 @@ const SNAPSHOTS_KEPT = 3
 
 export class ClusterBackup {
   readonly #services: ArchiveServices
-  #written: { readonly digest: string; readonly atMs: number } | undefined
-  /** The digest of the last image that was examined. */
-  #examined: { readonly version: number; readonly digest: string } | undefined
+  /** The metadata version of the last change, not counting the commits of the archive itself. */
+  contentVersion: number
+  #written: { readonly contentVersion: number; readonly atMs: number } | undefined
   #snapshotAtMs = 0
   #purgeAtMs = 0
   #snapshotError: TidemarkError | undefined
@@ -37,12 +36,13 @@ export class ClusterBackup {
 
   constructor(services: ArchiveServices) {
     this.#services = services
+    this.contentVersion = services.node.view.image.version
   }
 
   /** Undefined unless this node does the work. */
   get status(): MetadataProgress | undefined {
     if (!this.isResponsible) return undefined
-    return { archivedMs: this.#written?.atMs ?? 0, pending: this.#written?.digest !== this.digest() }
+    return { archivedMs: this.#written?.atMs ?? 0, pending: this.#written?.contentVersion !== this.contentVersion }
   }
 
   get error(): TidemarkError | undefined {
@@ -73,14 +73,14 @@ export class ClusterBackup {
 
   async #writeSnapshot(): Promise<void> {
     const { node, stores } = this.#services
-    if (this.digest() === this.#written?.digest) return
+    if (this.contentVersion === this.#written?.contentVersion) return
     const store = await stores.at()
     const replaced = this.#written === undefined ? await this.#keepDiverged(store) : []
     const { image } = node.view
-    const [digest, key] = [this.digest(), snapshotKey(image.clusterId, image.version)]
-    await store.put(key, encodeDocument(MetadataSnapshot, restorableSnapshot(image)), stores.signal)
+    const [contentVersion, key] = [this.contentVersion, snapshotKey(image.clusterId, image.version)]
+    await store.put(key, await snapshotDocument(node.runtime.timers, image), stores.signal)
     for (const other of replaced) if (other > key) await store.delete(other, stores.signal)
-    this.#written = { digest, atMs: node.time.now() }
+    this.#written = { contentVersion, atMs: node.time.now() }
     for (const old of (await this.#listSnapshots(store)).slice(0, -SNAPSHOTS_KEPT)) await store.delete(old, stores.signal)
   }
 
@@ -112,16 +112,6 @@ export class ClusterBackup {
     this.#purgeError = await purgeDeletedTopics(this.#services).then(() => undefined, TidemarkError.from)
     this.#purgeAtMs = runtime.clock.monotonic() + (this.#purgeError === undefined ? sweepPeriodMs(config) : 0)
   }
-
-  /** Identifies the content of the current image. The commits of the archive itself do not change it. */
-  digest(): string {
-    const { image } = this.#services.node.view
-    if (this.#examined?.version !== image.version) {
-      const encoded = MetadataSnapshot.encode({ ...restorableSnapshot(image), version: 0 }).finish()
-      this.#examined = { version: image.version, digest: createHash('sha256').update(encoded).digest('hex') }
-    }
-    return this.#examined.digest
-  }
 }
 
 /** The available broker with the lowest id. */
@@ -135,10 +125,4 @@ function isAncestor({ version, records }: MetadataSnapshot, image: MetadataImage
   const incarnations = new Set(records.flatMap(({ record }) => (record?.$case === 'registerNode' ? [record.value.incarnationId] : [])))
   const hasNodes = image.nodes.values().every(({ nodeEpoch, incarnationId }) => nodeEpoch > version || incarnations.has(incarnationId))
   return version <= image.version && hasNodes && !wasSkipped(image, version)
-}
-
-/** The snapshot without the archive states. A restore takes those from the manifests, which are more recent. */
-export function restorableSnapshot(image: MetadataImage): MetadataSnapshot {
-  const snapshot = imageToSnapshot(image)
-  return { ...snapshot, records: snapshot.records.filter(({ record }) => record?.$case !== 'archive') }
 }

@@ -22,7 +22,11 @@ interface Codec<Message> {
 }
 
 export function encodeDocument<Message>(codec: Codec<Message>, message: Message): Buffer[] {
-  const body = asBuffer(codec.encode(message).finish())
+  return documentOf(asBuffer(codec.encode(message).finish()))
+}
+
+/** Adds the header to an encoded message. */
+export function documentOf(body: Buffer): Buffer[] {
   const header = Buffer.alloc(HEADER_BYTES)
   header.write(MAGIC, 'latin1')
   header.writeUInt16BE(VERSION, 4)

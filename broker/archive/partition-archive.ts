@@ -102,6 +102,10 @@ export class PartitionArchive implements LedArchive {
     return this.partition.isLeader && this.partition.isWatermarkKnown && !this.#mayFindNewer
   }
 
+  get hasEnded(): boolean {
+    return this.#ended.signal.aborted
+  }
+
   /** The error of the last attempt to upload, if it has failed. */
   get uploadError(): TidemarkError | undefined {
     return (this.#failures.get('reconcile') ?? this.#failures.get('upload'))?.error

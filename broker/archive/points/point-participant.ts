@@ -6,27 +6,49 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PointPartition } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
+import { isCompacted } from '../../../protocol/topic-config.ts'
 import { type LinkedAbort, linkAbort } from '../../../runtime/abort.ts'
+import { forEachConcurrently } from '../../../runtime/concurrently.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { POINT_NUMBER_MAX } from '../layout.ts'
 import type { PartitionArchive } from '../partition-archive.ts'
 import type { Cut } from './point-manifest.ts'
-import { EMPTY_RESPONSE, HOLD_MAX_MS, type PointCoverage, type PointRequest, type PointResponse, WRITE_TIMEOUT_MS } from './steps.ts'
+import {
+  EMPTY_RESPONSE,
+  HOLD_MAX_MS,
+  partitionKey,
+  type PointCoverage,
+  type PointRequest,
+  type PointResponse,
+  WRITE_TIMEOUT_MS,
+} from './steps.ts'
 
 /** An attempt is abandoned if its `write` step has not arrived after this time. */
 const ABANDON_MS = 10_000
+
+/** Enough to keep the archive's uploads busy. Starting those of all partitions at once would stall the node. */
+const WRITES_MAX = 256
 
 export interface ParticipantParts {
   readonly nodeId: number
   readonly runtime: Pick<Runtime, 'timers'>
   /** The archived partitions for which this node is the elected leader. */
   readonly led: () => readonly PartitionArchive[]
+  /** The ids of the topics with other partitions that this node may lead: those that are not archived, or have failed. */
+  readonly omittedTopicIds: () => string[]
+}
+
+interface NotedCut {
+  readonly archive: PartitionArchive
+  readonly cut: Cut
+  readonly releaseCompaction: () => void
 }
 
 interface Attempt {
   readonly number: number
-  readonly cuts: readonly { readonly archive: PartitionArchive; readonly cut: Cut; readonly releaseCompaction: () => void }[]
+  readonly cuts: readonly NotedCut[]
+  readonly omittedTopicIds: string[]
   readonly abort: LinkedAbort
   timer: Timer
 }
@@ -52,7 +74,7 @@ export class PointParticipant {
     return this.#hold?.deferred.add(partition) !== undefined
   }
 
-  async run({ step, number, holdMs }: PointRequest): Promise<PointResponse> {
+  async run({ step, number, holdMs, partitions, allowsPartial }: PointRequest): Promise<PointResponse> {
     switch (step) {
       case 'prepare':
         this.#readyPartitions()
@@ -61,13 +83,16 @@ export class PointParticipant {
         this.#begin(number, Math.min(holdMs, HOLD_MAX_MS))
         return EMPTY_RESPONSE
       case 'release': {
-        const { cuts } = this.#current(number)
+        const { cuts, omittedTopicIds } = this.#current(number)
         const expired = this.#hold === undefined
         this.#release()
-        return { ...EMPTY_RESPONSE, expired, partitions: cuts.map(({ archive, cut }) => entryOf(archive, cut, '')) }
+        const noted = cuts.map(({ archive, cut }) => ({ ...entryOf(archive, cut, ''), startOffset: cut.startOffset }))
+        return { ...EMPTY_RESPONSE, expired, omittedTopicIds, partitions: noted }
       }
       case 'write':
-        return { ...EMPTY_RESPONSE, partitions: await this.#write(this.#current(number)) }
+        return { ...EMPTY_RESPONSE, partitions: await this.#write(this.#current(number), allowsPartial) }
+      case 'resume':
+        return { ...EMPTY_RESPONSE, partitions: await this.#write(this.#resume(number, partitions), true) }
       default:
         throw new TidemarkError('INVALID_REQUEST', `a restore point has no step ${JSON.stringify(step.slice(0, 40))}`)
     }
@@ -99,14 +124,37 @@ export class PointParticipant {
     if (number <= this.#lastNumber || number > POINT_NUMBER_MAX) throw superseded()
     const archives = this.#readyPartitions()
     this.abandon()
-    this.#lastNumber = number
+    this.#open(
+      number,
+      archives.map((archive) => noteCut(archive, archive.points.cut)),
+      this.#parts.omittedTopicIds(),
+    )
     this.#hold = { timer: timers.after(holdMs, () => this.#release()), deferred: new Set() }
-    const cuts = archives.map((archive) => {
-      const { cut } = archive.points
-      // A later record must not replace one of the point's before that is uploaded.
-      return { archive, cut, releaseCompaction: archive.partition.log.compactor.limit(cut.stableOffset) }
+  }
+
+  /** Takes over the offsets that the previous leaders have noted, for the partitions that are ready. */
+  #resume(number: number, partitions: readonly PointPartition[]): Attempt {
+    if (number < this.#lastNumber || number > POINT_NUMBER_MAX) throw superseded()
+    const wanted = new Map(partitions.map((one) => [partitionKey(one), one]))
+    const ready = this.#parts.led().flatMap((archive) => {
+      const noted = wanted.get(partitionKey(archive.partition))
+      return noted !== undefined && archive.hasKnownEnd && archive.leaderEpoch >= noted.leaderEpoch ? { archive, noted } : []
     })
-    this.#attempt = { number, cuts, abort: linkAbort(), timer: timers.after(ABANDON_MS, () => this.abandon()) }
+    if (!ready.every(({ archive, noted }) => hasRecordsOf(archive.partition, noted)))
+      throw new TidemarkError('UNAVAILABLE', `a new leader on node ${this.#parts.nodeId} may lack records of the point`)
+    this.abandon()
+    return this.#open(
+      number,
+      ready.map(({ archive, noted }) => noteCut(archive, { ...noted, startOffset: noted.startOffset ?? 0 })),
+      [],
+    )
+  }
+
+  #open(number: number, cuts: readonly NotedCut[], omittedTopicIds: string[]): Attempt {
+    this.#lastNumber = number
+    const timer = this.#parts.runtime.timers.after(ABANDON_MS, () => this.abandon())
+    this.#attempt = { number, cuts, omittedTopicIds, abort: linkAbort(), timer }
+    return this.#attempt
   }
 
   #release(): void {
@@ -121,19 +169,22 @@ export class PointParticipant {
     return this.#attempt
   }
 
-  async #write(attempt: Attempt): Promise<PointPartition[]> {
+  async #write(attempt: Attempt, allowsPartial: boolean): Promise<PointPartition[]> {
     const { nodeId, runtime } = this.#parts
     const { number, cuts, abort } = attempt
     attempt.timer.cancel()
     attempt.timer = runtime.timers.after(WRITE_TIMEOUT_MS, () => this.abandon())
+    const written: PointPartition[] = []
     try {
-      return await Promise.all(
-        cuts.map(async ({ archive, cut, releaseCompaction }) => {
-          const manifest = await archive.writePoint(number, cut, abort.signal)
-          releaseCompaction()
-          return entryOf(archive, cut, manifest)
-        }),
-      )
+      await forEachConcurrently(cuts, WRITES_MAX, async ({ archive, cut, releaseCompaction }) => {
+        try {
+          written.push(entryOf(archive, cut, await archive.writePoint(number, cut, abort.signal)))
+        } catch (error) {
+          if (!allowsPartial || !archive.hasEnded) throw error
+        }
+        releaseCompaction()
+      })
+      return written
     } catch (caught) {
       const { code } = TidemarkError.from(caught)
       throw code.startsWith('ARCHIVE_') ? uploadFailed(nodeId, code) : interrupted(nodeId, code)
@@ -141,6 +192,20 @@ export class PointParticipant {
       if (this.#attempt === attempt) this.abandon()
     }
   }
+}
+
+function noteCut(archive: PartitionArchive, cut: Cut): NotedCut {
+  // A later record must not replace one of the point's before that is uploaded.
+  return { archive, cut, releaseCompaction: archive.partition.log.compactor.limit(cut.stableOffset) }
+}
+
+/** Whether a new leader's log is certain to have the records that its predecessor has noted. */
+function hasRecordsOf({ log, config, metadata, stableOffset, highWatermark }: Partition, noted: PointPartition): boolean {
+  // Only the previous leader has kept its compaction from using later records.
+  const compactedBelow = isCompacted(config) ? stableOffset : log.compactor.sparseBelow
+  const isSameHistory =
+    (metadata.unverifiedEpoch ?? 0) <= noted.leaderEpoch && log.leaderEpochs.at(noted.endOffset - 1).epoch <= noted.leaderEpoch
+  return isSameHistory && highWatermark >= noted.endOffset && compactedBelow <= noted.stableOffset
 }
 
 function entryOf({ partition: { topicId, partition }, leaderEpoch }: PartitionArchive, cut: Cut, manifest: string): PointPartition {

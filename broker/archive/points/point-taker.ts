@@ -6,25 +6,27 @@
  * hold      stops the high watermarks and notes them
  * release   lets them continue, and confirms that the hold has lasted. All holds then include the instant at which the last one began
  * write     uploads up to the noted offsets
+ * resume    does that on the new leaders of the partitions that have moved meanwhile
  * ```
  * One object with the offsets, the manifests' names and the metadata then completes the point.
  */
-import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
-import type { MetadataImage } from '../../../controller/metadata/image.ts'
-import { allBrokers } from '../../../controller/metadata/lookup.ts'
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { type PointPartition, RestorePoint } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
-import { type ClusterBackup, restorableSnapshot } from '../cluster-backup.ts'
-import { encodeDocument } from '../documents.ts'
+import type { ClusterBackup } from '../cluster-backup.ts'
 import { type PointName, pointKey } from '../layout.ts'
-import { isArchivedTopic, isPointBehind, type PointProgress } from '../progress.ts'
+import { pointDocument } from '../metadata-documents.ts'
+import { isPointBehind, type PointProgress } from '../progress.ts'
 import { type ArchiveServices, sweepPeriodMs } from '../services.ts'
+import { participantsOf, resolveCuts } from './point-cuts.ts'
+import { writeManifests } from './point-writes.ts'
 import { expiredPoints, listPoints } from './series.ts'
-import { EMPTY_REQUEST, HOLD_MAX_MS, isCovered, type PointRequest, type PointResponse, type PointStep, WRITE_TIMEOUT_MS } from './steps.ts'
+import { EMPTY_REQUEST, HOLD_MAX_MS, isCovered, type PointRequest, type PointResponse, type PointStep, type SendStep } from './steps.ts'
 
 /** The longest delay that a point adds to a write. It doubles after every few expired holds, so that a slow network still gets points. */
 const HOLD_MS = 60
 const EXPIRIES_PER_DOUBLING = 4
+/** A large cluster needs longer, because this node sends the requests one after another. */
+const HOLD_MS_PER_BROKER = 2
 
 const STEP_TIMEOUT_MS = 2000
 
@@ -32,19 +34,17 @@ const BACKOFF_MIN_MS = 100
 /** After a failure before the uploads, which costs little to repeat. */
 const BACKOFF_MAX_MS = 5000
 
-/** This many consecutive failures are not reported, because every failover or new topic can cause some. */
+/** This many consecutive failures are not reported, because every failover can cause some. */
 const QUIET_FAILURES = 4
-
-export type SendStep = (nodeId: number, request: PointRequest, timeoutMs: number) => Promise<PointResponse>
 
 export class PointTaker {
   readonly #services: ArchiveServices
-  readonly #backup: Pick<ClusterBackup, 'isResponsible' | 'digest'>
+  readonly #backup: Pick<ClusterBackup, 'isResponsible' | 'contentVersion'>
   readonly #send: SendStep
   /** The points in the store, oldest first. */
   #points: readonly PointName[] = []
-  /** The last point that this node has taken, and the digest of its metadata. */
-  #taken: { readonly point: PointName; readonly digest: string } | undefined
+  /** The last point that this node has taken, and the `contentVersion` of its metadata. */
+  #taken: { readonly point: PointName; readonly contentVersion: number } | undefined
   /** When this node became responsible, and the last time at which the newest point was found to be up to date. In cluster time. */
   #since: { readonly responsibleMs: number; confirmedMs: number } | undefined
   #error: TidemarkError | undefined
@@ -77,9 +77,9 @@ export class PointTaker {
     return { number: newest?.number ?? 0, timeMs: newest?.timeMs ?? 0, currentMs, ageMs, behind, error: this.#error }
   }
 
-  /** Whether the newest point has the current metadata. Encodes the metadata if it has changed. */
+  /** Whether the newest point has the current metadata. */
   get hasMetadata(): boolean {
-    return this.#taken?.point.number === this.#points.at(-1)?.number && this.#taken?.digest === this.#backup.digest()
+    return this.#taken?.point.number === this.#points.at(-1)?.number && this.#taken?.contentVersion === this.#backup.contentVersion
   }
 
   /** Resolves when no attempt is running or waiting. */
@@ -174,34 +174,38 @@ export class PointTaker {
     const { node, stores } = this.#services
     // The time keeps the numbers above those of attempts that had not finished when the cluster stopped.
     const number = Math.max(Math.floor(node.time.atMost()), lastNumber + 1, (this.#points.at(-1)?.number ?? 0) + 1)
-    const { timeMs, cuts } = await this.#cut(nodeIds, number)
+    const { timeMs, released } = await this.#cut(nodeIds, number)
     await node.catchUp.requireSync()
     const { image } = node.view
-    const digest = this.#backup.digest()
-    checkLeaders(image, cuts)
+    const { contentVersion } = this.#backup
+    const pending = await resolveCuts(node.runtime.timers, image, released)
     this.#hasUploaded = true
-    const partitions = (await this.#onAll(nodeIds, 'write', { number }, WRITE_TIMEOUT_MS)).flatMap((response) => response.partitions)
+    const partitions = await writeManifests(this.#services, this.#send, { number, nodeIds, pending })
     const point = { number, timeMs, isRequested }
-    const content = encodeDocument(RestorePoint, { metadata: restorableSnapshot(image), partitions })
+    const content = await pointDocument(node.runtime.timers, image, partitions)
     await (await stores.at()).put(pointKey(image.clusterId, point), content, stores.signal)
     this.#points = [...this.#points, point]
-    this.#taken = { point, digest }
+    this.#taken = { point, contentVersion }
     node.runtime.log[isRequested ? 'info' : 'debug']('archive.point', { time: new Date(timeMs).toISOString(), number })
     return point
   }
 
-  async #cut(nodeIds: readonly number[], number: number): Promise<{ readonly timeMs: number; readonly cuts: PointPartition[] }> {
-    const holdMs = Math.min(HOLD_MAX_MS, HOLD_MS * 2 ** Math.floor(this.#expiryCount / EXPIRIES_PER_DOUBLING))
+  async #cut(
+    nodeIds: readonly number[],
+    number: number,
+  ): Promise<{ readonly timeMs: number; readonly released: Map<number, PointResponse> }> {
+    const firstMs = Math.max(HOLD_MS, HOLD_MS_PER_BROKER * nodeIds.length)
+    const holdMs = Math.min(HOLD_MAX_MS, firstMs * 2 ** Math.floor(this.#expiryCount / EXPIRIES_PER_DOUBLING))
     await this.#onAll(nodeIds, 'hold', { number, holdMs })
     const timeMs = Math.ceil(this.#services.node.time.atMost())
     const released = await this.#onAll(nodeIds, 'release', { number })
     this.#expiryCount = released.some(({ expired }) => expired) ? this.#expiryCount + 1 : 0
     if (this.#expiryCount > 0) throw new TidemarkError('UNAVAILABLE', `the brokers have not all responded within ${holdMs} ms`)
-    return { timeMs, cuts: released.flatMap(({ partitions }) => partitions) }
+    return { timeMs, released: new Map(released.map((response, at) => [nodeIds[at] as number, response])) }
   }
 
-  #onAll(ids: readonly number[], step: PointStep, fields: Partial<PointRequest>, timeoutMs = STEP_TIMEOUT_MS): Promise<PointResponse[]> {
-    return Promise.all(ids.map((nodeId) => this.#send(nodeId, { ...EMPTY_REQUEST, ...fields, step }, timeoutMs)))
+  #onAll(ids: readonly number[], step: PointStep, fields: Partial<PointRequest>): Promise<PointResponse[]> {
+    return Promise.all(ids.map((nodeId) => this.#send(nodeId, { ...EMPTY_REQUEST, ...fields, step }, STEP_TIMEOUT_MS)))
   }
 
   async #list(): Promise<void> {
@@ -222,34 +226,4 @@ export class PointTaker {
       this.#services.failed(TidemarkError.from(error), { step: 'point' })
     }
   }
-}
-
-/** The brokers that can lead partitions. Throws if a partition is offline. */
-function participantsOf(image: MetadataImage): number[] {
-  checkAllNodesSupport(image, 'restore-points')
-  const offlineCount = archivedPartitions(image).filter(({ leader }) => leader < 0).length
-  if (offlineCount > 0)
-    throw new TidemarkError('UNAVAILABLE', `${offlineCount} of the archived partitions have no leader; see \`tidemark cluster health\``)
-  // When the first node of a machine stops, its additional nodes have exited but are not fenced yet.
-  const leaders = new Set(archivedPartitions(image).map(({ leader }) => leader))
-  return allBrokers(image)
-    .filter(({ nodeId, firstNodeId, shuttingDown }) => firstNodeId === undefined || !shuttingDown || leaders.has(nodeId))
-    .flatMap(({ nodeId, fenced }) => (fenced ? [] : [nodeId]))
-}
-
-/** `image` is from after the cut. If it has the same leader epochs, no other leader can have committed records during the cut. */
-function checkLeaders(image: MetadataImage, cuts: readonly PointPartition[]): void {
-  const keyOf = ({ topicId, partition, leaderEpoch }: Pick<PointPartition, 'topicId' | 'partition' | 'leaderEpoch'>): string =>
-    `${topicId} ${partition} ${leaderEpoch}`
-  const held = new Set(cuts.map(keyOf))
-  const current = archivedPartitions(image)
-  if (current.length !== cuts.length || !current.every((one) => held.has(keyOf(one))))
-    throw new TidemarkError('UNAVAILABLE', 'a topic or the leader of a partition has changed during the attempt')
-}
-
-function archivedPartitions(image: MetadataImage) {
-  const topics = [...image.topics.values()].filter(({ name, config }) => isArchivedTopic(image, name, config))
-  return topics.flatMap(({ topicId, partitions }) =>
-    partitions.map(({ leader, leaderEpoch }, partition) => ({ topicId, partition, leader, leaderEpoch })),
-  )
 }

@@ -6,6 +6,7 @@ import { linkAbort } from '../../../runtime/abort.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { type ClusterBackup, responsibleNode } from '../cluster-backup.ts'
 import type { PartitionArchive } from '../partition-archive.ts'
+import { isArchivedTopic } from '../progress.ts'
 import type { ArchiveServices } from '../services.ts'
 import { PointParticipant } from './point-participant.ts'
 import { PointTaker } from './point-taker.ts'
@@ -24,7 +25,7 @@ export class RestorePoints {
     const { config, runtime } = services.node
     this.#services = services
     this.#led = led
-    this.participant = new PointParticipant({ nodeId: config.nodeId, runtime, led })
+    this.participant = new PointParticipant({ nodeId: config.nodeId, runtime, led, omittedTopicIds: () => this.#omittedTopicIds() })
     this.taker = new PointTaker(services, backup, (nodeId, request, timeoutMs) => this.#send(nodeId, request, timeoutMs))
   }
 
@@ -73,6 +74,12 @@ export class RestorePoints {
       timer.cancel()
       abort()
     }
+  }
+
+  #omittedTopicIds(): string[] {
+    const { partitions, view } = this.#services.node
+    const unarchived = partitions.open().filter(({ topic, config, isRetired }) => isRetired || !isArchivedTopic(view.image, topic, config))
+    return [...new Set([...unarchived, ...partitions.failures()].flatMap(({ topic }) => view.image.topics.get(topic)?.topicId ?? []))]
   }
 
   #send(nodeId: number, request: PointRequest, timeoutMs: number): Promise<PointResponse> {

@@ -2,13 +2,15 @@
 import type { PointPartition } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 
 /** The steps of one attempt, in order. `take` asks the responsible node to run an attempt. */
-export type PointStep = 'prepare' | 'hold' | 'release' | 'write' | 'take'
+export type PointStep = 'prepare' | 'hold' | 'release' | 'write' | 'resume' | 'take'
 
 export interface PointRequest {
   readonly step: string
   readonly number: number
   readonly holdMs: number
   readonly requested: boolean
+  readonly partitions: PointPartition[]
+  readonly allowsPartial: boolean
 }
 
 /** How the partitions that a node leads relate to the restore points. */
@@ -25,14 +27,24 @@ export interface PointResponse {
   readonly expired: boolean
   readonly partitions: PointPartition[]
   readonly timeMs: number
+  readonly omittedTopicIds: string[]
 }
+
+export type SendStep = (nodeId: number, request: PointRequest, timeoutMs: number) => Promise<PointResponse>
 
 export interface RemotePoints {
   advancePoint(request: PointRequest): Promise<PointResponse>
 }
 
-export const EMPTY_REQUEST: PointRequest = { step: '', number: 0, holdMs: 0, requested: false }
-export const EMPTY_RESPONSE: PointResponse = { coverage: undefined, lastNumber: 0, expired: false, partitions: [], timeMs: 0 }
+export const EMPTY_REQUEST: PointRequest = { step: '', number: 0, holdMs: 0, requested: false, partitions: [], allowsPartial: false }
+export const EMPTY_RESPONSE: PointResponse = {
+  coverage: undefined,
+  lastNumber: 0,
+  expired: false,
+  partitions: [],
+  timeMs: 0,
+  omittedTopicIds: [],
+}
 
 /** The longest that a node holds its high watermarks, whatever the request says. */
 export const HOLD_MAX_MS = 1000
@@ -42,4 +54,8 @@ export const WRITE_TIMEOUT_MS = 600_000
 
 export function isCovered(coverage: PointCoverage | undefined, pointNumber: number): boolean {
   return coverage !== undefined && !coverage.changed && coverage.number <= pointNumber
+}
+
+export function partitionKey({ topicId, partition }: Pick<PointPartition, 'topicId' | 'partition'>): string {
+  return `${topicId} ${partition}`
 }

@@ -41,6 +41,22 @@ async function overwrite(tm: Tidemark, topic: string, value: string): Promise<vo
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
+  it('restores a point that was taken while topics were created', async () => {
+    const bucket = new Bucket()
+    const cluster = await deploy(bucket.options(ON_REQUEST))
+    await cluster.createTopic('index', { partitions: 1 })
+    const add = async (name: string): Promise<void> => {
+      await cluster.tm.admin.createTopic(`t${name}`, { partitions: 1 })
+      for (const topic of [`t${name}`, 'index']) await produce(cluster.tm, topic, [{ value: name }])
+    }
+    await add('first')
+    await Promise.all([cluster.tm.admin.archive.createPoint(), ...numbers(8).map(add)])
+    const { tm } = await restore(bucket, await idOf(cluster))
+    const names = await read(tm, 'index')
+    expect(names).toContain('first')
+    for (const name of names) expect(await read(tm, `t${name}`)).toEqual([name])
+  })
+
   it('restores each point with the transactions that were open at it aborted, whatever their later outcome', async () => {
     const bucket = new Bucket()
     const cluster = await deploy(bucket.options(ON_REQUEST))

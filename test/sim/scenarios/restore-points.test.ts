@@ -6,8 +6,9 @@ import { ArchiveChecks } from '../archive-checks.ts'
 import { ARCHIVE_CONFIG, untilArchiving } from '../archive-workload.ts'
 import type { Point, StoreCopy } from '../point-checks.ts'
 import { checkRestore } from '../restored-cluster.ts'
+import { TransactionLedger } from '../transaction-ledger.ts'
 import { TRANSACTION_CONFIG, TransactionWorkload } from '../transaction-workload.ts'
-import { play, TOPIC } from './scenario.ts'
+import { play, type Scenario, TOPIC } from './scenario.ts'
 
 it('a broker acknowledges a replicated write only after its hold has ended', async () => {
   await play({ config: ARCHIVE_CONFIG }, async (s) => {
@@ -56,3 +57,52 @@ it('each point is one instant, also on a slow network, during compaction and aft
     for (const copy of copies) await checkRestore(cluster, workload.ledger, copy)
   })
 })
+
+/** Runs `script` with a requested point as the only one, and with the checks of every point. */
+function withOnePoint(configs: Record<string, string>, script: (s: Scenario, take: () => Promise<Point>) => Promise<void>): Promise<void> {
+  return play({ configs, config: { ...ARCHIVE_CONFIG, archive: { ...ARCHIVE_CONFIG.archive, everyMs: 3_600_000 } } }, async (s) => {
+    const { points } = new ArchiveChecks(s.cluster, new TransactionLedger(s.cluster, { [TOPIC]: 1 }, () => {}))
+    await untilArchiving(s.cluster)
+    await s.place(2, 3, 1)
+    await s.cluster.run(s.admin.archive.createPoint())
+    await s.send(3)
+    await script(s, async () => {
+      // Unlike the admin API, this makes only one attempt.
+      await s.node(1).life?.inside?.broker()?.lazyArchive.present?.points.taker.take(true)
+      return points.all.at(-1) as Point
+    })
+  })
+}
+
+it.each([
+  ['delete', 3],
+  ['compact', 'a new leader on node 3 may lack records of the point'],
+])('a new leader resumes the upload of a point, unless later records may have replaced some (%s)', (policy, expected) =>
+  withOnePoint({ 'cleanup.policy': policy }, async (s, take) => {
+    const uploads = s.cluster.bucket.hold(({ host, method }) => host === 'n2' && method === 'put')
+    const outcome = take().then(
+      (point) => point.offsetOf(TOPIC, 0),
+      ({ message }: Error) => message,
+    )
+    await s.until('the leader uploads', () => uploads.requests.length > 0)
+    await s.send(2)
+    await s.lead(3)
+    expect(await s.cluster.run(outcome)).toBe(expected)
+    uploads.release()
+  }),
+)
+
+it('a topic that is created or grows during an attempt does not make it fail', () =>
+  withOnePoint({}, async (s, take) => {
+    let responseCount = 0
+    const released = s.cluster.network.hold(
+      ({ from, path, isAnswer }) => from === 'n3' && isAnswer && path.endsWith('/AdvancePoint') && ++responseCount > 2,
+    )
+    const taking = take()
+    await s.until('the holds have ended', () => responseCount > 2)
+    await s.cluster.run(s.admin.createTopic('later', { partitions: 1 }))
+    await s.cluster.run(s.admin.growTopic('later', 3))
+    released.release()
+    const point = await s.cluster.run(taking)
+    expect([point.offsetOf(TOPIC, 0), point.offsetOf('later', 2)]).toEqual([3, 0])
+  }))

@@ -115,6 +115,8 @@ export interface PointPartition {
   /** The last stable offset and the high watermark. */
   stableOffset: number;
   endOffset: number;
+  /** The log start offset. Set only between nodes, because the manifest has it. */
+  startOffset?: number | undefined;
 }
 
 function createBaseManifest(): Manifest {
@@ -982,7 +984,15 @@ export const RestorePoint: MessageFns<RestorePoint> = {
 };
 
 function createBasePointPartition(): PointPartition {
-  return { topicId: "", partition: 0, leaderEpoch: 0, manifest: "", stableOffset: 0, endOffset: 0 };
+  return {
+    topicId: "",
+    partition: 0,
+    leaderEpoch: 0,
+    manifest: "",
+    stableOffset: 0,
+    endOffset: 0,
+    startOffset: undefined,
+  };
 }
 
 export const PointPartition: MessageFns<PointPartition> = {
@@ -1004,6 +1014,9 @@ export const PointPartition: MessageFns<PointPartition> = {
     }
     if (message.endOffset !== 0) {
       writer.uint32(48).uint64(message.endOffset);
+    }
+    if (message.startOffset !== undefined) {
+      writer.uint32(56).uint64(message.startOffset);
     }
     return writer;
   },
@@ -1069,6 +1082,14 @@ export const PointPartition: MessageFns<PointPartition> = {
             message.endOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.startOffset = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1092,6 +1113,7 @@ export const PointPartition: MessageFns<PointPartition> = {
     message.manifest = object.manifest ?? "";
     message.stableOffset = object.stableOffset ?? 0;
     message.endOffset = object.endOffset ?? 0;
+    message.startOffset = object.startOffset ?? undefined;
     return message;
   },
 };

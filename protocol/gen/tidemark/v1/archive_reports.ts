@@ -61,7 +61,7 @@ export interface PointCoverage {
 
 /** One step of a restore point. */
 export interface AdvancePointRequest {
-  /** `prepare`, `hold`, `release` or `write`. `take` asks the node to run these steps on all brokers. */
+  /** `prepare`, `hold`, `release`, `write` or `resume`. `take` asks the node to run these steps on all brokers. */
   step: string;
   /** Identifies the attempt, from `hold` on. */
   number: number;
@@ -69,6 +69,10 @@ export interface AdvancePointRequest {
   holdMs: number;
   /** For `take`: an operator has requested the point. */
   requested: boolean;
+  /** For `resume`: the partitions whose previous leader has not written their manifests. */
+  partitions: PointPartition[];
+  /** For `write` and `resume`: the response may omit partitions. Otherwise the step fails. */
+  allowsPartial: boolean;
 }
 
 /** The result of a step. */
@@ -81,10 +85,15 @@ export interface AdvancePointResponse {
   lastNumber: number;
   /** For `release`: true if the hold had timed out. */
   expired: boolean;
-  /** For `release` and `write`: the archived partitions that the node led at `hold`. Only `write` returns their manifests. */
+  /**
+   * For `release` and `write`: the archived partitions that the node led at `hold`. `write` and `resume` return their manifests, and
+   * omit the partitions whose leader epoch has ended or is not ready.
+   */
   partitions: PointPartition[];
   /** For `take`: the time of the point, in milliseconds since the Unix epoch. */
   timeMs: number;
+  /** For `release`: the topics of which the node may have led a partition with records at `hold` that `partitions` lacks. */
+  omittedTopicIds: string[];
 }
 
 /** Selects the partitions to seal. */
@@ -471,7 +480,7 @@ export const PointCoverage: MessageFns<PointCoverage> = {
 };
 
 function createBaseAdvancePointRequest(): AdvancePointRequest {
-  return { step: "", number: 0, holdMs: 0, requested: false };
+  return { step: "", number: 0, holdMs: 0, requested: false, partitions: [], allowsPartial: false };
 }
 
 export const AdvancePointRequest: MessageFns<AdvancePointRequest> = {
@@ -487,6 +496,12 @@ export const AdvancePointRequest: MessageFns<AdvancePointRequest> = {
     }
     if (message.requested !== false) {
       writer.uint32(32).bool(message.requested);
+    }
+    for (const v of message.partitions) {
+      PointPartition.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.allowsPartial !== false) {
+      writer.uint32(48).bool(message.allowsPartial);
     }
     return writer;
   },
@@ -536,6 +551,22 @@ export const AdvancePointRequest: MessageFns<AdvancePointRequest> = {
             message.requested = reader.bool();
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.partitions.push(PointPartition.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.allowsPartial = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -557,12 +588,14 @@ export const AdvancePointRequest: MessageFns<AdvancePointRequest> = {
     message.number = object.number ?? 0;
     message.holdMs = object.holdMs ?? 0;
     message.requested = object.requested ?? false;
+    message.partitions = object.partitions?.map((e) => PointPartition.fromPartial(e)) || [];
+    message.allowsPartial = object.allowsPartial ?? false;
     return message;
   },
 };
 
 function createBaseAdvancePointResponse(): AdvancePointResponse {
-  return { coverage: undefined, lastNumber: 0, expired: false, partitions: [], timeMs: 0 };
+  return { coverage: undefined, lastNumber: 0, expired: false, partitions: [], timeMs: 0, omittedTopicIds: [] };
 }
 
 export const AdvancePointResponse: MessageFns<AdvancePointResponse> = {
@@ -581,6 +614,9 @@ export const AdvancePointResponse: MessageFns<AdvancePointResponse> = {
     }
     if (message.timeMs !== 0) {
       writer.uint32(40).uint64(message.timeMs);
+    }
+    for (const v of message.omittedTopicIds) {
+      writer.uint32(50).string(v!);
     }
     return writer;
   },
@@ -638,6 +674,14 @@ export const AdvancePointResponse: MessageFns<AdvancePointResponse> = {
             message.timeMs = longToNumber(reader.uint64());
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.omittedTopicIds.push(reader.string());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -662,6 +706,7 @@ export const AdvancePointResponse: MessageFns<AdvancePointResponse> = {
     message.expired = object.expired ?? false;
     message.partitions = object.partitions?.map((e) => PointPartition.fromPartial(e)) || [];
     message.timeMs = object.timeMs ?? 0;
+    message.omittedTopicIds = object.omittedTopicIds?.map((e) => e) || [];
     return message;
   },
 };
