@@ -95,6 +95,11 @@ export class StateMemory {
     if (this.usedBytes + bytes * this.#factor > this.maxBytes * (1 + RESERVE_FRACTION)) throw this.#refusal(action)
   }
 
+  /** Like `checkNeeded`, because an operator must be able to replace a token or deny access on a full node. */
+  checkAccessEntries(count: number): void {
+    this.checkNeeded('add credentials, ACLs or quotas', (count * ACCESS_ENTRY_BYTES) / this.#factor)
+  }
+
   /** Holds memory for new partitions until `release`, so that concurrent requests account for each other. Returns the error if it is full. */
   reserve(action: string, bytes: number): TidemarkError | undefined {
     if (this.usedBytes + bytes > this.maxBytes) return this.#refusal(action)

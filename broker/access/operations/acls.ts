@@ -7,8 +7,9 @@ import type { NodeServices } from '../../membership/services.ts'
 import { ACL_OPERATIONS, type AclOperation, CLUSTER_NAME, RESOURCE_TYPES, type ResourceType } from '../access.ts'
 import { AclIndex, type Verdict } from '../acl-index.ts'
 import type { RequestContext } from '../request-context.ts'
+import { storeEntries } from './store-entries.ts'
 
-export type AclsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'controller' | 'view'>
+export type AclsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'controller' | 'stateMemory' | 'view'>
 
 export const ACLS_PER_REQUEST_MAX = 10_000
 
@@ -68,7 +69,7 @@ export async function createAcls(context: RequestContext, broker: AclsDeps, acls
     error === undefined ? [{ entry: { $case: 'acl' as const, value: acl }, removed: false }] : [],
   )
   if (records.some(({ entry }) => entry.value.resourceType === 'subject')) await enableFeature(broker, 'schemas', context.signal)
-  if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
+  await storeEntries(context, broker, records)
   return results.map(({ error }) => ({ error }))
 }
 
@@ -86,7 +87,7 @@ export async function removeAcls(context: RequestContext, broker: AclsDeps, filt
     entry: { $case: 'acl' as const, value },
     removed: true,
   }))
-  if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
+  await storeEntries(context, broker, records)
   return results
 }
 

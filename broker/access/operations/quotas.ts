@@ -6,8 +6,9 @@ import type { NodeServices } from '../../membership/services.ts'
 import { CLUSTER_NAME } from '../access.ts'
 import { QUOTA_KEYS, quotaKey } from '../quotas.ts'
 import type { RequestContext } from '../request-context.ts'
+import { storeEntries } from './store-entries.ts'
 
-export type QuotasDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'view'>
+export type QuotasDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'stateMemory' | 'view'>
 
 export const QUOTAS_PER_REQUEST_MAX = 1000
 
@@ -76,7 +77,7 @@ export async function alterQuotas(
     }
   })
   const records = outcomes.flatMap(({ record }) => (record === undefined ? [] : [record]))
-  if (records.length > 0 && !validateOnly) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
+  if (!validateOnly) await storeEntries(context, broker, records)
   return outcomes.map(({ error }) => ({ error }))
 }
 

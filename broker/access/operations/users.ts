@@ -10,8 +10,9 @@ import { newAccessKey, secretOfKey } from '../access-keys.ts'
 import { digestOfToken, TOKEN_PREFIX } from '../logins.ts'
 import type { RequestContext } from '../request-context.ts'
 import { secretsOf } from '../scram-exchange.ts'
+import { storeEntries } from './store-entries.ts'
 
-export type UsersDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'runtime' | 'time' | 'view'>
+export type UsersDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'runtime' | 'stateMemory' | 'time' | 'view'>
 
 export const USERS_PER_REQUEST_MAX = 1000
 
@@ -84,7 +85,7 @@ export async function alterPasswords(
     }
   }
   const records = [...users.values()].flatMap((entry) => (entry.error === undefined ? entry.records : []))
-  if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
+  await storeEntries(context, broker, records)
   return [...users].map(([user, { error }]) => ({ user, error }))
 }
 
@@ -155,11 +156,7 @@ async function storeToken(
   if (isTaken) throw unacceptable(`${user} already has a token named ${JSON.stringify(name)}: delete it first, or choose another name`)
   if (verifier.keySalt !== undefined) await enableFeature(broker, 'sqs', context.signal)
   const value = { user, name, ...verifier, createdMs: nowMs, expiresMs }
-  await broker.controller.send(
-    'alterAccess',
-    { records: [{ entry: { $case: 'token', value }, removed: false }], removedUsers: [] },
-    context,
-  )
+  await storeEntries(context, broker, [{ entry: { $case: 'token', value }, removed: false }])
 }
 
 /** Revokes a user's API token or access key. Rejects with `UNKNOWN_USER` if the user has no token with that name. */

@@ -29,7 +29,7 @@ function targetOf(cluster: Deployment): Target {
 it('every limit on stored state has a way to grow that state', () => {
   const covered = Object.values(GROWTHS).flatMap(({ limits }) => limits)
   // Connections are not stored, and the others have small, fixed limits in the cluster metadata.
-  const exempt = ['limits.state_memory', 'limits.connections', 'access_entries', 'group_settings', 'webhooks', 'routes']
+  const exempt = ['limits.state_memory', 'limits.connections', 'group_settings', 'webhooks', 'routes']
   expect([...covered, ...exempt].sort()).toEqual(COUNT_LIMITS.map(({ name }) => name).sort())
 })
 

@@ -157,6 +157,16 @@ export const GROWTHS: Readonly<Record<string, Growth>> = {
         return target.post(`/subjects/s${at}/versions`, { schema: JSON.stringify({ type: 'record', name: `R${at}`, doc, fields: [] }) })
       }),
   },
+  ACLs: {
+    kind: 'access',
+    limits: ['access_entries'],
+    grow: (target) =>
+      untilRefused(1, (step) =>
+        target.tm.admin.rules.add(
+          times(stepOf(target, 1024), (at) => ({ user: `u${step}`, operation: 'read', topic: nameOf(target, at) })),
+        ),
+      ),
+  },
   partitions: {
     kind: 'partitions',
     limits: ['partitions', 'follower_partitions'],
