@@ -149,7 +149,7 @@ export class LagHistory {
         })
         yield { name: nameOf(state.group, ''), version: writtenOffset, places }
       }
-    const queues = lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []
+    const queues = lazyQueues.present?.coordinator.list().queues ?? []
     for (const [name, kept] of Map.groupBy(queues, ({ group, topicId }) => nameOf(group, topicOf(topicId) ?? ''))) {
       const places = kept.flatMap(({ topicId, ready, ...place }): PartitionProgress[] => {
         const topic = topicOf(topicId)

@@ -54,6 +54,12 @@ export class CoordinatorView {
     return this.#status?.permitWaitMs !== undefined && this.isCurrentEpoch && !this.#isOutdated && this.#clock.monotonic() < this.#staleAtMs
   }
 
+  /** An upper bound on the jobs that are ready or not scanned yet. Expired leases and backoffs can add more. */
+  get knownJobsMax(): number {
+    if (this.#status === undefined) return Number.POSITIVE_INFINITY
+    return this.#status.readyCount + Math.max(0, this.#partition.stableOffset - this.#status.nextOffset)
+  }
+
   /** Whether a request to the coordinator could lease any jobs now. */
   mayHaveJobs(isPaused: boolean): boolean {
     // Send the first coordinator request even if the group is paused, because it creates the queue. A new group that starts at the latest

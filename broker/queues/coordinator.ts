@@ -28,38 +28,20 @@ import type { Marker } from '../transactions/markers.ts'
 import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts } from './dead-letter-mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
-import {
-  countFinishedAhead,
-  type DeadJobResult,
-  deleteState,
-  expireJobs,
-  expireOldJobs,
-  finishDead,
-  type PurgedRange,
-  purge,
-  restart,
-} from './finish-jobs.ts'
-import { rescanOffset } from './intake.ts'
+import { type DeadJobResult, deleteState, expireJobs, expireOldJobs, finishDead, type PurgedRange, purge, restart } from './finish-jobs.ts'
 import type { JobCutoff } from './job-retention.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
 import { DEDUPE_FULL_WARNING_MS } from './options/option-warnings.ts'
+import { queueStatus } from './queue-status.ts'
+import { type ListedFilter, type QueueFilter, type QueueListing, type QueueSummary, summaryOf } from './queue-summary.ts'
 import { QueueTransactions, type QueueTransactionsParts } from './queue-transactions.ts'
 import { JOB } from './queue-memory.ts'
 import { queueKey } from './queue-records.ts'
-import {
-  BLOCK_OFFSETS,
-  isUnfinished,
-  type QueueCounts,
-  type QueueId,
-  type QueueProgress,
-  type QueueRecord,
-  type QueueState,
-  type QueueTotals,
-} from './queue-state.ts'
+import { BLOCK_OFFSETS, isUnfinished, type QueueId, type QueueRecord, type QueueState } from './queue-state.ts'
 import { Archiver, type ArchiverParts, isArchiveBehind } from './results/archiver.ts'
-import { type QueueStatus, type RoundRequest, type RoundResponse, resultBytesOf, type WorkerCall } from './round.ts'
-import { MEMORY_FULL_WARNING_MS, MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warnings.ts'
+import { type RoundRequest, type RoundResponse, resultBytesOf, type WorkerCall } from './round.ts'
+import { MEMORY_FULL_WARNING_MS, MIXED_ORDERING_WINDOW_MS, warningsOf } from './warnings.ts'
 
 /** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
 const RETRY_MS = 1000
@@ -75,36 +57,6 @@ const CLOCK_ERROR_MAX_MS = 5000
 export const LEASE_GRACE_MS = 500
 
 export type QueueShard = Shard<LiveQueue, QueueRecord>
-
-/** The progress of a group in one partition. */
-export interface QueueSummary
-  extends QueueId,
-    QueueCounts,
-    Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount' | 'fromEnd' | 'isProvisional' | 'hasWorkers'> {
-  readonly totals: QueueTotals
-  readonly warnings: readonly QueueWarning[]
-  readonly hasBacklogs?: boolean | undefined
-  /** The part of `ready` that is waiting for dependencies. */
-  readonly blocked?: number | undefined
-  /** The number of records from `nextOffset` on that are already finished, such as cancelled jobs and redriven dead letters. */
-  readonly finishedAhead?: number | undefined
-  /** The conditions of the queue's filter, if it has one. Only `listQueues` sets it, because another coordinator may store the filter. */
-  readonly filter?: readonly string[] | undefined
-}
-
-export interface ListedFilter extends Omit<QueueId, 'partition'> {
-  readonly conditions: readonly string[]
-  /** Set while a rate-limited job has paused the queue. */
-  readonly pausedUntilMs?: number | undefined
-}
-
-/** The queues that one node coordinates. */
-export interface QueueListing {
-  readonly queues: readonly QueueSummary[]
-  readonly filters: readonly ListedFilter[]
-  /** The partitions of `__queue_state` that the listing covers. Undefined if the responding node runs an earlier version. */
-  readonly loadedShards: readonly number[] | undefined
-}
 
 /** The result of a retention check on the leader of a partition. */
 export interface RetentionReport {
@@ -300,52 +252,27 @@ export class QueueCoordinator {
     await this.#transactions.applyMarker(await this.#shards.shardOf(key), key, marker)
   }
 
-  /** Lists the queues in the shards that this node has loaded. An undefined filter matches all queues. */
-  list(group: string | undefined, topicId: string | undefined): QueueListing {
+  /** Lists the queues in the shards that this node has loaded. */
+  list({ group, topicId, topicIds }: QueueFilter = {}): QueueListing {
     const { view, settings } = this.#parts
     // Check leadership first, because a partition whose log was opened after the last metadata change has no shard yet.
     this.#shards.review()
     const shards = this.shards()
     const filters: ListedFilter[] = []
-    const queues = shards.flatMap((shard) =>
-      [...(topicId === undefined ? shard.entities.values() : shard.entitiesOf(topicId))].flatMap((queue): QueueSummary[] => {
-        const { queueId, counts, progress } = queue.state
-        const isMatch = (group ?? queueId.group) === queueId.group
-        if (!isMatch || progress === undefined || view.image.restorableTopics.has(queueId.topicId)) return []
-        const { startOffset, nextOffset, initialPartitionCount, fromEnd, isProvisional, totals, backlogs, shared } = progress
-        if (shared !== undefined) {
-          const untilMs = shared.pause?.untilMs ?? 0
-          filters.push({ ...queueId, conditions: shared.filter, pausedUntilMs: untilMs > this.#nowMs(shard) ? untilMs : undefined })
-          return []
-        }
-        const hasBacklogs = backlogs.length > 0
-        const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
-        const warnings = warningsOf(queue, topicById(view.image, queueId.topicId), settings, this.#nowMs(shard))
-        return [
-          {
-            // Spreading these objects would take most of the time of a large listing.
-            group: queueId.group,
-            topicId: queueId.topicId,
-            partition: queueId.partition,
-            delayed: counts.delayed,
-            leased: counts.leased,
-            dead: counts.dead,
-            ready,
-            startOffset,
-            nextOffset,
-            initialPartitionCount,
-            fromEnd,
-            isProvisional,
-            hasWorkers: progress.hasWorkers,
-            totals,
-            warnings,
-            hasBacklogs,
-            finishedAhead: queue.state.blockCount === 0 ? 0 : countFinishedAhead(queue.state),
-            blocked: queue.state.options.blocked.size,
-          },
-        ]
-      }),
-    )
+    const queues: QueueSummary[] = []
+    const wantedIds = topicId === undefined ? topicIds : [topicId]
+    for (const shard of shards) {
+      for (const queue of wantedIds?.values().flatMap((id) => shard.entitiesOf(id)) ?? shard.entities.values()) {
+        const { queueId, progress } = queue.state
+        if ((group ?? queueId.group) !== queueId.group || progress === undefined || view.image.restorableTopics.has(queueId.topicId))
+          continue
+        const nowMs = this.#nowMs(shard)
+        const untilMs = progress.shared?.pause?.untilMs ?? 0
+        if (progress.shared === undefined)
+          queues.push(summaryOf(queue.state, progress, warningsOf(queue, topicById(view.image, queueId.topicId), settings, nowMs)))
+        else filters.push({ ...queueId, conditions: progress.shared.filter, pausedUntilMs: untilMs > nowMs ? untilMs : undefined })
+      }
+    }
     return { queues, filters, loadedShards: shards.map(({ partition }) => partition) }
   }
 
@@ -620,41 +547,5 @@ function withLeaseGrace(call: WorkerCall): WorkerCall {
         ? { ...settlement, outcome: { ...settlement.outcome, leaseMs: settlement.outcome.leaseMs + LEASE_GRACE_MS } }
         : settlement,
     ),
-  }
-}
-
-/**
- * How often the partition leader polls the coordinator while failed jobs are being copied to the dead-letter topic. A copy can finish at
- * any time, and may then unblock later jobs with the same key. The same interval applies while leasing waits for results to be archived.
- */
-const DEAD_POLL_MS = 200
-
-/**
- * How often the partition leader polls while acknowledgements or dependencies are pending, in case a notification is lost, and while
- * refused dead letters wait for a retry or the queue waits for memory.
- */
-const PENDING_POLL_MS = 1000
-
-function queueStatus(
-  { state, deadLetterFailures }: LiveQueue,
-  nowMs: number,
-  { leases, unfinished, isShortOfMemory }: Pick<QueueSettings, 'leases' | 'unfinished'> & { readonly isShortOfMemory: boolean },
-): QueueStatus {
-  const isBehind = isArchiveBehind(state)
-  const leasesMax = isBehind ? 0 : leases
-  const { counts, nextTimeMs, progress } = state
-  const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
-  const isPending = counts.dead > 0 || state.pendingAcks !== undefined || state.options.blocked.size > 0 || isShortOfMemory
-  const pollMs = counts.dead > deadLetterFailures.refusedCount || isBehind ? DEAD_POLL_MS : isPending ? PENDING_POLL_MS : undefined
-  return {
-    nextOffset: progress?.nextOffset ?? 0,
-    leaderEpoch: progress?.leaderEpoch,
-    readyCount: counts.ready - state.options.blocked.size,
-    hasMore: counts.leased < leasesMax && state.available(1).length > 0,
-    isFull: counts.leased >= leasesMax,
-    nextChangeMs: pollMs === undefined ? waitMs : Math.min(pollMs, waitMs ?? pollMs),
-    hasBacklogs: (progress?.backlogs.length ?? 0) > 0,
-    rescanOffset: rescanOffset(state, unfinished),
-    isRechecking: progress?.recheck && true,
   }
 }

@@ -1,10 +1,15 @@
 /** Collects the queues of the cluster from their coordinators. */
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { allOf } from '../../runtime/concurrently.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
-import type { ListedFilter, QueueCoordinator, QueueListing, QueueSummary } from './coordinator.ts'
+import type { QueueCoordinator } from './coordinator.ts'
+import { SHARED_PARTITION } from './policies/shared-state.ts'
+import { queueKey } from './queue-records.ts'
+import type { QueueId } from './queue-state.ts'
+import type { ListedFilter, QueueFilter, QueueListing, QueueSummary } from './queue-summary.ts'
 import type { RemoteQueues } from './remote-queues.ts'
 import { rateLimitedWarning } from './warnings.ts'
 
@@ -17,34 +22,41 @@ export interface ListQueuesDeps extends Pick<NodeServices, 'catchUp'> {
 /** How long to wait for another node. */
 const TIMEOUT_MS = 5000
 
-export interface QueueFilter {
-  readonly group?: string | undefined
-  readonly topicId?: string | undefined
+export interface ListOptions extends QueueFilter {
+  /** If set, only the coordinators of these queues are asked. */
+  readonly knownQueues?: readonly QueueId[] | undefined
 }
 
 /**
  * Lists the matching queues of the whole cluster. Never returns a partial list: while a coordinator is loading or down, it retries for
  * `retryMs` and then rejects with a retriable error.
  */
-export async function listQueues(broker: ListQueuesDeps, filter: QueueFilter, retryMs: number): Promise<QueueSummary[]> {
+export async function listQueues(broker: ListQueuesDeps, filter: ListOptions, retryMs: number): Promise<QueueSummary[]> {
   await broker.catchUp.ensureTopics([broker.queues.coordinator.topic.name])
   return broker.router.retry(THIS_NODE, retryMs, () => listOnce(broker, filter))
 }
 
+/** All places at which a group can have state for a topic. */
+export function queueIdsOf(group: string, { topicId, partitions }: TopicMetadata): QueueId[] {
+  return [SHARED_PARTITION, ...partitions.keys()].map((partition) => ({ group, topicId, partition }))
+}
+
 async function listOnce(
   { router, view, queues: { coordinator } }: ListQueuesDeps,
-  { group, topicId }: QueueFilter,
+  { knownQueues, ...filter }: ListOptions,
 ): Promise<QueueSummary[]> {
   const topic = coordinator.topic.name
   const shards = coordinator.topic.metadata?.partitions.map((_, partition) => ({ topic, partition })) ?? []
-  const lists = [...router.byLeader(shards)].map(async ([nodeId, led]) => {
+  const wanted = knownQueues && new Set(knownQueues.map((id) => coordinator.topic.partitionOf(queueKey(id))?.number))
+  const leaders = [...router.byLeader(shards)].filter(([, led]) => led.some(({ partition }) => wanted?.has(partition) ?? true))
+  const lists = leaders.map(async ([nodeId, led]) => {
     if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'cannot list queues: some have no coordinator at the moment')
     const { queues, filters, loadedShards } = await router.toNode<QueueListing>(THIS_NODE, nodeId, {
       kind: 'read',
       partitions: led,
       timeoutMs: TIMEOUT_MS,
-      local: () => coordinator.list(group, topicId),
-      remote: (node) => node.listQueues(group, topicId),
+      local: () => coordinator.list(filter),
+      remote: (node) => node.listQueues(filter),
     })
     // Check that the node listed exactly the shards that it leads. Right after a failover, two nodes may list the same shard.
     if (loadedShards !== undefined && loadedShards.toSorted((a, b) => a - b).join() !== led.map(({ partition }) => partition).join())

@@ -32,6 +32,8 @@ export class LiveQueue implements Entity<QueueRecord> {
   dedupeFullUntilMs = 0
   /** Until this time, the queue shows a warning that the node has no memory for more of its jobs. */
   memoryFullUntilMs = 0
+  /** The partition count of the topic when the group was last found to have no unstarted partition in it. */
+  startedPartitionCount = 1
 
   constructor(key: string) {
     this.state = new QueueState(parseQueueKey(key))

@@ -41,6 +41,9 @@ import {
  */
 const ROUND_MAX = 2000
 
+/** A round has at most this many more long polls than known jobs, so that its cost does not grow with the number of idle workers. */
+const SPARE_POLLS_MAX = 16
+
 /** The same limit for the size of the results in a round, all of which are stored in one batch of the state log. */
 const ROUND_RESULT_BYTES_MAX = 2 * 1024 * 1024
 
@@ -170,7 +173,10 @@ export class PartitionQueue {
     // Interrupt any read that is waiting for memory, because the settled jobs' leases might expire during that wait.
     if (changesQueue(request)) this.#reader.stopWaiting()
     if (request.deadlineMs > this.usedMs) deadlines.add(call)
-    void this.#runRounds()
+    const isPlainPoll =
+      request.deadlineMs > this.usedMs && !changesQueue(request) && request.policy === undefined && request.isLeaving !== true
+    // A parked queue wakes up for the poll's jobs anyway. Parking it again would visit all waiting polls.
+    if (!isPlainPoll || this.#parked === undefined || this.mayHaveJobs) void this.#runRounds()
     return {
       cancel: () => {
         call.isDone = true
@@ -404,13 +410,17 @@ export class PartitionQueue {
     // leased and released in an endless loop.
     const mayLease = this.#mayHaveReadyJobs && (!this.#reader.isShortOfMemory || this.#mayWaitForMemory)
     let [settledCount, wantedCount, resultBytes] = [0, 0, 0]
+    let pollsLeft = this.#view.knownJobsMax + SPARE_POLLS_MAX
+    const nowMs = this.#parts.clock.monotonic()
     const calls: PendingCall[] = []
     for (const call of this.#calls) {
       const { settlements, wanted } = call.request
       const isPoll = !changesQueue(call.request)
       const isRoundFull = isPoll ? wantedCount >= ROUND_MAX : settledCount >= ROUND_MAX || resultBytes >= ROUND_RESULT_BYTES_MAX
       if (isRoundFull || (isPoll && !mayLease && !this.#policies.hasOtherFilter(call.request))) continue
-      if (!this.#authorize(call)) continue
+      const mayWait = isPoll && call.atMs > nowMs
+      if ((mayWait && pollsLeft <= 0) || !this.#authorize(call)) continue
+      if (mayWait && wanted.max > 0) pollsLeft--
       settledCount += settlements.length
       wantedCount += wanted.max
       resultBytes += resultBytesOf(call.request)

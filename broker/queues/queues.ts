@@ -19,7 +19,7 @@ import { DecodingFilter, type DecodingFilterDeps } from '../records/decoding-fil
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Transactions } from '../transactions/transactions.ts'
-import { type PeekResult, QueueCoordinator, type QueueSummary } from './coordinator.ts'
+import { type PeekResult, QueueCoordinator } from './coordinator.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
 import { CancellationSweeper } from './options/cancellation-sweeper.ts'
 import type { ClaimResult } from './options/claim-table.ts'
@@ -35,6 +35,7 @@ import { pauseQueue } from './policies/pause.ts'
 import { callShared, refreshLeader, requestPermits, type SharedCallDeps, sharedQueue } from './policies/shared-calls.ts'
 import { queueKey } from './queue-records.ts'
 import type { QueueId } from './queue-state.ts'
+import type { QueueSummary } from './queue-summary.ts'
 import type { RemoteQueues } from './remote-queues.ts'
 import { JobRequests } from './results/job-requests.ts'
 import { ResultsTopic } from './results/results-topic.ts'
@@ -126,7 +127,7 @@ export class Queues {
 
   /** The warnings of the queues that this node coordinates. */
   warnings(): Pick<QueueSummary, 'group' | 'topicId' | 'warnings'>[] {
-    const { queues, filters } = this.coordinator.list(undefined, undefined)
+    const { queues, filters } = this.coordinator.list()
     const pauses = filters.flatMap(({ group, topicId, pausedUntilMs }) => {
       const topic = this.#broker.view.image.topicNamesById.get(topicId) ?? ''
       return pausedUntilMs === undefined ? [] : { group, topicId, warnings: [rateLimitedWarning(group, topic, pausedUntilMs)] }

@@ -1,13 +1,14 @@
 /** The queue coordinator operations of another node. */
-import type { PeekResult, QueueListing, RetentionReport } from './coordinator.ts'
+import type { PeekResult, RetentionReport } from './coordinator.ts'
 import type { PurgedRange } from './finish-jobs.ts'
 import type { SharedId, SharedRequest, SharedResponse } from './policies/shared-state.ts'
 import type { QueueId } from './queue-state.ts'
+import type { QueueFilter, QueueListing } from './queue-summary.ts'
 import type { RoundRequest, RoundResponse } from './round.ts'
 
 export interface RemoteQueues {
   decideJobs(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse>
-  listQueues(group: string | undefined, topicId: string | undefined): Promise<QueueListing>
+  listQueues(filter: QueueFilter): Promise<QueueListing>
   /** Restarts the queue at `offset`, or deletes the queue if `offset` is undefined. */
   resetQueue(topic: string, queueId: QueueId, offset: number | undefined): Promise<void>
   /**

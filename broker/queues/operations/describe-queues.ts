@@ -11,11 +11,12 @@ import { groupConfigOf } from '../../groups/group-config.ts'
 import { DecodingFilter, type DecodingFilterDeps } from '../../records/decoding-filter.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { countRecords, lookUpPositions } from '../../records/log-positions.ts'
-import type { QueueSummary, TrackedJob } from '../coordinator.ts'
+import type { TrackedJob } from '../coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
-import { listQueues } from '../list-queues.ts'
+import { listQueues, queueIdsOf } from '../list-queues.ts'
 import { scanFiltered } from '../policies/filtered-scan.ts'
 import { callShared, hasPolicies } from '../policies/shared-calls.ts'
+import type { QueueSummary } from '../queue-summary.ts'
 import type { Queues } from '../queues.ts'
 import { RecordReader } from '../record-reader.ts'
 import { type PartitionSummary, unstartedPartitions } from '../unstarted.ts'
@@ -72,9 +73,10 @@ export async function describeQueues(
   broker.checkServing()
   if (group !== '') access.check('describe', 'group', group)
   if (topic !== '') access.check('describe', 'topic', topic)
-  const topicId = topic === '' ? undefined : broker.view.image.topics.get(topic)?.topicId
-  if (topic !== '' && topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-  const found = await listQueues(broker, { group: group || undefined, topicId }, TIMEOUT_MS)
+  const metadata = broker.view.image.topics.get(topic)
+  if (topic !== '' && metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+  const knownQueues = metadata === undefined || group === '' ? undefined : queueIdsOf(group, metadata)
+  const found = await listQueues(broker, { group: group || undefined, topicId: metadata?.topicId, knownQueues }, TIMEOUT_MS)
   const allowed = [...found, ...unstartedPartitions(broker.view.image, found)].filter((queue) =>
     access.allows('describe', 'group', queue.group),
   )

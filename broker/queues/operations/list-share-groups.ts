@@ -22,7 +22,7 @@ export interface ShareGroupSummary {
  */
 export function listShareGroups({ access }: RequestContext, { lazyShares, lazyQueues }: ListShareGroupsDeps): ShareGroupSummary[] {
   const counts = new Map<string, number>()
-  for (const { group } of lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []) counts.set(group, 0)
+  for (const { group } of lazyQueues.present?.coordinator.list().queues ?? []) counts.set(group, 0)
   for (const { group, members } of lazyShares.present?.all() ?? []) counts.set(group, members.size)
   return [...counts].flatMap(([group, memberCount]) => (access.allows('describe', 'group', group) ? [{ group, memberCount }] : []))
 }

@@ -6,8 +6,8 @@ import { groupHint } from '../../../protocol/group-hint.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { Access } from '../../access/access.ts'
 import type { NodeServices } from '../../membership/services.ts'
-import type { QueueSummary } from '../coordinator.ts'
 import { type ListQueuesDeps, listQueues } from '../list-queues.ts'
+import type { QueueSummary } from '../queue-summary.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
 
 export type UnknownGroupDeps = ListQueuesDeps & Pick<NodeServices, 'runtime'>

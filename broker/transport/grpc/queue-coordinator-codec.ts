@@ -7,9 +7,9 @@ import type {
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { JobOrder } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { ORDERINGS } from '../../../protocol/queue-policy.ts'
-import type { QueueListing } from '../../queues/coordinator.ts'
 import type { ScannedRange } from '../../queues/intake.ts'
 import { NO_TOTALS, type QueueId } from '../../queues/queue-state.ts'
+import type { QueueListing } from '../../queues/queue-summary.ts'
 import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
 import { decodeSettlement, encodeSettlement } from './queue-codec.ts'
 

@@ -27,8 +27,12 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     list: handle(
       same,
-      async (_, { queues }, { group, topicId }: ListQueueStatesRequest) =>
-        queues.coordinator.list(group || undefined, topicId || undefined),
+      async (_, { queues }, { group, topicId, topicIds }: ListQueueStatesRequest) =>
+        queues.coordinator.list({
+          group: group || undefined,
+          topicId: topicId || undefined,
+          topicIds: topicIds.length > 0 ? topicIds : undefined,
+        }),
       encodeListing,
     ),
     peek: handle(

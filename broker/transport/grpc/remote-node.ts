@@ -114,9 +114,9 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
       const { decodeDecided, encodeDecideRequest } = await import('./queue-coordinator-codec.ts')
       return decodeDecided(await call('QueueCoordinator', 'decide', encodeDecideRequest(topic, queueId, request)))
     },
-    async listQueues(group = '', topicId = '') {
+    async listQueues({ group = '', topicId = '', topicIds = [] }) {
       const { decodeListing } = await import('./queue-coordinator-codec.ts')
-      return decodeListing(await call('QueueCoordinator', 'list', { group, topicId }))
+      return decodeListing(await call('QueueCoordinator', 'list', { group, topicId, topicIds: [...topicIds] }))
     },
     resetQueue: async (topic, queueId, offset) => void (await call('QueueCoordinator', 'reset', { ...queueId, topic, offset })),
     reportRetention: async (queueId, report) => void (await call('QueueCoordinator', 'reportRetention', { ...queueId, ...report })),

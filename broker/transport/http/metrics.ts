@@ -5,6 +5,7 @@
  * Client-supplied values are used as labels only for groups, queues, webhooks, routes, schedules, dead-letter topics and partitions with
  * transactions, whose cardinality `limits.group_metrics` bounds. For other per-partition numbers, use `tidemark offsets`.
  */
+import { nextTurn } from '../../../runtime/turns.ts'
 import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
@@ -325,6 +326,8 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     ...histogramLines(PRODUCE_LATENCY, broker.counters.produceLatency),
     '',
   ].join('\n')
+  // The samples above and several of the following parts each visit all partitions.
+  await nextTurn(broker.runtime.timers)
   const isShown = notDeniedTo(context, broker)
   const groups =
     broker.lazyGroups.present === undefined ? '' : await (await import('./group-metrics.ts')).renderGroupMetrics(context, broker, isShown)
@@ -347,6 +350,7 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
       : (await import('./transaction-metrics.ts')).renderTransactionMetrics(broker, isShown)
   const archiver = broker.config.archive.url === '' ? undefined : broker.lazyArchive.present
   const archive = archiver === undefined ? '' : (await import('./archive-metrics.ts')).renderArchiveMetrics(broker, archiver, isShown)
+  await nextTurn(broker.runtime.timers)
   const [{ renderDiskMetrics, renderHealthMetrics }, { renderDeadLetterMetrics }, { renderFilterMetrics }] = await Promise.all([
     import('./health-metrics.ts'),
     import('./dead-letter-metrics.ts'),

@@ -4,11 +4,10 @@ import { nextTurn } from '../../../runtime/turns.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
-import { listQueues } from '../../queues/list-queues.ts'
 import { describe, type QueueDescription } from '../../queues/operations/describe-queues.ts'
-import { queueKey } from '../../queues/queue-records.ts'
+import { ownUnstarted } from '../../queues/own-unstarted.ts'
 import type { QueueTotals } from '../../queues/queue-state.ts'
-import { type PartitionSummary, unstartedPartitions } from '../../queues/unstarted.ts'
+import type { PartitionSummary } from '../../queues/unstarted.ts'
 import { selectSeries } from '../../records/series-selection.ts'
 import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
 
@@ -85,10 +84,10 @@ function hasWarning({ warnings }: Pick<QueueDescription, 'warnings'>, code: stri
 /** Renders the metrics of the queues that this node coordinates. A queue is omitted if its partition leader does not respond. */
 export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
   const { timers } = broker.runtime
-  const unstarted = await ownUnstarted(broker)
+  const unstarted = await unstartedIfKnown(broker)
   // Each step takes time in proportion to the number of queues.
   await nextTurn(timers)
-  const queues = [...broker.queues.coordinator.list(undefined, undefined).queues, ...unstarted]
+  const queues = [...broker.queues.coordinator.list().queues, ...unstarted]
   const max = broker.config.limits.groupMetricsMax
   const selected = await selectQueues(broker, queues, max)
   const described = (await describe(broker, selected)).filter(({ error, topic }) => error === undefined && isShown(topic))
@@ -134,19 +133,13 @@ function selectQueues(broker: Broker, queues: readonly PartitionSummary[], max: 
   ])
 }
 
-/**
- * Returns the partitions that a queue's workers have not started on yet, and that this node would coordinate. Finding them requires the
- * queue lists of all coordinators, so the result is empty while one of them does not respond.
- */
-async function ownUnstarted(broker: Broker): Promise<PartitionSummary[]> {
-  const { view, config, runtime, queues } = broker
-  const { topic } = queues.coordinator
-  if (topic.metadata === undefined) return []
+/** Empty while another coordinator does not respond. */
+async function unstartedIfKnown(broker: Broker): Promise<PartitionSummary[]> {
   let unstarted: PartitionSummary[] = []
-  const listed = listQueues(broker, {}, 0).then(
-    (started) => void (unstarted = unstartedPartitions(view.image, started)),
+  const listed = ownUnstarted(broker).then(
+    (found) => void (unstarted = found),
     () => {},
   )
-  await waitAtMost(runtime.timers, LIST_MS, listed)
-  return unstarted.filter((queue) => topic.partitionOf(queueKey(queue))?.metadata.leader === config.nodeId)
+  await waitAtMost(broker.runtime.timers, LIST_MS, listed)
+  return unstarted
 }

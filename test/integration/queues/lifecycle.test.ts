@@ -1,8 +1,11 @@
 /** A queue over its lifetime: retention, topic growth, crashes, limits, resets, deletion and restarts. */
-import { beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
+import { QueueCoordinator } from '../../../broker/queues/coordinator.ts'
+import { PartitionQueue } from '../../../broker/queues/partition-queue.ts'
 import type { QueueDescription, QueueName, WorkOptions } from '../../../client/index.ts'
 import { targetOf } from '../grpc-support.ts'
+import { fromAllNodes, queueSettings, times } from '../jobs/job-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { StreamWorker } from './worker-support.ts'
 import { NEVER_MS } from '../../support/timeouts.ts'
@@ -227,4 +230,43 @@ it('a listing is never incomplete while a coordinator fails over or loads, and t
   }
   await whileWatching(coordinator.stop())
   await whileWatching(cluster.start(coordinator))
+})
+
+it('a scrape asks other coordinators only about queues that may have unstarted partitions', async () => {
+  const cluster = await SECURED_CLUSTER.deploy({ settings: queueSettings({ statePartitions: 3 }) })
+  const { admin } = cluster.tm
+  await helpers(() => cluster).create('single', [])
+  const { topicId } = await admin.createTopic('growing', { partitions: 4 })
+  await admin.queues.reset({ topic: 'growing', group: 'g' }, 'earliest')
+  const seriesCount = async () => (await fromAllNodes(cluster, '/metrics')).match(/^tidemark_queue_ready\{group="g"/gm)?.length
+  using list = vi.spyOn(QueueCoordinator.prototype, 'list')
+  // A node lists its own queues without an argument.
+  const askedAbout = async () => {
+    list.mockClear()
+    await seriesCount()
+    return new Set(list.mock.calls.flatMap(([filter]) => (filter === undefined ? [] : (filter.topicIds ?? 'all'))))
+  }
+  await expect.poll(seriesCount, POLL).toBe(4)
+  await expect.poll(askedAbout, POLL).toEqual(new Set())
+  await admin.growTopic('growing', 6)
+  await expect.poll(seriesCount, POLL).toBe(6)
+  await expect.poll(askedAbout, POLL).toEqual(new Set([topicId]))
+})
+
+it('one job does not send the polls of all idle workers to the coordinator, and many jobs reach them all', async () => {
+  const cluster = await SECURED_CLUSTER.deploy({ settings: queueSettings({ statePartitions: 1 }) })
+  const { create, send } = helpers(() => cluster)
+  const queue = await create('idle', [])
+  const target = targetOf(cluster, await cluster.leaderOf(queue.topic))
+  using submit = vi.spyOn(PartitionQueue.prototype, 'submit')
+  using decide = vi.spyOn(QueueCoordinator.prototype, 'decide')
+  const workers = times(40, (at) => new StreamWorker(target, `w${at}`))
+  const polls = workers.map((worker) => worker.ask({ ...queue, partition: 0, maxJobs: 1, maxWaitMs: 60_000 }))
+  await expect.poll(() => submit.mock.calls.length, POLL).toBe(40)
+  await send(queue.topic, ['first'])
+  await Promise.race(polls)
+  expect(decide.mock.lastCall?.[2].calls.length).toBeLessThan(20)
+  await send(queue.topic, times(39, String))
+  expect((await Promise.all(polls)).map(({ jobs }) => jobs.length)).toEqual(times(40, () => 1))
+  for (const worker of workers) worker.close()
 })

@@ -58,7 +58,7 @@ export class Jobs {
   }
 
   get warnings(): string {
-    const queues = this.#coordinator?.list(undefined, undefined).queues ?? []
+    const queues = this.#coordinator?.list().queues ?? []
     return queues.flatMap(({ warnings }) => warnings.map(({ code, message }) => `${code}: ${message}`)).join('\n')
   }
 

@@ -247,6 +247,8 @@ export interface ListQueueStatesRequest {
   /** An empty filter matches all queues. */
   group: string;
   topicId: string;
+  /** Selects several topics, unless `topic_id` is set. Earlier versions ignore this field. */
+  topicIds: string[];
 }
 
 /** The queues that the node coordinates. */
@@ -2432,7 +2434,7 @@ export const DecidedLease: MessageFns<DecidedLease> = {
 };
 
 function createBaseListQueueStatesRequest(): ListQueueStatesRequest {
-  return { group: "", topicId: "" };
+  return { group: "", topicId: "", topicIds: [] };
 }
 
 export const ListQueueStatesRequest: MessageFns<ListQueueStatesRequest> = {
@@ -2442,6 +2444,9 @@ export const ListQueueStatesRequest: MessageFns<ListQueueStatesRequest> = {
     }
     if (message.topicId !== "") {
       writer.uint32(18).string(message.topicId);
+    }
+    for (const v of message.topicIds) {
+      writer.uint32(26).string(v!);
     }
     return writer;
   },
@@ -2475,6 +2480,14 @@ export const ListQueueStatesRequest: MessageFns<ListQueueStatesRequest> = {
             message.topicId = reader.string();
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.topicIds.push(reader.string());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2494,6 +2507,7 @@ export const ListQueueStatesRequest: MessageFns<ListQueueStatesRequest> = {
     const message = createBaseListQueueStatesRequest();
     message.group = object.group ?? "";
     message.topicId = object.topicId ?? "";
+    message.topicIds = object.topicIds?.map((e) => e) || [];
     return message;
   },
 };

@@ -1,5 +1,5 @@
 /** Applies a plan of jobs and the simulation's faults to a cluster, waits for the queues to drain, and collects the outcome. */
-import type { QueueSummary } from '../../../../broker/queues/coordinator.ts'
+import type { QueueSummary } from '../../../../broker/queues/queue-summary.ts'
 import type { Tidemark } from '../../../../client/index.ts'
 import { between, streamOf } from '../../../support/random.ts'
 import type { SimCluster } from '../../cluster.ts'
@@ -109,7 +109,7 @@ export class JobsDriver {
   #summariesOf(topic: string): QueueSummary[] {
     const { image, nodes } = this.#cluster
     const coordinators = nodes.map(({ life, isUp }) => (isUp ? life?.inside?.broker()?.lazyQueues.present?.coordinator : undefined))
-    return coordinators.flatMap((coordinator) => coordinator?.list(undefined, image.topics.get(topic)?.topicId).queues ?? [])
+    return coordinators.flatMap((coordinator) => coordinator?.list({ topicId: image.topics.get(topic)?.topicId }).queues ?? [])
   }
 
   async #collect(topic: string): Promise<void> {
