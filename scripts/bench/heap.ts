@@ -24,7 +24,7 @@ interface HeapUsage {
 }
 
 /** Returns the size of a node's live heap and buffers in KiB. The node must have been started with the `INSPECTED` environment. */
-export async function heapKib(node: NodeProcess): Promise<number> {
+export async function heapKib(node: NodeProcess, withBuffers = true): Promise<number> {
   const url = /ws:\/\/\S+/.exec(node.stderr)?.[0]
   if (url === undefined) throw new Error('the node has no inspector')
   const socket = new WebSocket(url)
@@ -40,5 +40,5 @@ export async function heapKib(node: NodeProcess): Promise<number> {
   for (let round = 0; round < 3; round++) await call('HeapProfiler.collectGarbage')
   const { usedSize, backingStorageSize } = (await call('Runtime.getHeapUsage')) as HeapUsage
   socket.close()
-  return (usedSize + backingStorageSize) / 1024
+  return (usedSize + (withBuffers ? backingStorageSize : 0)) / 1024
 }

@@ -61,7 +61,8 @@ async function measure(cluster: ClusterProcess, workload: SoakWorkload, topic: s
     const samples: number[][] = []
     for (let window = 1; window <= WARM_UP_WINDOWS + WINDOWS; window++) {
       for (let event = 0; event < events; event++) await step()
-      if (window >= WARM_UP_WINDOWS) samples.push([await ownHeapKib(), ...(await Promise.all([leader, ...followers].map(heapKib)))])
+      if (window >= WARM_UP_WINDOWS)
+        samples.push([await ownHeapKib(), ...(await Promise.all([leader, ...followers].map((node) => heapKib(node))))])
     }
     const growthOf = (process: number): number => {
       const kib = samples.map((sample) => sample[process] as number)
