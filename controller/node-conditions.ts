@@ -121,9 +121,9 @@ export class NodeConditions {
     const { unreachableSinceMs, isStale, lagging, slow, syncMs, suspectedAtMs } = this.#of(node)
     if (unreachableSinceMs !== undefined) return { cause: 'unreachable', evidence: 'it stopped responding to the other nodes' }
     if (isStale) return { cause: 'stale-metadata', evidence: 'it took longer than session_timeout to apply a metadata change' }
-    if (lagging !== undefined && isLasting(lagging))
+    if (lagging !== undefined && isLasting(lagging, Math.max(SLOW_FOR_MS, this.#sessionTimeoutMs)))
       return { cause: 'stale-metadata', evidence: 'its metadata stayed more than a second behind' }
-    if (slow === undefined || !isLasting(slow)) return undefined
+    if (slow === undefined || !isLasting(slow, SLOW_FOR_MS)) return undefined
     // A disk that has become idle yields no more samples.
     if (this.#clock.monotonic() - suspectedAtMs > SLOW_FOR_MS) return undefined
     const evidence = `an fsync took ${syncMs} ms, compared with ${slow.othersMs} ms on the other nodes`
@@ -210,6 +210,6 @@ function extended(run: Run | undefined, nowMs: number): Run {
   return { sinceMs: run?.sinceMs ?? nowMs, lastMs: nowMs, count: (run?.count ?? 0) + 1 }
 }
 
-function isLasting({ sinceMs, lastMs, count }: Run): boolean {
-  return count >= SLOW_SAMPLES_MIN && lastMs - sinceMs >= SLOW_FOR_MS
+function isLasting({ sinceMs, lastMs, count }: Run, minMs: number): boolean {
+  return count >= SLOW_SAMPLES_MIN && lastMs - sinceMs >= minMs
 }
