@@ -94,7 +94,11 @@ export class Lab {
   async close(): Promise<void> {
     this.#closed.abort()
     this.#agent.destroy()
-    await this.tm.close().finally(() => this.cluster.stop('SIGKILL'))
+    try {
+      await this.tm.close()
+    } finally {
+      await this.cluster.stop('SIGKILL')
+    }
   }
 }
 

@@ -52,6 +52,7 @@ for (const [name, study] of Object.entries(STUDIES)) {
     checked(`${Math.round(full.turnMs)} ms`, full.turnMs <= TURN_MAX_MS),
     `${Math.round(full.memoryMib)} MiB`,
   ])
+  console.log(rows.at(-1)?.join('; '))
 }
 console.log(`\n${markdown(['Size', 'Total', 'Reload', 'One request', 'Longest turn', 'Memory'], rows)}`)
 process.exit()
