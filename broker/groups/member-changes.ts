@@ -45,6 +45,9 @@ export interface Heartbeat extends MemberIdentity {
   readonly filterHash?: number | undefined
 }
 
+/** Kafka clients omit the fields that have not changed. */
+export type SentSubscription = { readonly [Field in 'topics' | 'topicPattern' | 'sessionTimeoutMs']?: Heartbeat[Field] | undefined }
+
 export interface MemberContext {
   /** The current time, in milliseconds since the Unix epoch. */
   readonly nowMs: number
@@ -245,6 +248,12 @@ function subscriptionOf(beat: Heartbeat) {
 function isSameSubscription(member: Member, beat: Heartbeat): boolean {
   const { topics, ...rest } = subscriptionOf(beat)
   return isSameList(topics, member.topics) && (Object.keys(rest) as (keyof typeof rest)[]).every((field) => rest[field] === member[field])
+}
+
+/** Whether the fields that a heartbeat sets make the group compute its assignment again. */
+export function changesSubscription(member: Member, sent: SentSubscription): boolean {
+  const { topics = member.topics, topicPattern = member.topicPattern, sessionTimeoutMs = member.sessionTimeoutMs } = sent
+  return !isSameList(topics, member.topics) || topicPattern !== member.topicPattern || sessionTimeoutMs !== member.sessionTimeoutMs
 }
 
 function isSameList(some: readonly string[], others: readonly string[]): boolean {

@@ -1,6 +1,7 @@
 /** Many members that join a group at the same time. */
 import { describe, expect, it, vi } from 'vitest'
 import { ImageTopics } from '../../broker/groups/image-topics.ts'
+import { TimeSlices } from '../../broker/limits/time-slices.ts'
 import { times } from './jobs/job-support.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'
 import { retried } from './transactions/support.ts'
@@ -52,5 +53,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       return responses.map(({ assignment = [] }) => assignment.flatMap(({ partitions }) => partitions)).sort(([a = 0], [b = 0]) => a - b)
     }
     await expect.poll(assigned, { interval: 300 }).toEqual(times(MEMBERS, (partition) => [partition]))
+    // A new subscription recomputes the assignment, so many at once must not share a turn of the event loop.
+    using sliced = vi.spyOn(TimeSlices.prototype, 'run')
+    const last = await beat(0, responses[0])
+    expect(sliced).not.toHaveBeenCalled()
+    topics.pop()
+    await beat(0, last)
+    expect(sliced).toHaveBeenCalled()
   })
 })

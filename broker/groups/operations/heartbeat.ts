@@ -9,7 +9,7 @@ import type { Disconnects } from '../../limits/disconnects.ts'
 import type { GroupCoordinator, GroupShard } from '../coordinator.ts'
 import type { GroupRecord } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
-import type { Heartbeat } from '../member-changes.ts'
+import { changesSubscription, type Heartbeat, type SentSubscription } from '../member-changes.ts'
 import { checkNotRouteGroup } from '../route-groups.ts'
 import { checkGroupGrowth, checkGroupLimit } from './group-limit.ts'
 import { type HeartbeatRequest, parseHeartbeat } from './heartbeat-request.ts'
@@ -100,10 +100,15 @@ export interface AppliedHeartbeat<Result> extends Decision<GroupRecord, Result> 
 export async function changeMember<Result>(
   { groups }: HeartbeatDeps,
   shard: GroupShard,
-  { group, memberEpoch, intent }: Pick<Heartbeat, 'memberEpoch' | 'intent'> & { readonly group: string },
+  beat: Pick<Heartbeat, 'memberEpoch' | 'intent'> & SentSubscription & { readonly group: string; readonly memberId: string | undefined },
   apply: (group: LiveGroup) => AppliedHeartbeat<Result>,
 ): Promise<Result> {
-  if (intent === 'stay' && memberEpoch > 0) return shard.change(group, apply)
+  const { group, memberId = '', memberEpoch, intent } = beat
+  if (intent === 'stay' && memberEpoch > 0) {
+    const member = shard.entities.get(group)?.state.members.get(memberId)
+    const change = (): Promise<Result> => shard.change(group, apply)
+    return member !== undefined && changesSubscription(member, beat) ? groups.slices.run(change) : change()
+  }
   const { response, refresh, assigned } = await groups.slices.run(() =>
     shard.change(group, (live) => {
       const { records, respond, refresh } = apply(live)

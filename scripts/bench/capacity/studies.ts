@@ -123,8 +123,8 @@ const workers: Study = {
 const connections: Study = {
   items: 'connections to a node',
   count: 10_000,
-  // One address may use 90% of the limit, and the other nodes need connections too.
-  settings: () => ({ TIDEMARK_LIMITS_CONNECTIONS: '12000' }),
+  // All connections come from one address, which has its own limits.
+  settings: () => ({ TIDEMARK_LIMITS_CONNECTIONS: '12000', TIDEMARK_LIMITS_NEW_CONNECTIONS_PER_ADDRESS: '100000' }),
   async prepare(lab, count) {
     await lab.tm.admin.createTopic(TOPIC, { partitions: 1 })
     const { host, port } = lab.cluster.nodes[0] as NodeProcess
