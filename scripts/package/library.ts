@@ -85,12 +85,32 @@ const SHARED_PROLOGUE: Plugin = {
   },
 }
 
+const FIELD_CASE = /case \d+: \{\s+if \(tag !== (\d+)\) \{\s+break;\s+\}/g
+/** A repeated number has two tags: one for a single value, and one with wire type 2 for packed values. */
+const PACKED_FIELD_CASE = /case (\d+):(?= \{\s+if \(tag === (\d+)\))/g
+
+/** Makes the generated decoders switch on the whole tag. Switching on the field number needs a check of the wire type in every case. */
+const SWITCH_ON_TAG: Plugin = {
+  name: 'switch-on-tag',
+  transform: {
+    filter: { id: /protocol\/gen\/tidemark\// },
+    handler(code, id) {
+      const count = (pattern: RegExp): number => code.match(pattern)?.length ?? 0
+      if (count(FIELD_CASE) + count(PACKED_FIELD_CASE) !== count(/case \d+:/g)) throw new Error(`${id} no longer matches FIELD_CASE`)
+      return code
+        .replaceAll('switch (tag >>> 3)', 'switch (tag)')
+        .replaceAll(PACKED_FIELD_CASE, (_case, field: string, tag: string) => `case ${tag}: case ${Number(field) * 8 + 2}:`)
+        .replaceAll(FIELD_CASE, 'case $1: {')
+    },
+  },
+}
+
 export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
     entries: [...ENTRIES, SCHEMA_THREAD, VERSION_CHECK, REAL_TIMERS],
     bundled: BUNDLED,
     directory: 'library',
-    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE],
+    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE, SWITCH_ON_TAG],
     // The server has no group, because that chunk would absorb modules that the client loads lazily.
     groups: (loadedBy) => [
       { name: 'client', priority: 2, test: loadedBy(['client/connect']) },
