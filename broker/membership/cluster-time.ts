@@ -20,6 +20,8 @@ import type { SharedTime } from '../../runtime/shared-time.ts'
  * the local clock is used.
  */
 const TRANSIT_MAX_MS = 1000
+/** Readings of synchronized clocks differ by up to this, because they are whole milliseconds. */
+const ROUNDING_MS = 2
 
 /**
  * A heartbeat that was delayed by a network fault or a stalled process reports a time in the past. A local clock that agreed with the cluster
@@ -117,6 +119,15 @@ export class ClusterTime implements SharedTime {
   now(): number {
     const estimateMs = this.skew?.clusterMs ?? this.#clock.now()
     return Math.min(Math.max(estimateMs, this.atLeast() ?? estimateMs), this.atMost())
+  }
+
+  /**
+   * How far `now()` can be behind the other nodes. If it does not come from the local clock, it lags by the transit time of the heartbeats.
+   * A delay starts this much later, so that another node does not end it early.
+   */
+  get lagMaxMs(): number {
+    const differenceMs = Math.abs(this.#clock.now() - this.now())
+    return differenceMs <= ROUNDING_MS ? 0 : Math.min(differenceMs, TRANSIT_MAX_MS)
   }
 
   /** The current time if the clocks of several machines have agreed on it, and otherwise undefined. */

@@ -51,7 +51,7 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
   await broker.time.whenKnown()
   const schedules = broker.lazySchedules.loaded
   broker.time.checkDecided()
-  const nowMs = schedules.nowMs()
+  const nowMs = schedules.nowMs() + broker.time.lagMaxMs
   const timed = records.map(({ due, originalDelayMs, ...sent }) => {
     const record = { ...sent, headers: withoutReservedHeaders(sent.headers) }
     const dueMs = 'afterMs' in due ? nowMs + due.afterMs : due.atMs

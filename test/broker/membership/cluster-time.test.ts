@@ -61,6 +61,13 @@ describe('cluster time on a node', () => {
     expect([time.now(), time.agreed()]).toEqual([NOW, NOW])
   })
 
+  it.each([-HOUR_MS, -500, 0, 500, HOUR_MS])('allows for the transit time of a report if the local clock is off by %i ms', (offMs) => {
+    const { time } = start(offMs)
+    time.update(told(NOW - 40))
+    expect(time.now() + time.lagMaxMs).toBeGreaterThanOrEqual(NOW)
+    expect(time.now() + time.lagMaxMs).toBeLessThanOrEqual(NOW + Math.min(Math.abs(offMs), 1000))
+  })
+
   it.each([
     ['at startup', []],
     ['later', [told(NOW)]],
