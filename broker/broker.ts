@@ -263,6 +263,7 @@ export class Broker implements PartitionServices {
   #createStateMemory(): StateMemory {
     return new StateMemory({
       maxBytes: stateMemoryOf(this.config, this.runtime),
+      isConfigured: this.config.limits.stateMemoryBytes > 0,
       nodeId: this.config.nodeId,
       view: this.view,
       replicaCount: () => this.partitions.count,

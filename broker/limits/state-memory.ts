@@ -34,6 +34,8 @@ export interface ItemKind {
 
 export interface StateMemoryParts {
   readonly maxBytes: number
+  /** False if `maxBytes` follows the heap limit. */
+  readonly isConfigured: boolean
   readonly nodeId: number
   readonly view: { readonly image: MetadataImage }
   readonly replicaCount: () => number
@@ -75,8 +77,9 @@ export class StateMemory {
 
   /** What an operator can do about a full budget. It names no topic or group. */
   get remedy(): string {
-    const largest = this.usage()[0]?.kind.replace('_', ' ')
-    return `the largest part is for ${largest}: remove what is no longer needed, give the node a larger heap, or add nodes`
+    const enlarge = `${this.#parts.isConfigured ? 'raise limits.state_memory' : 'give the node a larger heap'}, or add nodes`
+    if (this.usedBytes < this.maxBytes / 2) return `request less, ${enlarge}`
+    return `the largest part is for ${this.usage()[0]?.kind.replace('_', ' ')}: remove what is no longer needed, ${enlarge}`
   }
 
   /** Throws `LIMIT_EXCEEDED` unless a coordinator can take `bytes` of new state. `action` completes "cannot". */
@@ -87,12 +90,12 @@ export class StateMemory {
 
   /** Like `checkNew`, but returns the error. */
   refusalOfNew(action: string, bytes: number): TidemarkError | undefined {
-    return this.usedBytes + bytes * this.#factor > this.maxBytes ? this.#refusal(action) : undefined
+    return this.usedBytes + bytes * this.#factor > this.maxBytes ? this.#refusal(action, bytes * this.#factor) : undefined
   }
 
   /** Like `checkNew`, for state without which existing applications cannot continue. It may use the reserve. */
   checkNeeded(action: string, bytes = 0): void {
-    if (this.usedBytes + bytes * this.#factor > this.maxBytes * (1 + RESERVE_FRACTION)) throw this.#refusal(action)
+    if (this.usedBytes + bytes * this.#factor > this.maxBytes * (1 + RESERVE_FRACTION)) throw this.#refusal(action, bytes * this.#factor)
   }
 
   /** Like `checkNeeded`, because an operator must be able to replace a token or deny access on a full node. */
@@ -102,7 +105,7 @@ export class StateMemory {
 
   /** Holds memory for new partitions until `release`, so that concurrent requests account for each other. Returns the error if it is full. */
   reserve(action: string, bytes: number): TidemarkError | undefined {
-    if (this.usedBytes + bytes > this.maxBytes) return this.#refusal(action)
+    if (this.usedBytes + bytes > this.maxBytes) return this.#refusal(action, bytes)
     this.#reservedBytes += bytes
     return undefined
   }
@@ -138,9 +141,10 @@ export class StateMemory {
     return this.#takeover.factor
   }
 
-  #refusal(action: string): TidemarkError {
-    const [used, max] = [this.usedBytes, this.maxBytes].map((bytes) => (bytes / MIB).toFixed(1))
-    const problem = `node ${this.#parts.nodeId} has no memory for it, with ${used} of ${max} MiB in use (limits.state_memory)`
+  #refusal(action: string, neededBytes: number): TidemarkError {
+    const [used, max, needed] = [this.usedBytes, this.maxBytes, neededBytes].map((bytes) => (bytes / MIB).toFixed(1))
+    const request = neededBytes < MIB ? 'it' : `another ${needed} MiB`
+    const problem = `node ${this.#parts.nodeId} has no memory for ${request}, with ${used} of ${max} MiB in use (limits.state_memory)`
     return new TidemarkError('LIMIT_EXCEEDED', `cannot ${action}: ${problem}; ${this.remedy}`, { outcome: 'failed' })
   }
 }

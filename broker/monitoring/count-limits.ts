@@ -178,7 +178,8 @@ export function limitWarnings(broker: CountLimitsDeps): HealthReason[] {
     const percent = Math.floor((100 * used) / max)
     if (percent < WARNING_PERCENT) return []
     const remedy = typeof limit.remedy === 'string' ? limit.remedy : limit.remedy(broker)
-    return [{ code: 'LIMIT_NEAR', message: `${limit.name} is ${percent}% used, with ${used} of ${max} ${limit.entries}; ${remedy}` }]
+    const usage = `${used} of ${max} ${limit.entries}${used < max ? '' : ', so no more can be added'}`
+    return [{ code: 'LIMIT_NEAR', message: `${limit.name} is ${percent}% used, with ${usage}; ${remedy}` }]
   })
 }
 

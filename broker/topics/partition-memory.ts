@@ -23,7 +23,7 @@ export async function withPartitionMemory<Result>(
       if (count <= 0) return undefined
       const localCount = count * Math.min(1, replicas / Math.max(1, undrainedBrokers(view.image).length))
       const bytes = Math.ceil(TOPIC_BYTES + count * PARTITION_BYTES + localCount * REPLICA_BYTES)
-      const refusal = stateMemory.reserve(`create ${count} partitions of topic ${topic}`, bytes)
+      const refusal = stateMemory.reserve(`create ${count === 1 ? 'a partition' : `${count} partitions`} of topic ${topic}`, bytes)
       if (refusal === undefined) reservedBytes += bytes
       return refusal
     })
