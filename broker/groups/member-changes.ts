@@ -45,8 +45,20 @@ export interface Heartbeat extends MemberIdentity {
   readonly filterHash?: number | undefined
 }
 
+type SubscriptionField =
+  | 'clientId'
+  | 'topics'
+  | 'topicPattern'
+  | 'assignor'
+  | 'sessionTimeoutMs'
+  | 'rebalanceTimeoutMs'
+  | 'kafka'
+  | 'rackId'
+  | 'principal'
+  | 'host'
+
 /** Kafka clients omit the fields that have not changed. */
-export type SentSubscription = { readonly [Field in 'topics' | 'topicPattern' | 'sessionTimeoutMs']?: Heartbeat[Field] | undefined }
+export type SentSubscription = Partial<Record<SubscriptionField, unknown>>
 
 export interface MemberContext {
   /** The current time, in milliseconds since the Unix epoch. */
@@ -240,20 +252,20 @@ function checkOwnsNothing({ memberId, owned }: Heartbeat): void {
   if (owned.size > 0) throw new TidemarkError('INVALID_REQUEST', `member ${memberId} must not report owned partitions when it joins`)
 }
 
-function subscriptionOf(beat: Heartbeat) {
+function subscriptionOf<Sent extends Heartbeat | Member>(beat: Sent): Pick<Sent, SubscriptionField> {
   const { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId, principal, host } = beat
   return { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId, principal, host }
 }
 
-function isSameSubscription(member: Member, beat: Heartbeat): boolean {
+function isSameSubscription(member: Member, beat: Heartbeat | Member): boolean {
   const { topics, ...rest } = subscriptionOf(beat)
   return isSameList(topics, member.topics) && (Object.keys(rest) as (keyof typeof rest)[]).every((field) => rest[field] === member[field])
 }
 
 /** Whether the fields that a heartbeat sets make the group compute its assignment again. */
 export function changesSubscription(member: Member, sent: SentSubscription): boolean {
-  const { topics = member.topics, topicPattern = member.topicPattern, sessionTimeoutMs = member.sessionTimeoutMs } = sent
-  return !isSameList(topics, member.topics) || topicPattern !== member.topicPattern || sessionTimeoutMs !== member.sessionTimeoutMs
+  const present = Object.entries(sent).filter(([, value]) => value !== undefined)
+  return !isSameSubscription(member, { ...member, ...Object.fromEntries(present) })
 }
 
 function isSameList(some: readonly string[], others: readonly string[]): boolean {

@@ -18,18 +18,22 @@ export class TimeSlices {
 
   /** Only the synchronous part of `work` counts. */
   run<Result>(work: () => Promise<Result>): Promise<Result> {
-    if (this.#usedMs < SLICE_MS && this.#waiting.size === 0) return this.#timed(work)
-    return new Promise((resolve) => void this.#waiting.add(() => resolve(this.#timed(work))))
+    return new Promise((resolve) => this.call(() => resolve(new Promise<Result>((started) => started(work())))))
   }
 
-  #timed<Result>(work: () => Promise<Result>): Promise<Result> {
+  /** Like `run`, for work that has no result and does not throw. */
+  call(work: () => void): void {
+    if (this.#usedMs < SLICE_MS && this.#waiting.size === 0) this.#timed(work)
+    else this.#waiting.add(() => this.#timed(work))
+  }
+
+  #timed(work: () => void): void {
     const { clock, timers } = this.#runtime
     const startedMs = clock.monotonic()
-    const result = new Promise<Result>((resolve) => resolve(work()))
+    work()
     const tookMs = clock.monotonic() - startedMs
     if (this.#usedMs === 0 && tookMs > 0) timers.nextTurn(() => this.#beginTurn())
     this.#usedMs += tookMs
-    return result
   }
 
   #beginTurn(): void {

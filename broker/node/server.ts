@@ -506,7 +506,7 @@ class Node implements RunningNode {
     )
     const compaction = new CompactionLoop(partitions, counters.compaction, failingTasks, this.#runtime, this.#config)
     const pace = { periodMs, bytesPerSecondMax: limits.scrubBytesPerSecondMax }
-    const loops = [retention, compaction, new ScrubLoop(() => partitions.all(), this.#runtime, pace, counters)]
+    const loops = [retention, compaction, new ScrubLoop(() => partitions.open(), this.#runtime, pace, counters)]
     if (this.#openConsole === undefined) return loops
     this.#traffic = new Traffic(counters, this.#runtime, this.#time)
     return [...loops, this.#traffic]

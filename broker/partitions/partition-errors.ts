@@ -7,6 +7,15 @@ export interface Address {
   readonly port: number
 }
 
+/** A failover creates these errors for thousands of partitions in one turn, and capturing their stack traces would take most of it. */
+function leadershipError(...parameters: ConstructorParameters<typeof TidemarkError>): TidemarkError {
+  const limit = Error.stackTraceLimit
+  Error.stackTraceLimit = 0
+  const error = new TidemarkError(...parameters)
+  Error.stackTraceLimit = limit
+  return error
+}
+
 export function notLeader(
   partitionName: string,
   nodeId: number,
@@ -14,17 +23,17 @@ export function notLeader(
   address: Address | undefined,
 ): TidemarkError {
   if (leader < 0)
-    return new TidemarkError('LEADER_NOT_AVAILABLE', `${partitionName} has no leader at the moment`, {
+    return leadershipError('LEADER_NOT_AVAILABLE', `${partitionName} has no leader at the moment`, {
       retryAfterMs: 20,
       outcome: 'failed',
     })
   if (leader === nodeId)
-    return new TidemarkError('LEADER_NOT_AVAILABLE', `node ${nodeId} is about to become the leader of ${partitionName}`, {
+    return leadershipError('LEADER_NOT_AVAILABLE', `node ${nodeId} is about to become the leader of ${partitionName}`, {
       retryAfterMs: 50,
       outcome: 'failed',
     })
   const hint: LeaderHint | undefined = address && { nodeId: leader, leaderEpoch, host: address.host, port: address.port }
-  return new TidemarkError('NOT_LEADER', `node ${leader} is the leader of ${partitionName}, not node ${nodeId}`, {
+  return leadershipError('NOT_LEADER', `node ${leader} is the leader of ${partitionName}, not node ${nodeId}`, {
     outcome: 'failed',
     ...(hint && { leader: hint }),
   })
@@ -56,7 +65,7 @@ export function recordsLost(partitionName: string, nodeId: number): TidemarkErro
 
 export function wrongEpoch(partitionName: string, requested: number, current: number): TidemarkError {
   const code = requested < current ? 'FENCED_LEADER_EPOCH' : 'UNKNOWN_LEADER_EPOCH'
-  return new TidemarkError(code, `the request is for leader epoch ${requested} of ${partitionName}, which is in epoch ${current}`, {
+  return leadershipError(code, `the request is for leader epoch ${requested} of ${partitionName}, which is in epoch ${current}`, {
     outcome: 'failed',
   })
 }
@@ -67,7 +76,7 @@ export function noReplica(partitionName: string, nodeId: number): TidemarkError 
 
 /** Marks an error as indeterminate, for a request whose records were already appended and may still be committed. */
 export function afterAppend({ code, message, leader }: TidemarkError): TidemarkError {
-  return new TidemarkError(code, message, { leader, outcome: 'indeterminate' })
+  return leadershipError(code, message, { leader, outcome: 'indeterminate' })
 }
 
 export function watermarkUnknown(partitionName: string, nodeId: number): TidemarkError {
@@ -137,7 +146,7 @@ export function notHere(requested: {
   if (hasTopic) return new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}`, { outcome: 'failed' })
   // A client that sends a topic id has seen the topic, so either this node's metadata is behind or the topic was deleted.
   const code = topicId === undefined ? 'UNKNOWN_TOPIC' : 'UNKNOWN_TOPIC_ID'
-  return new TidemarkError(code, `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
+  return leadershipError(code, `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
 }
 
 export function loadingFromArchive(name: string): TidemarkError {

@@ -5,6 +5,7 @@ import type * as grpc from '@grpc/grpc-js'
 import { NEVER_MS, watchConnection } from '../../../protocol/connection-watch.ts'
 import { http2OptionsOf, http2ServersOf } from '../../../protocol/grpc-inside.ts'
 import type { Limits } from '../../config/node-config.ts'
+import { TimeSlices } from '../../limits/time-slices.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
 import { ARRIVED_AT_HEADER } from './calls.ts'
 import { grpcJs } from './grpc-js.ts'
@@ -43,7 +44,7 @@ export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCou
   widenStreamWindow(server, limits.flowControlWindowBytes)
   const injectors = Array.from({ length: portCount }, () => server.createConnectionInjector(grpcJs().ServerCredentials.createInsecure()))
   widenSessionWindow(server, limits.flowControlWindowBytes)
-  ignoreClosedStreams(server)
+  admitCalls(server, new TimeSlices(runtime))
   if (portCount > 1) addListenerHeader(server)
   const quietMs = limits.keepaliveIntervalMs + limits.keepaliveTimeoutMs
   return {
@@ -105,22 +106,23 @@ function confirmReceipt(session: http2.ServerHttp2Session, windowBytes: number):
 type StreamListener = (stream: http2.ServerHttp2Stream, ...rest: unknown[]) => void
 
 /**
- * Ignores calls that are already closed when the server receives them, because their reset arrived together with their headers.
+ * Starts calls in time slices, because thousands arrive at once after a restart. Ignores calls that are already closed by then, such as
+ * those whose reset arrived together with their headers.
  *
  * grpc-js would respond to such a call if its method or content type is unknown. That throws an uncaught error, so any client could crash
  * the process. This function uses internals of the server. If they change, test/integration/bad-input.test.ts fails.
  */
-function ignoreClosedStreams(server: grpc.Server): void {
+function admitCalls(server: grpc.Server, slices: TimeSlices): void {
   for (const http2Server of http2ServersOf<http2.Http2Server>(server)) {
     const listeners = http2Server.listeners('stream') as StreamListener[]
     http2Server.removeAllListeners('stream')
     http2Server.on('stream', (stream, headers, ...rest) => {
-      if (stream.destroyed || stream.closed) {
-        stream.on('error', () => {})
-        return
-      }
-      dropInvalidHeaders(headers)
-      for (const listener of listeners) listener(stream, headers, ...rest)
+      stream.on('error', () => {})
+      slices.call(() => {
+        if (stream.destroyed || stream.closed) return
+        dropInvalidHeaders(headers)
+        for (const listener of listeners) listener(stream, headers, ...rest)
+      })
     })
   }
 }

@@ -2,6 +2,7 @@
 import type net from 'node:net'
 import type { Log } from '../../../runtime/runtime.ts'
 import type { Broker } from '../../broker.ts'
+import { TimeSlices } from '../../limits/time-slices.ts'
 import { OpenConnections } from '../open-connections.ts'
 import { ReceiveBudget } from '../receive-budget.ts'
 import { type Api, APIS_BY_KEY } from './apis.ts'
@@ -15,6 +16,7 @@ export class KafkaServer {
   readonly #readBudget: ReceiveBudget
   readonly #fetchSessions: FetchSessions
   readonly #connections: OpenConnections
+  readonly #closings: TimeSlices
   #injectedCount = 0
 
   constructor(broker: Broker, log: Log, apis: ReadonlyMap<number, Api> = APIS_BY_KEY) {
@@ -24,12 +26,16 @@ export class KafkaServer {
     this.#apis = apis
     this.#fetchSessions = new FetchSessions(broker)
     this.#connections = new OpenConnections(runtime.timers)
+    this.#closings = new TimeSlices(runtime)
     this.#readBudget = new ReceiveBudget('bytes of Kafka requests being read', config.limits.produceInflightBytesMax, runtime)
   }
 
   /** Serves a new Kafka connection. See `PortHandlers.kafka` for `listenerIndex` and `number`. */
   inject(socket: net.Socket, listenerIndex: number, number: number = ++this.#injectedCount): void {
     this.#connections.add(socket)
+    // When a proxy restarts, thousands of connections end at once. Node.js would close them all in one turn.
+    socket.allowHalfOpen = true
+    socket.once('end', () => this.#closings.call(() => void (socket.writableLength > 0 ? socket.end() : socket.destroy())))
     new KafkaConnection({
       broker: this.#broker,
       log: this.#log,
