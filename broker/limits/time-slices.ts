@@ -8,11 +8,13 @@ const SLICE_MS = 20
 
 export class TimeSlices {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
+  readonly #sliceMs: number
   readonly #waiting = new Set<() => void>()
   /** The time that work has taken in this turn. While it is above 0, the next turn is scheduled. */
   #usedMs = 0
 
-  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>) {
+  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, sliceMs: number = SLICE_MS) {
+    this.#sliceMs = sliceMs
     this.#runtime = runtime
   }
 
@@ -23,7 +25,7 @@ export class TimeSlices {
 
   /** Like `run`, for work that has no result and does not throw. */
   call(work: () => void): void {
-    if (this.#usedMs < SLICE_MS && this.#waiting.size === 0) this.#timed(work)
+    if (this.#usedMs < this.#sliceMs && this.#waiting.size === 0) this.#timed(work)
     else this.#waiting.add(() => this.#timed(work))
   }
 
@@ -39,7 +41,7 @@ export class TimeSlices {
   #beginTurn(): void {
     this.#usedMs = 0
     for (const start of this.#waiting) {
-      if (this.#usedMs >= SLICE_MS) return
+      if (this.#usedMs >= this.#sliceMs) return
       this.#waiting.delete(start)
       start()
     }

@@ -24,6 +24,9 @@ export interface GrpcServer {
   shutdown(graceMs: number): Promise<void>
 }
 
+/** Short, because the first request of each call follows in the same turn, and takes several times as long. */
+const ADMISSION_SLICE_MS = 5
+
 /** `identify` is the interceptor that authenticates callers. It is undefined if authentication is disabled. */
 export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCount: number, identify?: grpc.ServerInterceptor): GrpcServer {
   const server = new (grpcJs().Server)({
@@ -44,7 +47,7 @@ export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCou
   widenStreamWindow(server, limits.flowControlWindowBytes)
   const injectors = Array.from({ length: portCount }, () => server.createConnectionInjector(grpcJs().ServerCredentials.createInsecure()))
   widenSessionWindow(server, limits.flowControlWindowBytes)
-  admitCalls(server, new TimeSlices(runtime))
+  admitCalls(server, new TimeSlices(runtime, ADMISSION_SLICE_MS))
   if (portCount > 1) addListenerHeader(server)
   const quietMs = limits.keepaliveIntervalMs + limits.keepaliveTimeoutMs
   return {
