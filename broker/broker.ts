@@ -54,6 +54,7 @@ import type { RemoteJobOptions } from './queues/options/option-services.ts'
 import type { RemoteJobStatus } from './queues/results/job-queries.ts'
 import type { Queues } from './queues/queues.ts'
 import type { RemoteQueues } from './queues/remote-queues.ts'
+import type { RemoteJobRetries } from './queues/retries/job-retries.ts'
 import type { ShareGroups } from './queues/shares/share-groups.ts'
 import type { FrameDecoder } from './records/framed-records.ts'
 import { OffsetLookups } from './records/offset-lookups.ts'
@@ -81,6 +82,7 @@ export type RemoteBroker = RemoteNode &
   RemoteGroups &
   RemoteQueues &
   RemoteJobOptions &
+  RemoteJobRetries &
   RemoteJobStatus &
   RemoteJobs &
   RemotePeek &
@@ -258,6 +260,11 @@ export class Broker implements PartitionServices {
     this.disconnects = config.disconnectTimeoutMs > 0 ? new Disconnects(runtime.timers, config.disconnectTimeoutMs) : undefined
     this.offsetLookups = new OffsetLookups(this.readMemory)
     this.stateMemory = this.#createStateMemory()
+  }
+
+  readonly retryLetters: RemoteJobRetries['retryLetters'] = async (request) => {
+    const [{ DeadLetterPages }] = await Promise.all([import('./queues/dead-letters/pages.ts'), this.lazyQueues.load()])
+    return DeadLetterPages.of(this).retry(request)
   }
 
   #createStateMemory(): StateMemory {

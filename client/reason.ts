@@ -1,6 +1,7 @@
 /** Interprets a thrown value: as the failure reason of a job or dead letter, as the text of a warning, or as an effect of a shutdown. */
 import { inspect } from 'node:util'
 import { TidemarkError } from '../protocol/errors.ts'
+import { boundedStack } from '../protocol/job-results.ts'
 import { isError } from '../runtime/identity.ts'
 
 /** The maximum length of a failure reason. Nodes truncate longer ones. */
@@ -16,6 +17,14 @@ export function reasonOf(error: unknown): string {
 /** The failure reason that is stored with a job or dead letter. It includes the causes, because `fetch` says only "fetch failed". */
 export function reasonWithCauses(error: unknown): string {
   return isError(error) ? joined(chainOf(error).map(messageOf)) : reasonOf(error)
+}
+
+/** The stack traces of an error and its causes. Long messages are shortened, so that they do not displace the frames. */
+export function stackWithCauses(error: unknown): string | undefined {
+  const stacks = chainOf(error).flatMap(({ stack, message }) =>
+    typeof stack === 'string' ? stack.replace(String(message), truncated) : [],
+  )
+  return stacks.length === 0 ? undefined : boundedStack(stacks.join('\nCaused by: '))
 }
 
 /**

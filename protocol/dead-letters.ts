@@ -22,6 +22,7 @@ export const DEAD_HEADERS = {
   first: 'tidemark-dead-first',
   /** Set only in dead letters that a node wrote. Distinguishes the source topic from a recreated topic with the same name. */
   topicId: 'tidemark-dead-topic-id',
+  stack: 'tidemark-dead-stack',
 } as const
 
 const DEAD_HEADER_NAMES: ReadonlySet<string> = new Set(Object.values(DEAD_HEADERS))
@@ -141,6 +142,7 @@ export interface DeadLetterCause {
   readonly group: string
   readonly attempts: number
   readonly reason: string
+  readonly stack?: string | undefined
   readonly timestampMs: number
 }
 

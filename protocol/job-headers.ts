@@ -28,6 +28,8 @@ const DEAD_COUNT = 'tidemark-dead-count'
 
 export interface JobHeaders {
   readonly token?: string | undefined
+  /** For a redriven record, the token of its original. */
+  readonly originalToken?: string | undefined
   readonly dedupe?: Buffer | undefined
   readonly expiresMs?: number | undefined
   /** The ids of the dependencies. */
@@ -74,7 +76,7 @@ export function parseJobHeaders(headers: readonly HeaderEntry[], topic: string):
   const policy = onFailure?.toString() ?? 'fail'
   if (policy !== 'fail' && policy !== 'run') throw malformed(JOB_HEADERS.ifDependencyFails, 'expected fail or run')
   const [after, runsAfterFailure] = [dependencies ? dependenciesOf(dependencies) : [], policy === 'run']
-  if (isRedriven) return { after, runsAfterFailure }
+  if (isRedriven) return { originalToken: owned?.token, after, runsAfterFailure }
   if (dedupe !== undefined && dedupe.length > DEDUPE_BYTES_MAX) throw malformed(JOB_HEADERS.dedupe, `it exceeds ${DEDUPE_BYTES_MAX} bytes`)
   const expires = expiry?.toString()
   if (expires !== undefined && !/^[1-9]\d{11,13}$/.test(expires))

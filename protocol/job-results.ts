@@ -24,7 +24,20 @@ export const RESULT_HEADERS = {
   reason: 'tidemark-job-reason',
   /** The token in the job's id, if it has an id. */
   token: 'tidemark-job-token',
+  stack: 'tidemark-job-stack',
+  /** See `QueueOutcome.retry_info`. */
+  retryInfo: 'tidemark-job-retry-info',
 } as const
+
+const STACK_BYTES_MAX = 4096
+const STACK_CUT = '\n    ... (truncated)'
+
+/** Limits a stack trace to `STACK_BYTES_MAX`, and marks the cut. */
+export function boundedStack(stack: string): string {
+  const bytes = Buffer.from(stack.slice(0, STACK_BYTES_MAX + 1).replaceAll('\0', ' '))
+  // A split character decodes to a replacement character, which can be two bytes longer.
+  return bytes.length <= STACK_BYTES_MAX ? bytes.toString() : bytes.toString('utf8', 0, STACK_BYTES_MAX - STACK_CUT.length - 2) + STACK_CUT
+}
 
 /** The candidate names of a queue's results topic, normally `<topic>.<group>.results`. The first one that exists is used. */
 export function resultsTopics(topic: string, group: string): string[] {

@@ -17,7 +17,7 @@ export const JOB_STATE_NAMES = [
 
 export type JobStateName = (typeof JOB_STATE_NAMES)[number]
 
-/** Whether a job in this state will not change again, unless its queue is reset. */
+/** Whether a job in this state will not change again, unless it is retried or redriven, or its queue is reset. */
 export function isFinalState(state: JobStateName): boolean {
   return JOB_STATE_NAMES.indexOf(state) >= JOB_STATE_NAMES.indexOf('completed')
 }
@@ -38,11 +38,20 @@ export function nameOfJob(job: NamedJob): string {
   return typeof job === 'string' ? job : `${job.topic}-${job.partition} at offset ${job.offset}`
 }
 
+interface Explained {
+  readonly reason: string
+  readonly cause?: { readonly id: string; readonly reason: string } | undefined
+}
+
+/** A job's reason, followed by the original error if a dependency has caused its failure. */
+export function reasonWithCause({ reason, cause }: Explained): string {
+  if (cause === undefined) return reason
+  return reason + (reason.includes(cause.id) ? '' : `, because ${cause.id} has failed`) + (cause.reason && `: ${cause.reason}`)
+}
+
 /** The error for a job that will never have a result. Undefined if it has completed or still can. */
-export function missingResultError(
-  job: NamedJob,
-  { state, reason }: { readonly state: JobStateName; readonly reason: string },
-): TidemarkError | undefined {
+export function missingResultError(job: NamedJob, status: Explained & { readonly state: JobStateName }): TidemarkError | undefined {
+  const [{ state }, reason] = [status, reasonWithCause(status)]
   const [code, summary] = NO_RESULT[state] ?? []
   const why = state === 'unknown' && reason === '' ? 'the partition ends before it' : reason
   return code && new TidemarkError(code, `the job ${nameOfJob(job)} ${summary}${why === '' ? '' : `: ${why}`}`)

@@ -89,6 +89,8 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Jobs/DescribeJobs': [group('describe'), topic('read')],
   'Jobs/PrepareJobs': [topic('write')],
   'Jobs/CancelJob': [group('read'), topic('read')],
+  'Jobs/RetryJob': [group('read'), topic('read')],
+  'Jobs/RunJobNow': [group('read'), topic('read')],
   // In the `DeadLetters` methods, the topic permission `read` refers to the dead-letter topic, and `write` to the queue's own topic.
   'DeadLetters/ListDeadLetters': [group('describe'), topic('read')],
   'DeadLetters/RedriveDeadLetters': [group('read'), topic('read'), topic('write')],
@@ -214,6 +216,8 @@ export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'POST /queues/{topic}/extend': WORK,
   'POST /queues/{topic}/progress': WORK,
   'POST /queues/{topic}/cancel': WORK,
+  'POST /queues/{topic}/retry-job': WORK,
+  'POST /queues/{topic}/run-now': WORK,
   'GET /queues/{topic}/status': [group('describe'), topic('read')],
   'GET /queues/{topic}/result': [group('describe'), topic('read')],
 }

@@ -3,8 +3,9 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
 import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/purge-queues.ts'
+import { type Rerun, type RerunRequest } from './operations/rerun-job.ts'
 import type { PartitionOutcome, QueueName, ResetQueueRequest, SetFilterRequest, TopicPositions } from './operations/reset-queues.ts'
-import type { CancelJobRequest } from './results/job-queries.ts'
+import { type CancelJobRequest, type OneJobRequest } from './results/job-queries.ts'
 import type { JobStatus } from './results/job-status.ts'
 
 export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {
@@ -64,15 +65,26 @@ export const SHARE_OFFSET_RESET: ChangeDescriber<QueueName & TopicPositions, rea
   },
 }
 
-export const JOB_CANCELLATION: ChangeDescriber<CancelJobRequest, JobStatus> = {
-  requested: ({ group, topic, partition, offset, id }) => ({
-    action: 'cancel-job',
+function jobChange(action: string): (request: OneJobRequest) => Change {
+  return ({ group, topic, partition, offset, id }) => ({
+    action,
     type: 'group',
     name: group,
     details: id ?? `${offset} of ${topic}-${partition}`,
-  }),
+  })
+}
+
+export const JOB_CANCELLATION: ChangeDescriber<CancelJobRequest, JobStatus> = {
+  requested: jobChange('cancel-job'),
   applied: (requested, { state }) => (state === 'cancelled' ? requested : undefined),
 }
+
+export const JOB_RETRY: ChangeDescriber<RerunRequest, Rerun> = {
+  requested: jobChange('retry-job'),
+  applied: (requested, { applied }) => (applied ? requested : undefined),
+}
+
+export const JOB_RUN_NOW: ChangeDescriber<RerunRequest, Rerun> = { ...JOB_RETRY, requested: jobChange('run-job-now') }
 
 export const QUEUE_DELETION: ChangeDescriber<QueueName, void> = {
   requested: ({ group, topic }) => ({ action: 'delete-queue', type: 'group', name: group, details: `of ${topic}` }),

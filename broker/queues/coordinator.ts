@@ -29,6 +29,7 @@ import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts } from './dead-letter-mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.ts'
 import { type DeadJobResult, deleteState, expireJobs, expireOldJobs, finishDead, type PurgedRange, purge, restart } from './finish-jobs.ts'
+import type { ScannedRange } from './intake.ts'
 import type { JobCutoff } from './job-retention.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
@@ -89,6 +90,7 @@ export interface PeekResult {
   readonly nextOffset: number | undefined
   /** How many partitions the topic had when the queue was created. Undefined if unknown. */
   readonly initialPartitionCount?: number | undefined
+  readonly retryCount?: number | undefined
 }
 
 export interface CoordinatorParts
@@ -110,6 +112,8 @@ export interface CoordinatorParts
   readonly graceMs: () => number
   /** Does the background work for the queue's job options. */
   readonly serveOptions: (queue: LiveQueue) => void
+  /** Selects the rescanned records that a review ignores. */
+  readonly neverRun: (state: QueueState, rescanned: ScannedRange) => Promise<ReadonlySet<number>>
 }
 
 export class QueueCoordinator {
@@ -184,9 +188,11 @@ export class QueueCoordinator {
     await this.#checkTopic(topic, queueId)
     const { settings, view } = this.#parts
     const config = view.image.topics.get(topic)?.config
+    const known = shard.entities.get(key)?.state
     const limits = {
+      neverRun: known?.progress?.review && request.rescanned && (await this.#parts.neverRun(known, request.rescanned)),
       leasesMax: settings.leases,
-      unfinishedMax: this.capacity(settings.unfinished, shard.entities.get(key)?.state.trackedCount ?? 0, JOB),
+      unfinishedMax: this.capacity(settings.unfinished, known?.trackedCount ?? 0, JOB),
       allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
       isCompacted: config !== undefined && isCompacted(config),
       gaps: this.#gapsOf(queueId),
@@ -279,8 +285,8 @@ export class QueueCoordinator {
   /** Returns up to `max` of the queue's oldest unfinished jobs, without leasing them. */
   peek(queueId: QueueId, max: number): Promise<PeekResult> {
     return this.inspect(queueId, ({ state }) => {
-      const { nextOffset, initialPartitionCount, isProvisional } = state.progress ?? {}
-      return { jobs: oldestOf(state, max), nextOffset: isProvisional === true ? undefined : nextOffset, initialPartitionCount }
+      const { nextOffset, initialPartitionCount, isProvisional, retryCount } = state.progress ?? {}
+      return { jobs: oldestOf(state, max), nextOffset: isProvisional === true ? undefined : nextOffset, initialPartitionCount, retryCount }
     })
   }
 
@@ -525,6 +531,7 @@ export class QueueCoordinator {
 
 function oldestOf(state: QueueState, max: number): TrackedJob[] {
   const jobs: TrackedJob[] = []
+  if (max === 0) return jobs
   for (const number of [...state.blockNumbers()].sort((a, b) => a - b))
     for (const [index, job] of state.block(number).entries()) {
       if (!isUnfinished(job)) continue

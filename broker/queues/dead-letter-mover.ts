@@ -106,8 +106,8 @@ export class DeadLetterMover {
     const missing = config !== undefined && isCompacted(config) ? 'compacted' : 'expired'
     for (const job of jobs) {
       const result = results.get(job.offset)
-      if (result === 'copied') progress.unrecorded.push({ ...job, fate: 'deadLettered' })
-      else if (result !== undefined) failures.refused(job.offset, result, runtime.clock.monotonic())
+      if (TidemarkError.is(result)) failures.refused(job.offset, result, runtime.clock.monotonic())
+      else if (result !== undefined) progress.unrecorded.push({ ...job, fate: 'deadLettered', letter: result })
       else if (error === undefined) progress.unrecorded.push({ ...job, fate: missing })
     }
     return error

@@ -6,8 +6,8 @@
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { patchProducer, readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
+import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
+import { BATCH_HEADER_BYTES, patchProducer, readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { compressToFit } from '../../protocol/batch-rewrite.ts'
 import { deadHeaders, deadLetterTopicOptions, deadLetterTopics, verifiedHistory } from '../../protocol/dead-letters.ts'
@@ -20,7 +20,9 @@ import { recordPortions } from '../records/read-batches.ts'
 import { writableTarget } from '../topics/dead-letter-target.ts'
 import { batchAt } from './batch-at.ts'
 import { companionTopic } from './companion-topic.ts'
+import { stackOf } from './job-stacks.ts'
 import type { Job, QueueId } from './queue-state.ts'
+import type { LetterPosition } from './retries/retry-info.ts'
 import { refusalOf } from './write-failures.ts'
 
 export type DeadLettersDeps = Pick<AccessServices, 'catchUp' | 'controller' | 'guard' | 'readMemory' | 'time'> & AppendDeps
@@ -31,7 +33,7 @@ const BATCH_BYTES = 512 * 1024
 /** Maximum number of jobs of one queue that are copied together. */
 export const LETTERS_MAX = 500
 
-export interface DeadJob extends Pick<Job, 'attempts' | 'reason'> {
+export interface DeadJob extends Pick<Job, 'attempts' | 'reason' | 'stack'> {
   readonly offset: number
 }
 
@@ -47,8 +49,8 @@ export interface DeadJobs {
   readonly jobs: readonly DeadJob[]
 }
 
-/** By job offset: `copied`, or the error with which the dead-letter topic has refused the job. */
-export type CopyResults = Map<number, 'copied' | TidemarkError>
+/** By job offset: the position of its letter, or the error with which the dead-letter topic has refused the job. */
+export type CopyResults = Map<number, LetterPosition | TidemarkError>
 
 export class DeadLetterWriter {
   readonly #broker: DeadLettersDeps
@@ -82,9 +84,10 @@ export class DeadLetterWriter {
     const openBytes = (): number => batches.values().reduce((sum, { builder }) => sum + builder.sizeBytes, 0)
     const flush = async (destination: TopicMetadata): Promise<void> => {
       for (const [number, { builder, offsets }] of batches) {
-        const result = await this.#write(destination, number, builder).then(() => 'copied' as const, refusalOf)
-        for (const offset of offsets)
-          if (result === 'copied' || offsets.length === 1) results.set(offset, result)
+        const result = await this.#write(destination, number, builder).catch(refusalOf)
+        for (const [at, offset] of offsets.entries())
+          if (typeof result === 'number') results.set(offset, { topicId: destination.topicId, partition: number, offset: result + at })
+          else if (offsets.length === 1) results.set(offset, result)
           else suspects.add(offset)
       }
       batches.clear()
@@ -92,9 +95,8 @@ export class DeadLetterWriter {
     for await (const record of this.#read(source, dead)) {
       const target = writableTarget(guard, view.image, source)
       topic ??= target ?? (await companionTopic(this.#broker, deadLetterTopics(source.name, group), deadLetterTopicOptions(source)))
-      const { offset, key, value, timestampMs } = record
-      const { attempts, reason } = jobs.get(offset) as DeadJob
-      const headers = deadHeaders(record.headers, { ...origin, offset, attempts, reason, timestampMs }, verifiedHistory(record))
+      const { offset, key, value } = record
+      const headers = letterHeaders(record, origin, jobs.get(offset) as DeadJob, topic.config.maxMessageBytes)
       const bytesMax = Math.min(batchBytes, topic.config.maxMessageBytes)
       if (openBytes() + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) await flush(topic)
       // The workers of a target may order its jobs by key, so a key has the same partition as it has for producers.
@@ -111,11 +113,11 @@ export class DeadLetterWriter {
     return suspects
   }
 
-  async #write({ name, topicId, config }: TopicMetadata, partition: number, builder: BatchBuilder): Promise<void> {
+  async #write({ name, topicId, config }: TopicMetadata, partition: number, builder: BatchBuilder): Promise<number> {
     const plain = builder.buildSync()
     // If compression cannot make the batch fit, send it anyway: the leader rejects it with an error that names the limit.
     const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain
-    await withNodeStamp(this.#broker, { topicId, partition }, builder.recordCount, (stamp) => {
+    return withNodeStamp(this.#broker, { topicId, partition }, builder.recordCount, (stamp) => {
       patchProducer(batch, 0, stamp)
       return writeAsNode(this.#broker, 'dead letters', { topic: name, topicId, partition, batch })
     })
@@ -134,4 +136,13 @@ export class DeadLetterWriter {
       readUpTo = readLastOffset(batch) + 1
     }
   }
+}
+
+/** Omits a stack trace that could make the topic refuse the letter. */
+function letterHeaders(record: RecordView, origin: QueueId & { readonly topic: string }, job: DeadJob, bytesMax: number): HeaderEntry[] {
+  const { offset, key, value, timestampMs } = record
+  const cause = { ...origin, offset, attempts: job.attempts, reason: job.reason, timestampMs }
+  const headers = deadHeaders(record.headers, { ...cause, stack: stackOf(job) }, verifiedHistory(record))
+  const fits = BATCH_HEADER_BYTES + BatchBuilder.sizeBoundBytes(key, value, headers) <= bytesMax
+  return fits ? headers : deadHeaders(record.headers, cause, verifiedHistory(record))
 }

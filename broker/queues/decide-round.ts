@@ -12,6 +12,7 @@ import { type GrantedLease, grantedLeaseOf, type LeaseContext, leaseJobs } from 
 import { acknowledgesInTransaction, leadershipProof } from './pending-acks.ts'
 import { applyKeying, recheck } from './policies/keying.ts'
 import { restoreSuperseded, supersedeReturned } from './policies/latest.ts'
+import { review } from './policies/review.ts'
 import type { QueueRecord, QueueState, Round, RoundAnswer } from './queue-state.ts'
 import { type LeaderInfo, onlyRetires, type RoundRequest, type RoundResponse, type WorkerCall } from './round.ts'
 import { blockedError, endBackoffs, expireDueJobs, leaseLostError, releaseUndelivered, settle } from './settle-jobs.ts'
@@ -22,6 +23,8 @@ export interface RoundContext extends IntakeLimits, LeaseContext {
   readonly partitionCount: number
   /** The jobs below this offset are older than `jobs.retention.ms`. */
   readonly cutoffOffset?: number
+  /** The rescanned records that a review ignores. */
+  readonly neverRun?: ReadonlySet<number> | undefined
 }
 
 export interface WorkerResult {
@@ -84,12 +87,13 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
 }
 
 /** Updates the jobs from the records that the leader has scanned. */
-function takeIn(draft: Draft, { scanned, rescanned, logStartOffset }: RoundRequest, context: RoundContext): void {
+function takeIn(draft: Draft, { scanned, rescanned, logStartOffset, policy }: RoundRequest, context: RoundContext): void {
   expire(draft, Math.max(logStartOffset, context.cutoffOffset ?? 0), context.nowMs, context.gaps)
   if (draft.recheck !== undefined) {
     if (rescanned !== undefined) recheck(draft, rescanned, logStartOffset)
     return
   }
+  if (rescanned !== undefined && policy?.ordering === 'latest') review(draft, rescanned, logStartOffset, context.neverRun)
   if (rescanned !== undefined) refill(draft, rescanned, context.unfinishedMax)
   admit(draft, scanned, context)
 }

@@ -8,6 +8,7 @@ import {
   type Job,
   type KeyBacklog,
   type Keying,
+  mayBeOutdated,
   NO_TOTALS,
   orderingKeyOf,
   type QueueProgress,
@@ -16,6 +17,7 @@ import {
   type QueueTotals,
   rankOf,
   type Recheck,
+  type Review,
   type Round,
 } from './queue-state.ts'
 import { type JobOutcome, NO_LOCATION } from './results/result-state.ts'
@@ -63,6 +65,8 @@ export class Draft {
   hasSkippedJobs: true | undefined
   keying: Keying | undefined
   recheck: Recheck | undefined
+  review: Review | undefined
+  retryCount: number | undefined
   readonly totals: { -readonly [Name in keyof QueueTotals]: number }
   /** The backlog of each key that has more jobs than the queue tracks individually, by key hash. See `intake.ts`. */
   readonly backlogs: Map<number, KeyBacklog>
@@ -87,6 +91,8 @@ export class Draft {
     this.hasConcurrencyLimit = progress?.hasConcurrencyLimit
     this.keying = progress?.keying
     this.recheck = progress?.recheck
+    this.review = progress?.review
+    this.retryCount = progress?.retryCount
     this.totals = { ...(progress?.totals ?? NO_TOTALS) }
     this.backlogs = new Map(progress?.backlogs.map((backlog) => [backlog.key, backlog]))
   }
@@ -111,6 +117,11 @@ export class Draft {
 
   trackedCountOf(key: number): number {
     return this.#state.trackedCountOf(key) + (this.#keyChanges.get(key) ?? 0)
+  }
+
+  /** The size of the stack traces before this decision. */
+  get stackBytes(): number {
+    return this.#state.stackBytes
   }
 
   get changedBlockCount(): number {
@@ -149,6 +160,13 @@ export class Draft {
     if (isAvailable(job)) this.#fresh.add(offset)
     else this.#fresh.delete(offset)
     if (job?.latest !== undefined) this.#addDigest(job.latest.digest, offset)
+  }
+
+  /** Tracks a job again that had finished. */
+  revive(offset: number, job: Job): void {
+    this.set(offset, job)
+    this.#start = Math.min(this.#start, offset)
+    this.retryCount = (this.retryCount ?? 0) + 1
   }
 
   /** Removes a job, and counts it in the total of its outcome. */
@@ -220,7 +238,8 @@ export class Draft {
     if (isWithinLimit !== undefined) return offsets.filter((offset) => isWithinLimit(this.job(offset)?.key ?? 0)).slice(0, max)
     if (this.keying?.isLatest !== true) return offsets.slice(0, max)
     offsets.sort((a, b) => rankOf(a, this.job(a)) - rankOf(b, this.job(b)))
-    return offsets.slice(0, max).sort((a, b) => a - b)
+    const current = this.review === undefined ? offsets : offsets.filter((offset) => !mayBeOutdated(this.job(offset)))
+    return current.slice(0, max).sort((a, b) => a - b)
   }
 
   records(): QueueRecord[] {
@@ -254,6 +273,8 @@ export class Draft {
       backlogs,
       keying: this.keying,
       recheck: this.recheck,
+      review: this.review,
+      retryCount: this.retryCount,
     }
     const isSame = progress !== undefined && isSameProgress(progress, value)
     if (this.#blocks.size === 0 && isSame) return []
@@ -329,6 +350,8 @@ function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
     a.hasConcurrencyLimit === b.hasConcurrencyLimit &&
     a.keying === b.keying &&
     a.recheck === b.recheck &&
+    a.review === b.review &&
+    a.retryCount === b.retryCount &&
     (Object.keys(NO_TOTALS) as (keyof QueueTotals)[]).every((name) => a.totals[name] === b.totals[name]) &&
     a.backlogs.length === b.backlogs.length &&
     a.backlogs.every((backlog, at) => backlog === b.backlogs[at])

@@ -3,7 +3,9 @@ import { countOffsets, type Gaps, skipGap } from '../../protocol/offset-gaps.ts'
 import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
 import type { JobCutoff } from './job-retention.ts'
+import { stackOf } from './job-stacks.ts'
 import { FINISHED_JOB, type Job, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
+import { formatRetryInfo, type LetterPosition } from './retries/retry-info.ts'
 
 export interface FinishRequest {
   readonly logStartOffset: number
@@ -44,6 +46,7 @@ export interface DeadJobResult extends Pick<Job, 'attempts' | 'timeMs'> {
    * retention (`expired`) or compaction.
    */
   readonly fate: 'deadLettered' | 'expired' | 'compacted'
+  readonly letter?: LetterPosition
 }
 
 /**
@@ -53,12 +56,13 @@ export interface DeadJobResult extends Pick<Job, 'attempts' | 'timeMs'> {
 export function finishDead(state: QueueState, jobs: readonly DeadJobResult[], nowMs: number): readonly QueueRecord[] {
   if (state.isGone) return []
   const draft = new Draft(state)
-  for (const { offset, attempts, timeMs, fate } of jobs) {
+  for (const { offset, attempts, timeMs, fate, letter } of jobs) {
     const job = draft.job(offset)
     if (job?.state !== 'dead' || job.attempts !== attempts || job.timeMs !== timeMs) continue
     draft.set(offset, undefined)
     draft.totals[fate]++
-    if (draft.keepsResults) draft.addOutcome({ offset, state: 'failed', attempts, finishedMs: timeMs, result: null, reason: job.reason })
+    const details = { reason: job.reason, stack: stackOf(job), retryInfo: formatRetryInfo({ key: job.key, letter }) }
+    if (draft.keepsResults) draft.addOutcome({ offset, state: 'failed', attempts, finishedMs: timeMs, result: null, ...details })
     if (fate === 'deadLettered') draft.totals.lastDeadLetterMs = nowMs
     if (fate === 'expired') draft.totals.lastExpiredMs = nowMs
   }
@@ -169,5 +173,9 @@ export function restart(state: QueueState, offset: number, partitionCount: numbe
     backlogs: [],
   }
   const results = state.results.truncation(offset).map((record): QueueRecord => ({ ...queueId, ...record }))
-  return [...results, ...blockTombstones(state), { kind: 'progress', ...queueId, value }]
+  const causes = state.options.causes.tombstones(
+    queueId,
+    state.options.causes.offsets().filter((other) => other >= offset),
+  )
+  return [...results, ...causes, ...blockTombstones(state), { kind: 'progress', ...queueId, value }]
 }

@@ -11,6 +11,7 @@ import type { Draft } from './draft.ts'
 import { finishUnadmitted, withOptions } from './options/option-decisions.ts'
 import type { RecordOptions } from './options/record-options.ts'
 import { latestKeyOf, replacesJob, SUPERSEDING_BLOCKS_MAX, supersede } from './policies/latest.ts'
+import { reviewIfOutdated } from './policies/review.ts'
 import { FINISHED_JOB, type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
 
 /**
@@ -145,7 +146,9 @@ function track(draft: Draft, job: ScannedJob): void {
   const digest = digestOf(draft, job)
   const latest = digest === undefined ? undefined : latestKeyOf(digest, offset, job.redriveDistance)
   draft.set(offset, withOptions(draft, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key, latest }, job.options))
-  if (digest !== undefined) supersede(draft, digest)
+  if (digest === undefined) return
+  supersede(draft, digest)
+  reviewIfOutdated(draft, offset)
 }
 
 /** Whether the record supersedes a job as soon as it is admitted. */
@@ -159,11 +162,12 @@ function digestOf({ keying }: Draft, { digest }: ScannedJob): string | undefined
 }
 
 /**
- * The offset from which the leader must rescan the log, because a key with a backlog is running out of tracked jobs. Undefined if no rescan
- * is needed.
+ * The offset from which the leader must rescan the log, because a key with a backlog is running out of tracked jobs, or for a recheck
+ * or a review. Undefined if no rescan is needed.
  */
 export function rescanOffset(state: QueueState, unfinishedMax: number): number | undefined {
   if (state.progress?.recheck !== undefined) return state.progress.recheck.offset
+  if (state.progress?.review !== undefined) return state.progress.review.offset
   const backlogs = state.progress?.backlogs ?? []
   if (backlogs.length === 0 || state.trackedCount >= unfinishedMax) return undefined
   const low = backlogs.filter(({ key }) => state.trackedCountOf(key) <= keyShare(unfinishedMax) / 2)

@@ -192,7 +192,7 @@ function withKey({ offset, key }: RecordView): ScannedJob {
 }
 
 /** The digest is the first 132 bits of the key's SHA-256 hash, so nobody can construct a key that supersedes another. */
-function withDigest(record: RecordView): ScannedJob {
+export function withDigest(record: RecordView): ScannedJob {
   const { offset, key } = record
   const job = { offset, key: hashOf(key), digest: key === null ? undefined : hash('sha256', key, 'base64').slice(0, 22) }
   const { first, redriven } = verifiedHistory(record)

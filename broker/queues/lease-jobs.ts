@@ -38,11 +38,13 @@ export function leaseJobs(
   const offsets = max > 0 ? draft.available(max) : []
   let at = 0
   return calls.map(({ worker, wanted }) => {
-    const { leaseMs, attemptsMax } = wanted
+    const { leaseMs } = wanted
     const leased: GrantedLease[] = []
     for (; at < offsets.length && leased.length < wanted.max; at++) {
       const offset = offsets[at] as number
       const job = draft.job(offset) as Job
+      // A job that was retried after its failure gets all attempts again.
+      const attemptsMax = Math.min(UNLIMITED_ATTEMPTS, wanted.attemptsMax + (job.options?.firstAttempt ?? 1) - 1)
       // The next decision finishes an overdue job.
       if (expiryOf(job) <= nowMs) continue
       // The job has failed its last attempt, and was kept only for a late settlement.

@@ -10,6 +10,7 @@ import {
   QueueRecordKey,
   QueueRecordState,
 } from '../../protocol/gen/tidemark/v1/queue_records.ts'
+import { stacksOf } from './job-stacks.ts'
 import { addBlockOptions, decodeOptionRecord, encodeBlockOptions, encodeOptionRecord } from './options/option-records.ts'
 import { isOptionRecord } from './options/option-state.ts'
 import {
@@ -115,6 +116,7 @@ function valueOfBlock(block: Block): QueueBlockValue {
     if (!isUnfinished(job)) continue
     if (job.worker !== '' && !value.workers.includes(job.worker)) value.workers.push(job.worker)
     if (job.reason !== '') value.reasons[value.offsets.length] = job.reason
+    if (job.stack !== undefined && value.stacks.length === 0) value.stacks = stacksOf(block)
     value.offsets.push(offset)
     value.states.push(STATES[job.state])
     value.attempts.push(job.attempts)
@@ -208,6 +210,8 @@ function blockOfValue(value: QueueBlockValue): Block {
       ...((flags & CANCELLED) !== 0 && { isCancelled: true }),
     }
   }
+  for (const { text, offsets } of value.stacks)
+    for (const offset of offsets) if (block[offset]?.state === 'dead') block[offset] = { ...block[offset], stack: text }
   if (value.latest !== undefined) addLatest(block, value.latest)
   if (value.options !== undefined) addBlockOptions(block, value.options)
   for (const offset of value.extras?.finished ?? []) if (offset < BLOCK_OFFSETS) block[offset] = FINISHED_JOB

@@ -11,6 +11,7 @@
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
 import type { ProducerEpoch } from '../transactions/markers.ts'
+import { stackBytesOf } from './job-stacks.ts'
 import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './options/option-state.ts'
 import { KeyLimits } from './policies/key-limits.ts'
 import { BLOCK_BYTES, ENTRY_BYTES, JOB, JOB_PART_BYTES, QUEUE_BYTES } from './queue-memory.ts'
@@ -54,6 +55,8 @@ export interface Job {
   readonly attemptsMax: number
   /** The failure reason of a dead job, or of a ready job whose last attempt can still be settled late. */
   readonly reason: string
+  /** See `job-stacks.ts`. */
+  readonly stack?: string | undefined
   /**
    * How many of the job's leases expired while the worker may also have been running other jobs. These expiries do not count as failed
    * attempts: see `attempts.ts`.
@@ -101,6 +104,12 @@ export interface Recheck {
   readonly offset: number
   /** True if superseded jobs were restored because the partition lost records. */
   readonly isAfterLoss: boolean
+}
+
+/** The offsets that remain to be searched: see `policies/review.ts`. */
+export interface Review {
+  readonly offset: number
+  readonly upTo: number
 }
 
 /** See `policies/shared-state.ts`. */
@@ -250,6 +259,9 @@ export interface QueueProgress {
   readonly backlogs: readonly KeyBacklog[]
   readonly keying?: Keying | undefined
   readonly recheck?: Recheck | undefined
+  readonly review?: Review | undefined
+  /** How many failed jobs have been retried. Other queues watch it: see `retries/failed-dependents.ts`. */
+  readonly retryCount?: number | undefined
   /** Set only in `SHARED_PARTITION`. */
   readonly shared?: SharedState | undefined
 }
@@ -310,6 +322,7 @@ export class QueueState {
   #delayedCount = 0
   #leasedCount = 0
   #jobBytes = 0
+  #stackBytes = 0
 
   constructor(queueId: QueueId) {
     this.queueId = queueId
@@ -336,6 +349,10 @@ export class QueueState {
   get memoryBytes(): number {
     const ownBytes = QUEUE_BYTES + this.#blocks.size * BLOCK_BYTES + (this.#progress?.backlogs.length ?? 0) * ENTRY_BYTES
     return ownBytes + this.#jobBytes + this.options.memoryBytes + this.results.memoryBytes
+  }
+
+  get stackBytes(): number {
+    return this.#stackBytes
   }
 
   get blockCount(): number {
@@ -420,6 +437,7 @@ export class QueueState {
       (offset, rank) => {
         const job = this.job(offset)
         if (job?.state !== 'ready' || job.timeMs > 0 || isBlocked(job) || rank !== rankOf(offset, job)) return 'forget'
+        if (this.#progress?.review !== undefined && mayBeOutdated(job)) return 'forget'
         if (isWithinLimit === undefined && job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'
         if (isWithinLimit?.(job.key) === false) {
           this.#keyLimits?.park(job.key, offset)
@@ -489,10 +507,11 @@ export class QueueState {
   }
 
   #setProgress(progress: QueueProgress | undefined): void {
+    const isReviewed = this.#progress?.review !== undefined && progress?.review === undefined
     this.#progress = progress
     const perKey = progress?.keying?.perKey ?? 0
-    if (perKey === (this.#keyLimits?.perKey ?? 0)) return
-    // The limit has changed, so any ready job may be deliverable now.
+    if (perKey === (this.#keyLimits?.perKey ?? 0) && !isReviewed) return
+    // The limit has changed or a review has ended, so any ready job may be deliverable now.
     this.#keyLimits = perKey === 0 ? undefined : new KeyLimits(perKey)
     for (const [number, block] of this.#blocks)
       for (const [index, job] of block.entries()) {
@@ -508,6 +527,7 @@ export class QueueState {
 
   #setBlock(number: number, block: Block): void {
     const before = this.#blocks.get(number) ?? EMPTY_BLOCK
+    const hadDead = this.#dead.size > 0
     const isEmpty = block.every((job) => job === undefined)
     if (isEmpty) this.#blocks.delete(number)
     else this.#blocks.set(number, block)
@@ -516,6 +536,7 @@ export class QueueState {
       const after = block[index]
       if (previous !== after) this.#changed(number * BLOCK_OFFSETS + index, previous, after)
     }
+    if (hadDead || this.#dead.size > 0) this.#stackBytes += stackBytesOf(block) - stackBytesOf(before)
   }
 
   #changed(offset: number, previous: Job | undefined, after: Job | undefined): void {
@@ -564,9 +585,9 @@ export class QueueState {
     this.#pendingAcks = all.size === 0 ? undefined : all
   }
 
-  #count({ state, timeMs, reason, key, latest, options }: Job, by: number): void {
+  #count({ state, timeMs, reason, stack, key, latest, options }: Job, by: number): void {
     const partCount = Number(key !== 0) + Number(latest !== undefined) + Number(options !== undefined)
-    this.#jobBytes += by * (JOB.bytes + partCount * JOB_PART_BYTES + reason.length)
+    this.#jobBytes += by * (JOB.bytes + partCount * JOB_PART_BYTES + reason.length + (stack?.length ?? 0))
     if (state === 'leased') this.#leasedCount += by
     else if (state === 'ready' && timeMs === 0) this.#readyCount += by
     else if (state === 'ready') this.#delayedCount += by
@@ -606,6 +627,11 @@ export class QueueState {
  */
 export function orderingKeyOf(job: Job | undefined): number {
   return job === undefined || (job.options !== undefined && job.options.blockedSinceMs > 0) ? 0 : job.key
+}
+
+/** Whether the job was redriven or retried under `ordering: 'latest'`, so that a newer job of its key may have finished already. */
+export function mayBeOutdated(job: Job | undefined): boolean {
+  return job?.latest !== undefined && (job.latest.redriveDistance > 0 || job.options?.firstAttempt !== undefined)
 }
 
 /** Jobs are delivered in the order of this number. */

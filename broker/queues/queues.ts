@@ -21,6 +21,7 @@ import { THIS_NODE } from '../records/router.ts'
 import type { Transactions } from '../transactions/transactions.ts'
 import { type PeekResult, QueueCoordinator } from './coordinator.ts'
 import { DeadLetterWriter } from './dead-letters.ts'
+import type { ScannedRange } from './intake.ts'
 import { CancellationSweeper } from './options/cancellation-sweeper.ts'
 import type { ClaimResult } from './options/claim-table.ts'
 import { Deduplicator } from './options/deduplicator.ts'
@@ -32,15 +33,19 @@ import { ResultHolds } from './options/result-holds.ts'
 import { TokenSearch, type TokenSearchDeps } from './options/token-search.ts'
 import { PartitionQueue } from './partition-queue.ts'
 import { pauseQueue } from './policies/pause.ts'
+import { doubtfulOffsets, hasNeverRun } from './policies/review.ts'
 import { callShared, refreshLeader, requestPermits, type SharedCallDeps, sharedQueue } from './policies/shared-calls.ts'
 import { queueKey } from './queue-records.ts'
-import type { QueueId } from './queue-state.ts'
+import { type QueueId, type QueueState } from './queue-state.ts'
 import type { QueueSummary } from './queue-summary.ts'
 import type { RemoteQueues } from './remote-queues.ts'
+import { placeById } from './results/job-queries.ts'
 import { JobRequests } from './results/job-requests.ts'
 import { ResultsTopic } from './results/results-topic.ts'
 import type { RetentionGuardDeps } from './retention-guard.ts'
 import { RetentionGuard } from './retention-guard.ts'
+import { FailedDependents } from './retries/failed-dependents.ts'
+import { JobRetries, type JobRetriesDeps, type RemoteJobRetries } from './retries/job-retries.ts'
 import type { RoundRequest, RoundResponse } from './round.ts'
 import { mixedOrderingMessage, rateLimitedWarning } from './warnings.ts'
 
@@ -49,7 +54,10 @@ export type QueuesDeps = {
   readonly failingTasks: FailingTasks
   readonly stateMemory: StateMemory
   readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
-} & ResolverDeps &
+  /** Implemented in `dead-letters/`, which is loaded on first use. */
+  retryLetters: RemoteJobRetries['retryLetters']
+} & JobRetriesDeps &
+  ResolverDeps &
   DecodingFilterDeps &
   TokenSearchDeps &
   RetentionGuardDeps
@@ -63,6 +71,8 @@ const DECIDE_TIMEOUT_MS = 15_000
 export class Queues {
   readonly coordinator: QueueCoordinator
   readonly jobs: JobResolver
+  readonly retries: JobRetries
+  readonly search: TokenSearch
   readonly deduplicator: Deduplicator
   readonly holds: ResultHolds
   /** The queues with a call of `#wakeLeader` in flight, and whether another is due after it. */
@@ -103,21 +113,31 @@ export class Queues {
       requestPermits: (queueId, request) => requestPermits(this.#sharedDeps, queueId, request),
       wakeLeader,
       serveOptions: (queue) => {
-        const { blocked, claimCount, cancelled } = queue.state.options
+        const { blocked, claimCount, cancelled, causes } = queue.state.options
         if (blocked.size > 0) dependents.tick(queue)
         if (claimCount > 0) this.deduplicator.tick(queue.state)
         if (cancelled.size > 0) sweeper.tick(queue.state)
+        if (causes.size > 0) failed.tick(queue)
       },
+      neverRun: (state, rescanned) => this.#neverRun(jobs, state, rescanned),
     })
-    const search = new TokenSearch(broker)
-    this.jobs = new JobResolver(broker, new JobRequests(broker, this.coordinator, resultsTopic), search, ({ queueId }) =>
-      wakeLeader(queueId),
-    )
+    this.search = new TokenSearch(broker)
+    const jobs: JobRequests = new JobRequests(broker, this.coordinator, resultsTopic, (queue, causes) => failed.explain(queue, causes))
+    this.jobs = new JobResolver(broker, jobs, this.search, ({ queueId }) => wakeLeader(queueId))
+    this.retries = new JobRetries(broker, { jobs, wakeLeader, retryLetters: (request) => broker.retryLetters(request) })
+    const retryCountOf = async (queueId: QueueId): Promise<number> => (await this.#peek(queueId)).retryCount ?? 0
+    const failed = new FailedDependents(broker, {
+      jobs,
+      resolver: this.jobs,
+      retries: this.retries,
+      retryCountOf,
+      failingTasks: broker.failingTasks,
+    })
     this.deduplicator = new Deduplicator(broker)
     this.holds = new ResultHolds(broker)
     this.#dependencyWaits = new DependencyWaits(runtime, this.jobs, broker.router.failoverMs)
     const dependents = new Dependents(broker, { waits: this.#dependencyWaits, holds: this.holds, resolver: this.jobs, wakeLeader })
-    const sweeper = new CancellationSweeper(broker, search)
+    const sweeper = new CancellationSweeper(broker, this.search)
     this.retentionGuard = new RetentionGuard(broker, this.holds)
     this.#unsubscribe = view.subscribe((image, { changedGroups }) => {
       if (changedGroups.length === 0) return
@@ -184,6 +204,12 @@ export class Queues {
     this.#queues.set(key, { group, partition, queue })
     this.#idleTimer ??= runtime.timers.every(IDLE_MS, () => this.#dropIdle())
     return queue
+  }
+
+  async #neverRun(jobs: JobRequests, state: QueueState, rescanned: ScannedRange): Promise<ReadonlySet<number>> {
+    const [place, offsets] = [await placeById(this.#broker, state.queueId), doubtfulOffsets(state, rescanned)]
+    const statuses = place === undefined || offsets.length === 0 ? [] : await jobs.stored(place, offsets)
+    return new Set(statuses.filter(hasNeverRun).map(({ offset }) => offset))
   }
 
   /** A queue stops reading while its claims fail, so that is reported. */

@@ -10,11 +10,11 @@ export type SettlementOutcome =
   /** Acknowledge the job if the transaction commits. */
   | { readonly kind: 'done-in-transaction'; readonly transaction: ProducerEpoch; readonly result?: Buffer | null | undefined }
   /** Redeliver the job after the delay. */
-  | { readonly kind: 'retry'; readonly delayMs: number; readonly reason: string }
+  | { readonly kind: 'retry'; readonly delayMs: number; readonly reason: string; readonly stack?: string | undefined }
   /** Dead-letter the job without a retry. */
-  | { readonly kind: 'reject'; readonly reason: string }
-  /** Release a job that was not started. This does not count as an attempt. With `pauseMs`, see `policies/pause.ts`. */
-  | { readonly kind: 'return'; readonly pauseMs?: number }
+  | { readonly kind: 'reject'; readonly reason: string; readonly stack?: string | undefined }
+  /** Release a job without using an attempt. If a shutdown has interrupted it, it no longer expires. With `pauseMs`, see `policies/pause.ts`. */
+  | { readonly kind: 'return'; readonly pauseMs?: number; readonly isInterrupted?: boolean }
   /**
    * Extend the lease. `isStart` reports that the worker is about to run this job alone, because the job is suspected of crashing workers.
    */
@@ -163,9 +163,14 @@ export interface RoundResponse extends QueueStatus {
   readonly hasSkippedJobs?: boolean | undefined
 }
 
-/** The size of the results in a worker's settlements. */
+/** The size of the results and stack traces in a worker's settlements. */
 export function resultBytesOf({ settlements }: Pick<WorkerCall, 'settlements'>): number {
-  return settlements.reduce((sum, { outcome }) => sum + ('result' in outcome ? (outcome.result?.length ?? 0) : 0), 0)
+  return settlements.reduce((sum, { outcome }) => sum + payloadBytesOf(outcome), 0)
+}
+
+function payloadBytesOf(outcome: SettlementOutcome): number {
+  if ('result' in outcome) return outcome.result?.length ?? 0
+  return 'stack' in outcome ? Buffer.byteLength(outcome.stack ?? '') : 0
 }
 
 /** Whether a round only retires worker ids. It must not create the queue, whose filter and start are those of the first request for jobs. */

@@ -3,6 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { LeaseRules } from '../../protocol/queue-rules.ts'
 import { afterExpiry, afterReject, afterRelease, afterRetry, clearsSuspicion } from './attempts.ts'
 import type { Draft } from './draft.ts'
+import { withStack } from './job-stacks.ts'
 import { finishOverdue } from './options/option-decisions.ts'
 import { type Job, type QueueState, transactionKey } from './queue-state.ts'
 import type { Settlement, WorkerCall } from './round.ts'
@@ -48,7 +49,7 @@ export function settle(
     // Copy the result, which is a view of the request.
     const result = outcome.result && Buffer.from(outcome.result)
     draft.addOutcome({ offset, state: 'completed', attempts: job.attempts, finishedMs: nowMs, result, reason: '' })
-  } else if (job.options?.token && (outcome.kind === 'done' || outcome.kind === 'done-in-transaction'))
+  } else if (needsOutcome(job) && (outcome.kind === 'done' || outcome.kind === 'done-in-transaction'))
     draft.addOutcome({ offset, state: 'completed', attempts: job.attempts, finishedMs: nowMs, result: null, reason: NO_RESULTS })
   const { totals } = draft
   switch (outcome.kind) {
@@ -61,15 +62,15 @@ export function settle(
       draft.set(offset, { ...job, transaction: outcome.transaction })
       break
     case 'retry':
-      draft.set(offset, afterRetry(job, nowMs, outcome.delayMs, outcome.reason, rules))
+      draft.set(offset, withStack(afterRetry(job, nowMs, outcome.delayMs, outcome.reason, rules), outcome.stack, draft.stackBytes))
       totals.failed++
       break
     case 'reject':
-      draft.set(offset, afterReject(job, nowMs, outcome.reason))
+      draft.set(offset, withStack(afterReject(job, nowMs, outcome.reason), outcome.stack, draft.stackBytes))
       totals.failed++
       break
     case 'return':
-      draft.set(offset, afterRelease(job))
+      draft.set(offset, afterRelease(outcome.isInterrupted === true ? withoutExpiry(job) : job))
       break
     case 'extend': {
       const isolation = outcome.isStart === true && job.isSuspect ? 'alone' : job.isolation
@@ -109,6 +110,15 @@ export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number, ru
     }
   }
   finishOverdue(state, draft, nowMs)
+}
+
+/** The outcome of a retried job must replace its failure. */
+function needsOutcome({ options }: Job): boolean {
+  return options !== undefined && (options.token !== '' || options.firstAttempt !== undefined)
+}
+
+function withoutExpiry(job: Job): Job {
+  return job.options?.expiresMs ? { ...job, options: { ...job.options, expiresMs: 0 } } : job
 }
 
 function finishCancelled(draft: Draft, offset: number): void {

@@ -113,6 +113,12 @@ export class Dispatcher {
       })
   }
 
+  /** Dispatches a waiting record before its due time. */
+  dispatchEarly(record: Position): void {
+    if (this.#pending.takeEarly(record)) this.#retrying.push(record.offset)
+    this.wake()
+  }
+
   get isBusy(): boolean {
     return this.#isDispatching || this.#movers.values().some(({ isIdle }) => !isIdle)
   }

@@ -141,6 +141,13 @@ export class PendingRecords {
     return entries.map(({ offset }) => offset)
   }
 
+  /** Marks a record as due before its time. Returns false unless it was waiting. */
+  takeEarly(position: Position): boolean {
+    const entry = this.#waiting.remove(position)
+    if (entry !== undefined) this.#markDue(entry)
+    return entry !== undefined
+  }
+
   beginMove(moveOffset: number, move: Move): void {
     this.#moves.set(moveOffset, move)
     for (const offset of move.offsets) this.#moving.add(offset)

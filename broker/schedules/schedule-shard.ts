@@ -35,6 +35,9 @@ export const BATCH_RECORDS = 64
 /** Backoff between attempts to append the tombstones for a delivered batch. */
 const END_BACKOFF_MS = 100
 
+const EARLY_POLL_MS = 20
+const EARLY_WAIT_MS = 5000
+
 export interface TimedRecord extends WaitingRecord {
   readonly dueMs: number
 }
@@ -191,6 +194,16 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     if (records.length > 0) this.#log.append(records.map((record) => ({ key: waitingKey(record), value: null })))
     for (const record of records) pending.remove(record)
     await this.#committed(this.partition.log.logEndOffset)
+  }
+
+  /** Writes a record to its topic before its due time. Resolves only after that, because another leader would not know of this request. */
+  async deliverEarly(record: Position): Promise<void> {
+    this.#active?.dispatcher.dispatchEarly(record)
+    for (let waitedMs = 0; this.checkActive().has(record); waitedMs += EARLY_POLL_MS) {
+      if (waitedMs >= EARLY_WAIT_MS)
+        throw new TidemarkError('BUSY', 'the topic has not accepted the delayed record yet; `tidemark cluster health` shows why')
+      await this.pause(EARLY_POLL_MS)
+    }
   }
 
   async readFirst(offsets: readonly number[]): Promise<FirstRecords> {

@@ -6,6 +6,7 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { type DelayedJobRequest, type DelayedJobResponse } from '../../protocol/gen/tidemark/v1/job_retries.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
 import { type FailShard, Leadership, type OpenedShard } from '../coordinator/leadership.ts'
@@ -29,7 +30,7 @@ import { authorizeChange } from './schedule-access.ts'
 import type { ScheduleStatus } from './schedule-runner.ts'
 import type { ScheduleShardDeps } from './schedule-shard.ts'
 import { ScheduleShard, type TimedRecord } from './schedule-shard.ts'
-import { listInShard } from './shard-queries.ts'
+import { findJobInShard, listInShard } from './shard-queries.ts'
 
 export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller' | 'failingTasks'> &
   ScheduleShardDeps
@@ -41,6 +42,7 @@ export interface RemoteSchedules {
   countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse>
   listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse>
   cancelDelayedRecords(request: CancelDelayedRecordsRequest): Promise<CancelDelayedRecordsResponse>
+  findDelayedJob(request: DelayedJobRequest): Promise<DelayedJobResponse>
   changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined>
   /** The schedules that the node coordinates. */
   listSchedules(): Promise<readonly ScheduleDescription[]>
@@ -204,6 +206,16 @@ export class Schedules {
       headers: record?.headers.map(({ name, value }) => [name, value ?? null] as const) ?? [],
     }))
     return { records, hasMore: page.nextCursor !== '' }
+  }
+
+  /** Finds the record of a delayed job, and delivers it early if requested. It checks no permission. */
+  async findJob(request: DelayedJobRequest, caller: Caller = THIS_NODE): Promise<DelayedJobResponse> {
+    if ((await this.shardCount()) === 0) return { isFound: false }
+    return this.atShard(caller, this.topic.partitionOf(request.topic)?.number ?? 0, {
+      kind: 'idempotent',
+      local: (shard) => findJobInShard(shard, request),
+      remote: (node) => node.findDelayedJob(request),
+    })
   }
 
   /** The number of partitions of `__scheduled`. It is 0 only if the controller confirms that the topic does not exist. */

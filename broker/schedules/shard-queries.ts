@@ -1,4 +1,7 @@
 /** Lists and cancels the delayed records of one topic in a shard that this node leads. */
+import { type DelayedJobRequest, type DelayedJobResponse } from '../../protocol/gen/tidemark/v1/job_retries.ts'
+import { tokenOf, validJobHeaders } from '../../protocol/job-headers.ts'
+import { timeOfToken } from '../../protocol/job-ids.ts'
 import { toRecordMessage } from '../../protocol/record-message.ts'
 import { type DelayedId, formatId, positionIn } from './delayed-id.ts'
 import { PageBuilder } from './delayed-pages.ts'
@@ -43,6 +46,25 @@ export async function cancelInShard(
   const cancellable = selected.filter((position) => !pending.isMoving(position))
   if (!isDryRun) await shard.cancel(cancellable)
   return { cancelled: cancellable.length, delivering: selected.length - cancellable.length, nextCursor }
+}
+
+/** Finds the record of a delayed job among those that are due at the time in its token. */
+export async function findJobInShard(
+  shard: ScheduleShard,
+  { topic, topicId, token, delivers }: DelayedJobRequest,
+): Promise<DelayedJobResponse> {
+  const dueMs = timeOfToken(token)
+  for (let after: Position | undefined = { dueMs, offset: -1 }; after !== undefined; await shard.pause(0)) {
+    const positions: Position[] = shard.checkActive().find(topicId, { after, beforeMs: dueMs + 1 }, undefined, CANCEL_STEP_MAX)
+    for await (const record of readMatching(shard, positions, undefined)) {
+      if (tokenOf(record.headers, topic) !== token) continue
+      const dedupe = validJobHeaders(record.headers, topic)?.dedupe
+      if (delivers) await shard.deliverEarly(record)
+      return { isFound: true, dedupe }
+    }
+    after = positions.at(-1)
+  }
+  return { isFound: false }
 }
 
 interface Found {

@@ -1,4 +1,4 @@
-/** `tidemark queue status`, `result` and `cancel`: commands for one job. */
+/** `tidemark queue status`, `result`, `cancel`, `retry` and `run-now`: commands for one job. */
 import { isUtf8 } from 'node:buffer'
 import type { Command } from 'commander'
 import type { JobId, Queue, QueueName } from '../../client/index.ts'
@@ -16,6 +16,7 @@ interface JobFlags {
   readonly partition?: string
   readonly offset?: string
   readonly wait?: string
+  readonly freeDedupe?: boolean
 }
 
 type JobAction = (queue: Queue<Buffer, Buffer>, job: JobId | string, options: GlobalOptions & JobFlags) => Promise<void>
@@ -28,14 +29,24 @@ export function addQueueJob(queue: Command): void {
       .option('-g, --group <group>', 'the worker group (required with a topic)')
       .option('-p, --partition <number>', "the partition of the job's record (required with a topic)")
       .option('--offset <offset>', "the offset of the job's record (required with a topic)")
-      .action((idOrTopic: string, flags: JobFlags, command: Command) => {
-        const options = command.optsWithGlobals<GlobalOptions & JobFlags>()
-        const { topic, group, job } = jobOf(idOrTopic, flags)
-        return withClient(options, (tm) => action(tm.queue(topic, { group }), job, options))
-      })
+      .action((idOrTopic: string, _flags: JobFlags, command: Command) => runFor(idOrTopic, command.optsWithGlobals(), action))
   add('status', 'show the state, progress and result of a job', status)
   add('result', 'wait for a job to finish, and print its result', result).option('--wait <duration>', 'how long to wait; default: no limit')
-  add('cancel', 'cancel a job, and stop its worker if it is running', cancel)
+  add('cancel', 'cancel a job, and stop its worker if it is running', cancel).option(
+    '--free-dedupe',
+    'let another job use its --dedupe value',
+  )
+  add('run-now', 'end the delay or the backoff of a job', runNow)
+}
+
+/** Retries a failed job. Returns undefined if the arguments name a whole queue instead. */
+export function retryOneJob(idOrTopic: string, options: GlobalOptions & JobFlags): Promise<void> | undefined {
+  return idOrTopic.includes('~') || (options.partition ?? options.offset) !== undefined ? runFor(idOrTopic, options, retry) : undefined
+}
+
+function runFor(idOrTopic: string, options: GlobalOptions & JobFlags, action: JobAction): Promise<void> {
+  const { topic, group, job } = jobOf(idOrTopic, options)
+  return withClient(options, (tm) => action(tm.queue(topic, { group }), job, options))
 }
 
 function jobOf(idOrTopic: string, { group, partition, offset }: JobFlags): QueueName & { readonly job: JobId | string } {
@@ -55,16 +66,29 @@ function warn(message: string): void {
 }
 
 const status: JobAction = async (queue, job, { output }) => {
-  const { state, attempts, progress, result: bytes, reason, finishedAt, warning, waitingFor, duplicateOf } = await queue.status(job)
+  const {
+    state,
+    attempts,
+    progress,
+    result: bytes,
+    reason,
+    stack,
+    causedBy,
+    finishedAt,
+    warning,
+    waitingFor,
+    duplicateOf,
+  } = await queue.status(job)
   if (warning !== undefined) warn(warning)
   const finished = output === 'table' ? { finished: finishedAt && isoOf(finishedAt) } : { finishedAt }
   const content = bytes === undefined || isUtf8(bytes) ? { result: bytes?.toString() } : { resultBase64: bytes.toString('base64') }
-  const fields = { state, attempts, progress, ...finished, reason: reason || undefined, ...content }
-  if (output !== 'table') return printOne({ ...fields, duplicateOf, waitingFor }, output)
+  const fields = { state, attempts, progress, ...finished, reason: reason || undefined, ...(causedBy && { causedBy }), ...content }
+  if (output !== 'table') return printOne({ ...fields, stack, duplicateOf, waitingFor }, output)
   await printOne(
     { ...fields, ...(duplicateOf && { duplicateOf: `partition ${duplicateOf.partition}, offset ${duplicateOf.offset}` }) },
     output,
   )
+  if (stack !== undefined) await write(`\n${printable(stack, '\n')}\n`)
   if (waitingFor !== undefined) await write(`waiting for\n${waitingFor.map((id) => `  ${printable(id)}\n`).join('')}`)
 }
 
@@ -77,14 +101,31 @@ const result: JobAction = async (queue, job, { wait }) => {
   if (bytes !== undefined) await write(process.stdout.isTTY ? `${printable(bytes.toString(), '\n').trimEnd()}\n` : bytes)
 }
 
-const cancel: JobAction = async (queue, job) => {
+const cancel: JobAction = async (queue, job, { freeDedupe = false }) => {
   let outcome = 'the job is cancelled'
   const onWarning = (message: string): void => {
     warn(message)
     outcome += ` only for group ${queue.group}; if that name is mistyped, remove its new queue with \`tidemark queue delete\``
   }
-  if (await queue.cancel(job, { onWarning })) return note(outcome)
+  if (await queue.cancel(job, { onWarning, freeDedupe })) return note(outcome)
   const { state } = await queue.status(job)
-  note(`error: the job cannot be cancelled, because it has finished (state: ${state})`)
+  if (freeDedupe && state === 'failed') return note('the job has already failed; its dedupe value is free')
+  refuse(`the job cannot be cancelled, because it has finished (state: ${state})`)
+}
+
+const retry: JobAction = async (queue, job) => {
+  if (await queue.retry(job)) return note('the job is waiting for a worker again')
+  const { state } = await queue.status(job)
+  const advice = state === 'expired' || state === 'finished' ? '; if it has a dead letter, use `tidemark queue dead redrive`' : ''
+  refuse(`only a failed job can be retried (state: ${state})${advice}`)
+}
+
+const runNow: JobAction = async (queue, job) => {
+  if (await queue.runNow(job)) return note('the job is no longer delayed')
+  refuse(`the job is not delayed (state: ${(await queue.status(job)).state})`)
+}
+
+function refuse(problem: string): void {
+  note(`error: ${problem}`)
   process.exitCode = EXIT.refused
 }

@@ -1,6 +1,7 @@
 /** `tidemark queue …`: inspects and manages queues, runs workers, and handles dead letters. */
 import type { Command } from 'commander'
 import type { Admin, PartitionBacklog, QueueDescription } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import { plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseConsumeFormat } from '../records/consume-format.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -10,7 +11,7 @@ import { confirm } from '../terminal/prompt.ts'
 import { describeExisting, describeOrNote, noQueueMessage } from './missing-queue.ts'
 import { addQueueAdd } from './queue-add.ts'
 import { addQueueDead } from './queue-dead.ts'
-import { addQueueJob } from './queue-job.ts'
+import { addQueueJob, retryOneJob } from './queue-job.ts'
 import { addQueueReset } from './queue-reset.ts'
 import { addQueueWork } from './queue-work.ts'
 
@@ -39,15 +40,21 @@ export function addQueue(program: Command): void {
     .option('-n, --num <count>', 'maximum number of jobs', '10')
     .action((topic: string, flags: PeekFlags, command: Command) => peek(topic, flags, command.optsWithGlobals()))
   queue
-    .command('retry <topic>')
-    .description('end the backoff of all jobs that are waiting for a retry')
-    .requiredOption('-g, --group <group>', 'the worker group (required)')
-    .action((topic: string, { group }: { group: string }, command: Command) => retry(topic, group, command.optsWithGlobals()))
+    .command('retry <id|topic>')
+    .description('run a failed job again; with only a topic and a group, end the backoff of all jobs')
+    .option('-g, --group <group>', 'the worker group (required with a topic)')
+    .option('-p, --partition <number>', "the partition of the failed job's record")
+    .option('--offset <offset>', "the offset of the failed job's record")
+    .action((idOrTopic: string, { group }: { group?: string }, command: Command) => {
+      const options = command.optsWithGlobals<GlobalOptions>()
+      return retryOneJob(idOrTopic, options) ?? retry(idOrTopic, group, options)
+    })
   queue
     .command('purge <topic>')
     .description('discard all waiting jobs; leased jobs are not affected without --complete')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
     .option('--complete', "also discard leased jobs, and cancel the topic's delayed records")
+    .option('--free-dedupe', 'let other jobs use the --dedupe values of the purged ones')
     .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
   addQueueAdd(queue)
   addQueueJob(queue)
@@ -182,7 +189,8 @@ function peek(topic: string, { group, num, partition }: PeekFlags, options: Glob
   })
 }
 
-function retry(topic: string, group: string, options: GlobalOptions): Promise<void> {
+function retry(topic: string, group: string | undefined, options: GlobalOptions): Promise<void> {
+  if (group === undefined) throw new TidemarkError('USAGE', 'name a job by its id, or a queue by its topic with --group')
   return withClient(options, async ({ admin }) => {
     const partitions = await describeExisting(admin, { topic, group })
     await admin.queues.retryNow({ topic, group })
@@ -192,7 +200,11 @@ function retry(topic: string, group: string, options: GlobalOptions): Promise<vo
   })
 }
 
-async function purge(topic: string, group: string, options: GlobalOptions & { readonly complete?: boolean }): Promise<void> {
+async function purge(
+  topic: string,
+  group: string,
+  options: GlobalOptions & { readonly complete?: boolean; readonly freeDedupe?: boolean },
+): Promise<void> {
   const jobs = `jobs of group ${group} on topic ${topic}`
   await confirm(
     options.complete
@@ -203,8 +215,9 @@ async function purge(topic: string, group: string, options: GlobalOptions & { re
   await withClient(options, async ({ admin }) => {
     // Report a mistyped name instead of creating a queue for it.
     await describeExisting(admin, { topic, group })
-    if (options.complete !== true) return note(`${plural(await admin.queues.purge({ topic, group }), 'job')} purged`)
-    const { purged, delayedCancelled, delayedKept } = await admin.queues.purgeCompletely({ topic, group })
+    const { freeDedupe = false } = options
+    if (options.complete !== true) return note(`${plural(await admin.queues.purge({ topic, group }, { freeDedupe }), 'job')} purged`)
+    const { purged, delayedCancelled, delayedKept } = await admin.queues.purgeCompletely({ topic, group }, { freeDedupe })
     note(`${plural(purged, 'job')} purged, ${plural(delayedCancelled, 'delayed record')} cancelled`)
     if (delayedKept > 0)
       note(`${plural(delayedKept, 'delayed record')} kept, because the topic has other readers; see: tidemark delayed cancel --help`)

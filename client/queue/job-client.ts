@@ -1,8 +1,8 @@
-/** Implements `Queue.status`, `Queue.result` and `Queue.cancel`. */
+/** Implements the methods of `Queue` that are about one job. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobState, type JobStatus as JobStatusMessage } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import { parseJobId } from '../../protocol/job-ids.ts'
-import { JOB_STATE_NAMES, type JobStateName, missingResultError } from '../../protocol/job-states.ts'
+import { JOB_STATE_NAMES, type JobStateName, missingResultError, reasonWithCause } from '../../protocol/job-states.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -37,13 +37,17 @@ export interface JobStatus<Result = Buffer> {
   readonly result: Result | undefined
   /** Why a job has failed or has no outcome. Empty in other states. */
   readonly reason: string
+  /** The stack trace of a failed job, up to 4 KiB, if its worker has sent one. */
+  readonly stack?: string
+  /** The id of the direct or indirect dependency whose failure has caused this one. Retrying that job resumes this one. */
+  readonly causedBy?: string
   /** When the job finished, in milliseconds since 1970. Undefined if it has not finished or has no outcome. */
   readonly finishedAt: number | undefined
   /** Present if no worker of the group has requested a job from the topic, so that the group name may be mistyped. */
   readonly warning?: string
   /** The ids of the dependencies for which the job is still waiting, if there are any. */
   readonly waitingFor?: readonly string[]
-  /** Present for a duplicate: the first job with its `dedupe` value, which the other fields describe. */
+  /** The job that the other fields describe: the first job with a duplicate's `dedupe` value, or the copy that a redrive has written. */
   readonly duplicateOf?: JobId
 }
 
@@ -59,10 +63,14 @@ export interface ResultOptions {
   readonly signal?: AbortSignal
 }
 
-type CancelOptions = Pick<ResultOptions, 'onWarning' | 'signal'>
+/** The options of `cancel`. */
+export interface CancelJobOptions extends Pick<ResultOptions, 'onWarning' | 'signal'> {
+  /** If the job is cancelled or has failed, also frees its `dedupe` value, so that another job can replace it. */
+  readonly freeDedupe?: boolean
+}
 
 const KNOWN_RESULT: KnownOptions<ResultOptions> = { timeout: true, onProgress: true, onWarning: true, signal: true }
-const KNOWN_CANCEL: KnownOptions<CancelOptions> = { onWarning: true, signal: true }
+const KNOWN_CANCEL: KnownOptions<CancelJobOptions> = { onWarning: true, signal: true, freeDedupe: true }
 
 export class JobClient<Result> {
   readonly #client: ClusterClient
@@ -103,25 +111,37 @@ export class JobClient<Result> {
     return decoded.result as Result
   }
 
-  async cancel(job: JobId | string, options: CancelOptions): Promise<boolean> {
+  async cancel(job: JobId | string, options: CancelJobOptions): Promise<boolean> {
     warnUnknown(this.#client.warnings, 'queue.cancel', options, KNOWN_CANCEL)
-    const { signal } = options
-    const response = await this.#client.call('cancelJob', { ...this.#queue, ...this.#check(job) }, { signal })
+    const { signal, freeDedupe } = options
+    const response = await this.#client.call('cancelJob', { ...this.#queue, ...this.#check(job), freeDedupe }, { signal })
+    checkFreed(options, response)
     if (response.job?.warning !== undefined) this.#warn(response.job.warning, options)
     return response.job?.state === JobState.CANCELLED
   }
 
-  #warn(message: string, { onWarning }: CancelOptions): void {
+  async retry(job: JobId | string, options: Pick<ResultOptions, 'signal'>): Promise<boolean> {
+    checkKnown(options, SIGNAL_ONLY, 'retry')
+    // The request names the failure, so that repeating it cannot retry a later one.
+    const { state, finishedAt: failedMs } = await this.status(job, options)
+    if (state === 'failed') await this.#client.call('retryJob', { ...this.#queue, ...this.#check(job), failedMs }, options)
+    return state === 'failed'
+  }
+
+  async runNow(job: JobId | string, options: Pick<ResultOptions, 'signal'>): Promise<boolean> {
+    checkKnown(options, SIGNAL_ONLY, 'runNow')
+    return (await this.#client.call('runJobNow', { ...this.#queue, ...this.#check(job) }, options)).applied
+  }
+
+  #warn(message: string, { onWarning }: CancelJobOptions): void {
     const { topic, group } = this.#queue
     if (onWarning === undefined) this.#client.warnings.warn('TIDEMARK_UNKNOWN_GROUP', `queue ${topic} of group ${group}`, message)
     else onWarning(message)
   }
 
-  async #decode(
-    partition: number,
-    { offset, state: number, attempts, progress, result, reason, finishedMs, warning, id, waitingFor, duplicateOf }: JobStatusMessage,
-  ): Promise<JobStatus<Result>> {
-    const state = JOB_STATE_NAMES[number] ?? 'finished'
+  async #decode(partition: number, job: JobStatusMessage): Promise<JobStatus<Result>> {
+    const { offset, attempts, progress, result, stack, cause, finishedMs, warning, id, waitingFor, duplicateOf } = job
+    const [state, reason] = [JOB_STATE_NAMES[job.state] ?? 'finished', reasonWithCause(job)]
     if (state === 'unknown') throw missingResultError(id ?? { ...this.#queue, partition, offset }, { state, reason }) as TidemarkError
     const decoded = result && (await decodeField(this.#codec, result, this.#client, this.#queue.topic, partition, { offset }, 'result'))
     return {
@@ -131,6 +151,8 @@ export class JobClient<Result> {
       result: decoded as Result | undefined,
       reason,
       finishedAt: finishedMs || undefined,
+      ...(stack !== undefined && { stack }),
+      ...(cause && { causedBy: cause.id }),
       ...(warning !== undefined && { warning }),
       ...(waitingFor && { waitingFor: waitingFor.ids }),
       ...(duplicateOf && { duplicateOf }),
@@ -165,6 +187,14 @@ export class JobClient<Result> {
       throw new TidemarkError('USAGE', `the receipt is for topic ${topic}, but the queue reads ${this.#queue.topic}`)
     return { partition, offset }
   }
+}
+
+/** Throws if a node of an earlier version has ignored `freeDedupe`. */
+export function checkFreed(options: Pick<CancelJobOptions, 'freeDedupe'>, response: { readonly freeDedupe?: boolean | undefined }): void {
+  if (options.freeDedupe === true && response.freeDedupe !== true)
+    throw new TidemarkError('UPGRADE_REQUIRED', 'the node runs an earlier version, which has ignored freeDedupe', {
+      outcome: 'indeterminate',
+    })
 }
 
 /** The job client of each `Queue`, through which a job reads the results of its dependencies. */

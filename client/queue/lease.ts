@@ -32,6 +32,8 @@ export class Lease {
   isInTransaction = false
   /** The encoded result, which is sent with the acknowledgement. Undefined if the worker reports no results. */
   result: Buffer | null | undefined
+  /** The stack trace that is sent with a failure. */
+  stack: string | undefined
   /** The JSON text of the latest progress. It is sent again with each extension, because a new coordinator does not have it. */
   progress: string | undefined
   /** The earliest time for the next progress report. */
@@ -93,7 +95,10 @@ export interface PendingSettlement {
   readonly outcome: JobOutcome
   readonly afterMs: number
   readonly reason: string
-  /** True for the lease extension that tells the node that a suspect job (one that may be crashing its workers) is starting. */
+  /**
+   * True for the lease extension that tells the node that a suspect job (one that may be crashing its workers) is starting, and
+   * for the release of a job that had started.
+   */
   readonly isStart: boolean
   readonly transaction: JobTransaction | undefined
   /** Withdraws the settlement unless it is in flight. */

@@ -14,6 +14,7 @@ import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { callLeader, partitionError } from '../leader-calls.ts'
 import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
+import { checkFreed } from './job-client.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { exactInteger } from '../consumer/positions.ts'
@@ -169,15 +170,17 @@ export class QueueAdmin {
     )
   }
 
-  /** Discards all waiting jobs, and returns their number. Leased jobs are not affected. */
+  /** Discards all waiting jobs, and returns their number. Leased jobs are not affected. With `freeDedupe`, the jobs can be added again. */
   async purge(
     { topic, group }: QueueName,
-    options: { readonly partitions?: readonly number[]; readonly signal?: AbortSignal } = {},
+    options: { readonly partitions?: readonly number[]; readonly freeDedupe?: boolean; readonly signal?: AbortSignal } = {},
   ): Promise<number> {
     const { partitions = [], signal } = options
     const attempts = new Attempts({ signal })
-    const response = await attempts.run(() => this.#client.call('purgeQueues', { topic, group, partitions: [...partitions] }, attempts))
+    const request = { topic, group, partitions: [...partitions], freeDedupe: options.freeDedupe }
+    const response = await attempts.run(() => this.#client.call('purgeQueues', request, attempts))
     attempts.throwIfAny(response.partitions)
+    checkFreed(options, response)
     return response.partitions.reduce((sum, { purged }) => sum + purged, 0)
   }
 
@@ -187,10 +190,11 @@ export class QueueAdmin {
    */
   async purgeCompletely(
     { topic, group }: QueueName,
-    options: { readonly signal?: AbortSignal } = {},
+    options: { readonly freeDedupe?: boolean; readonly signal?: AbortSignal } = {},
   ): Promise<Readonly<Record<'purged' | 'delayedCancelled' | 'delayedKept', number>>> {
-    const request = { topic, group, partitions: [], complete: true }
-    const { partitions, delayedCancelled, delayedKept = 0 } = await change(this.#client, 'purgeQueues', request, options)
+    const request = { topic, group, partitions: [], complete: true, freeDedupe: options.freeDedupe }
+    const { partitions, delayedCancelled, delayedKept = 0, ...response } = await change(this.#client, 'purgeQueues', request, options)
+    checkFreed(options, response)
     if (delayedCancelled === undefined)
       throw new TidemarkError('UPGRADE_REQUIRED', 'the node runs an earlier version, which purges only waiting jobs', {
         outcome: 'indeterminate',

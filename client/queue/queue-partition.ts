@@ -72,9 +72,9 @@ export class QueuePartition {
     const taken: PendingSettlement[] = []
     let bytes = 0
     this.unsent = this.unsent.filter((settlement) => {
-      const { delivery, result, progress } = settlement.lease
+      const { delivery, result, progress, stack } = settlement.lease
       if (delivery.holder !== holder) return true
-      bytes += (result?.length ?? 0) + (progress?.length ?? 0)
+      bytes += (result?.length ?? 0) + (progress?.length ?? 0) + (stack === undefined ? 0 : Buffer.byteLength(stack))
       const fits = taken.length < SETTLEMENTS_PER_REQUEST && bytes <= REQUEST_RESULT_BYTES_MAX
       if (fits) taken.push(settlement)
       return !fits

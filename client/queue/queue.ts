@@ -10,7 +10,7 @@ import { batchExecutor, inBatches } from './batches.ts'
 import { inOrder } from './dispatcher.ts'
 import { type Executor, executorOf } from './executor.ts'
 import { type AdderHost, ADDERS, JobAdder } from './job-adder.ts'
-import { JOB_CLIENTS, JobClient, type JobId, type JobStatus, type ResultOptions } from './job-client.ts'
+import { type CancelJobOptions, JOB_CLIENTS, JobClient, type JobId, type JobStatus, type ResultOptions } from './job-client.ts'
 import { PrioritySlots } from './priorities.ts'
 import { ReceiveSession } from './receive-session.ts'
 import {
@@ -218,8 +218,21 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
    * Cancels a job: it is not delivered again, and the signal of a running handler aborts. Resolves with false if the job had already
    * finished in another way. Warns if the group has no workers on the topic, because its name may be mistyped.
    */
-  cancel(job: JobId | string, options: Pick<ResultOptions, 'onWarning' | 'signal'> = {}): Promise<boolean> {
+  cancel(job: JobId | string, options: CancelJobOptions = {}): Promise<boolean> {
     return this.#jobs.cancel(job, options)
+  }
+
+  /**
+   * Runs a failed job again under its id, with all its attempts, and resolves its dead letter. The jobs that failed only because of it
+   * resume. Resolves with false if the job has not failed. Rejects with `JOB_FAILED` if its record is gone or its letter was dropped.
+   */
+  retry(job: JobId | string, options: { readonly signal?: AbortSignal } = {}): Promise<boolean> {
+    return this.#jobs.retry(job, options)
+  }
+
+  /** Ends the delay or the backoff of a job. Resolves with false if the job is not delayed. */
+  runNow(job: JobId | string, options: { readonly signal?: AbortSignal } = {}): Promise<boolean> {
+    return this.#jobs.runNow(job, options)
   }
 
   #common({

@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { reasonOf } from '../reason.ts'
+import { reasonOf, stackWithCauses } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
@@ -161,9 +161,13 @@ export class ReceiveSession<K, V> {
       },
       retry: async (options = {}) => {
         warnUnknown(this.#client.warnings, 'job.retry', options, { after: true, reason: true })
+        lease.stack = stackWithCauses(options.reason)
         return settle(JobOutcome.RETRY, { afterMs: retryDelayMs(options.after ?? 0, 'after'), reason: reasonOf(options.reason) })
       },
-      reject: (reason) => settle(JobOutcome.REJECT, { reason: reasonOf(reason) }),
+      reject: (reason) => {
+        lease.stack = stackWithCauses(reason)
+        return settle(JobOutcome.REJECT, { reason: reasonOf(reason) })
+      },
       release: () => settle(JobOutcome.RETURN),
       rateLimited: async (pause) => {
         const settled = this.#worker.rateLimited(lease, pauseMs(pause))

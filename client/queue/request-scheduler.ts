@@ -243,6 +243,7 @@ export class RequestScheduler {
           outcome,
           afterMs,
           reason,
+          stack: lease.stack,
           start: isStart,
           recordGone: false,
           transaction,

@@ -43,10 +43,10 @@ export interface ReceivedJob<K, V, Result = unknown> extends RunningJob<K, V> {
    * and with `JOB_CANCELLED` if the job was cancelled. `result` is stored if the queue has the `results` option.
    */
   ack(result?: Result): Promise<void>
-  /** Redelivers the job to any worker after the delay `after` (default: immediately). `reason` is a human-readable failure reason. */
-  retry(options?: { readonly after?: Duration; readonly reason?: string }): Promise<void>
+  /** Redelivers the job to any worker after the delay `after` (default: immediately). `reason` is a text, or an error with its stack. */
+  retry(options?: { readonly after?: Duration; readonly reason?: string | Error }): Promise<void>
   /** Moves the job to the dead-letter topic without a retry. */
-  reject(reason?: string): Promise<void>
+  reject(reason?: string | Error): Promise<void>
   /** Returns the job to the queue without using an attempt, for example during a shutdown. */
   release(): Promise<void>
   /** Like `release`, and pauses the queue for all workers, for at most one day. */

@@ -5,7 +5,7 @@ import { formatDuration } from '../../protocol/units.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { isInterruption, reasonWithCauses } from '../reason.ts'
+import { isInterruption, reasonWithCauses, stackWithCauses } from '../reason.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import { isSchemaMissing } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
@@ -343,6 +343,8 @@ export class WorkSession<K, V> {
 
   #settleFailure(lease: Lease, job: Job<K | Buffer, V | Buffer>, outcome: JobOutcome, error: unknown): void {
     this.#report(lease, job, error ?? new Error(`the handler threw ${String(error)}`))
+    // The node keeps only the trace of the last attempt.
+    if (outcome === JobOutcome.REJECT || lease.attempt >= this.#settings.attemptsMax) lease.stack = stackWithCauses(error)
     this.#settle(lease, job, outcome, outcome === JobOutcome.RETRY ? this.#backoffMs(lease.attempt) : 0, reasonWithCauses(error))
   }
 

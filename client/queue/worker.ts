@@ -406,16 +406,16 @@ export class Worker {
     }
   }
 
-  release(lease: Lease): void {
+  release(lease: Lease, hasStarted = false): void {
     // If the release fails, the lease expires instead.
-    this.settle(lease, JobOutcome.RETURN).catch(() => {})
+    this.settle(lease, JobOutcome.RETURN, { isStart: hasStarted }).catch(() => {})
   }
 
   /** Releases a job that a shutdown has interrupted, so that it uses no attempt. */
   releaseInterrupted(lease: Lease): void {
     if (lease.state === 'ended') return
     this.warnings.unfinished(lease, true)
-    this.release(lease)
+    this.release(lease, true)
     lease.endError = () => new TidemarkError('CLOSED', `${jobName(this.#settings, lease)}: the worker is closed`)
   }
 

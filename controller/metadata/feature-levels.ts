@@ -57,6 +57,7 @@ const FEATURES = {
   schemas: { level: 7, title: 'the schema registry' },
   'degraded-nodes': { level: 8, title: 'the demotion of degraded nodes' },
   'point-handover': { level: 8, title: 'restore points that outlast new topics and leaders' },
+  'job-retries': { level: 8, title: 'retrying a job, running it now or freeing its deduplication value' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

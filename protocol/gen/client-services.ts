@@ -48,7 +48,7 @@ export const CLIENT_SERVICES = {
     load: async (): Promise<typeof GroupsService> => (await import('./tidemark/v1/groups.ts')).GroupsService,
   },
   Jobs: {
-    calls: ['describeJobs', 'cancelJob', 'prepareJobs'],
+    calls: ['describeJobs', 'cancelJob', 'retryJob', 'runJobNow', 'prepareJobs'],
     streams: [],
     load: async (): Promise<typeof JobsService> => (await import('./tidemark/v1/jobs.ts')).JobsService,
   },

@@ -20,7 +20,7 @@ export const NODE_SERVICES = {
     load: async (): Promise<typeof ControllerService> => (await import('./tidemark/v1/controller.ts')).ControllerService,
   },
   QueueCoordinator: {
-    calls: ['decide', 'list', 'peek', 'purge', 'reset', 'reportRetention', 'refresh', 'changeShared', 'verifyPermits', 'claimIds', 'holdResults'],
+    calls: ['decide', 'list', 'peek', 'purge', 'reset', 'reportRetention', 'refresh', 'changeShared', 'verifyPermits', 'claimIds', 'holdResults', 'freeIds', 'reviveJobs', 'linkCopies', 'endBackoff', 'findDelayedJob'],
     streams: [],
     load: async (): Promise<typeof QueueCoordinatorService> => (await import('./tidemark/v1/queue_coordinator.ts')).QueueCoordinatorService,
   },
@@ -30,7 +30,7 @@ export const NODE_SERVICES = {
     load: async (): Promise<typeof QuorumService> => (await import('./tidemark/v1/quorum.ts')).QuorumService,
   },
   Redrive: {
-    calls: ['inspectOriginals', 'appendRedriven'],
+    calls: ['inspectOriginals', 'appendRedriven', 'retryLetters'],
     streams: [],
     load: async (): Promise<typeof RedriveService> => (await import('./tidemark/v1/redrive.ts')).RedriveService,
   },

@@ -83,3 +83,27 @@ it('refuses invalid arguments, and writes nothing', async () => {
     expect(await cli(['queue', ...args], input), cause).toMatchObject({ code: 2, stdout: '', stderr: expect.stringContaining(cause) })
   expect(await (await node().connect()).admin.offsets('strict')).toMatchObject([{ highWatermark: 1n }])
 })
+
+it('queue run-now, status, retry, cancel and purge take a job from its delay to its replacement', async () => {
+  const queue = (await node().connect()).queue(await createTopic('payments'), { group: 'g' })
+  const id = await add('payments', ['a', '--delay', '1d', '--dedupe', 'x'])
+  expect(await cli(['queue', 'retry', id])).toMatchObject({ code: 4, stderr: expect.stringContaining('state: delayed') })
+  expect((await cli(['queue', 'run-now', id])).code).toBe(0)
+  const jobs = queue.receive({ max: 1 })
+  await (await jobs.next()).value?.reject(new Error('declined \x1b[2J'))
+  const { stdout } = await cli(['queue', 'status', id])
+  expect([/\nError: declined .*\n +at /.test(stdout), stdout.includes('\x1b')]).toEqual([true, false])
+  expect((await cli(['queue', 'retry', id])).code).toBe(0)
+  await (await jobs.next()).value?.retry({ after: '1h' })
+  for (const command of [
+    ['cancel', id],
+    ['purge', 'payments', '-g', 'g', '--yes'],
+  ]) {
+    expect((await cli(['queue', ...command, '--free-dedupe'])).code).toBe(0)
+    const replacement = await queue.add('b', { dedupe: 'x' })
+    const { value: job } = await jobs.next()
+    expect(job?.id).toBe(replacement)
+    await job?.retry({ after: '1h' })
+  }
+  await jobs.return()
+})

@@ -207,6 +207,12 @@ export class LetterQueue {
   }
 }
 
+/** Throws `BUSY` while the journal has an unfinished redrive or retry. */
+export function checkIdle({ pending, retrying }: RedriveJournal): void {
+  if (pending !== undefined || retrying !== undefined)
+    throw new TidemarkError('BUSY', 'another request is redriving dead letters of this partition', { retryAfterMs: 10 })
+}
+
 /** How many dead letters were already redriven or dropped by earlier attempts of the request. */
 export function resolvedBy({ receipts }: RedriveJournal, requestId: string): number {
   return receipts.find((receipt) => receipt.requestId === requestId)?.count ?? 0

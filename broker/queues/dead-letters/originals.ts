@@ -27,7 +27,7 @@ export type OriginalsDeps = Pick<NodeServices, 'onStop' | 'readMemory'> & Append
 /** The operations of `Originals` on another node. */
 export interface RemoteOriginals {
   inspectOriginals(request: InspectRequest): Promise<Inspection>
-  appendRedriven(request: AppendRequest): Promise<void>
+  appendRedriven(request: AppendRequest): Promise<number | undefined>
 }
 
 /** The time limit for updating the key index in one call. Reading the original records has a separate limit of the same length. */
@@ -116,10 +116,10 @@ export class Originals {
   }
 
   /**
-   * Appends a batch of redriven records, and resolves when it is committed. In a compacted topic, rejects with `BUSY` and writes nothing if
+   * Appends a batch of redriven records, and resolves with its offset. In a compacted topic, rejects with `BUSY` and writes nothing if
    * one of the keys has been written since `inspect`, or at or above the last stable offset.
    */
-  async append(context: RequestContext, request: AppendRequest): Promise<void> {
+  async append(context: RequestContext, request: AppendRequest): Promise<number> {
     const { topic, topicId, batch, originOffsets } = request
     try {
       this.#broker.checkServing()
@@ -141,7 +141,7 @@ export class Originals {
       throw withOutcome(TidemarkError.from(error), 'failed')
     }
     const partitions = [{ topic, topicId, partition: request.partition, leaderEpoch: undefined, batch }]
-    await produceLocally(context, this.#broker, { acks: 'all', timeoutMs: APPEND_TIMEOUT_MS, isFromNode: true, partitions })
+    return produceLocally(context, this.#broker, { acks: 'all', timeoutMs: APPEND_TIMEOUT_MS, isFromNode: true, partitions })
   }
 
   /**

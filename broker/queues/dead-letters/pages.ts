@@ -5,10 +5,15 @@
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { batchRecordsMax } from '../../../protocol/backlog.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { type RetryLettersRequest, type RetryRefusal } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { rangeReaching } from '../options/token-search.ts'
 import { queueKey } from '../queue-records.ts'
+import { placeById } from '../results/job-queries.ts'
+import { letterGroupOf } from '../retries/job-retries.ts'
 import type { LetterQueueDeps } from './letter-queue.ts'
 import { LetterQueue, type LetterQueueName, queueIdOf, resolvedBy, type Scan, withReceipt } from './letter-queue.ts'
+import { recoverRetry, retryLetters } from './letter-retries.ts'
 import { Originals } from './originals.ts'
 import { type Cursor, type Letter, type ListedLetter, matches, PAGE_SIZE_MAX, type Page, type PageRequest, sizeOf } from './page.ts'
 import type { PlanDeps } from './plan.ts'
@@ -68,6 +73,32 @@ export class DeadLetterPages {
     }
   }
 
+  /** Retries failed jobs whose letters are in a partition that this node coordinates. Resolves with the jobs that stay failed. */
+  async retry({ deadTopicId, deadPartition: partition, failed }: RetryLettersRequest): Promise<RetryRefusal[]> {
+    if (failed === undefined) return []
+    const { group } = failed
+    const [place, dead] = [await placeById(this.broker, failed), await placeById(this.broker, { group, topicId: deadTopicId, partition })]
+    if (place === undefined || dead === undefined) return this.broker.queues.retries.requestRevival(failed)
+    const topic = place.source.name
+    const name = { topic, group, deadTopic: dead.source, targetGroup: letterGroupOf(topic, group, dead.source), partition }
+    return this.#runSerially(queueKey(queueIdOf(name)), async () => {
+      // A deposed leader of the dead-letter partition lacks the newest letters, which would count as deleted.
+      await rangeReaching(this.broker, { topic: dead.source.name, partition }, Math.max(...failed.jobs.map((job) => job.letterOffset)))
+      const queue = await LetterQueue.open(this.broker, name)
+      await this.#recover(queue)
+      return retryLetters(this.broker.queues.retries, queue, failed)
+    })
+  }
+
+  async #recover(queue: LetterQueue): Promise<void> {
+    await recoverRetry(this.broker.queues.retries, queue)
+    if (await new Redrive(this, queue).recover()) return
+    throw new TidemarkError('BUSY', 'an interrupted redrive of these dead letters is being completed', {
+      retryAfterMs: 10,
+      outcome: 'failed',
+    })
+  }
+
   async #runSerially<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
     const turn = (this.#lastPage.get(key) ?? Promise.resolve()).then(run, run)
     this.#lastPage.set(key, turn)
@@ -86,11 +117,9 @@ export class DeadLetterPages {
     if (overQuota !== undefined) throw overQuota
     const queue = await LetterQueue.open(this.broker, name)
     const endOffset = Math.min(cursor.endOffset ?? Number.POSITIVE_INFINITY, queue.log.stableOffset)
-    if (!isDryRun && !(await new Redrive(this, queue).recover()))
-      throw new TidemarkError('BUSY', 'an interrupted redrive of these dead letters is being completed', {
-        retryAfterMs: 10,
-        outcome: 'failed',
-      })
+    // A list does not depend on the coordinator of the jobs, but must not keep showing the letters of an interrupted retry.
+    if (!isDryRun) await this.#recover(queue)
+    else if (!this.#lastPage.has(queueKey(queueIdOf(name)))) await recoverRetry(this.broker.queues.retries, queue).catch(() => {})
     const earlierCount = isDryRun ? 0 : resolvedBy(queue.journal, requestId)
     const backlogMax = action === 'redrive' ? this.broker.view.image.topics.get(name.topic)?.config.backlogMaxRecords : undefined
     const sizeMax = Math.min(PAGE_SIZE_MAX, batchRecordsMax(backlogMax ?? Number.POSITIVE_INFINITY))

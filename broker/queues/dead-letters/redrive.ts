@@ -4,22 +4,34 @@
  * ```
  * begin    the letters' offsets and the batch's producer id and sequence are committed to the journal
  * append   the batch is committed in the destination partition
+ * link     the ids of the failed jobs are made to stand for the new records
  * resolve  the letters are marked as finished and the journal entry is removed, in one change
  * ```
  * If a node fails between these steps, the next redrive or drop on the partition first completes the journal entry. It searches the
  * destination log for the batch, because a partition's producer state expires after a day. If the batch is not there, it is sent again with
  * the same producer id and sequence, so that the leader can deduplicate it against an attempt that is still in flight.
  */
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
-import { patchProducer, readBaseSequence, readLastOffset, readLastOffsetDelta, readProducerId } from '../../../protocol/batch-header.ts'
+import {
+  patchProducer,
+  readBaseOffset,
+  readBaseSequence,
+  readLastOffset,
+  readLastOffsetDelta,
+  readProducerId,
+} from '../../../protocol/batch-header.ts'
+import { applicationHeaders } from '../../../protocol/dead-letters.ts'
 import { type ErrorCode, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { PendingRedrive } from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import { tokenOf } from '../../../protocol/job-headers.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { withNodeStamp } from '../../records/append.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import { logRangeOf, readBatches } from '../../records/read-batches.ts'
-import { type LetterQueue, withReceipt } from './letter-queue.ts'
+import { copyTokenOf } from '../options/record-options.ts'
+import { checkIdle, type LetterQueue, type LetterQueueDeps, withReceipt } from './letter-queue.ts'
 import { APPEND_TIMEOUT_MS, type AppendRequest } from './originals.ts'
 import type { Letter } from './page.ts'
 import { type PlannedBatch, type PlanParts, planRedrive } from './plan.ts'
@@ -36,11 +48,21 @@ const RESPONSE_MS = 5000
  */
 const OUTDATED: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'OUT_OF_ORDER_SEQUENCE'])
 
+/** The records of a pending batch that the destination has. */
+interface Written {
+  readonly baseOffset: number
+  readonly count: number
+}
+
+const NOT_WRITTEN: Written = { baseOffset: 0, count: 0 }
+
+type RedriveParts = PlanParts & { readonly broker: LetterQueueDeps }
+
 export class Redrive {
-  readonly #parts: PlanParts
+  readonly #parts: RedriveParts
   readonly #queue: LetterQueue
 
-  constructor(parts: PlanParts, queue: LetterQueue) {
+  constructor(parts: RedriveParts, queue: LetterQueue) {
     this.#parts = parts
     this.#queue = queue
   }
@@ -77,8 +99,8 @@ export class Redrive {
     const { pending } = this.#queue.journal
     if (pending === undefined) return true
     const source = await this.#destinationOf(pending)
-    const writtenCount = source === undefined ? 0 : await this.#search(source, pending)
-    if (writtenCount === undefined) return false
+    const written = source === undefined ? NOT_WRITTEN : await this.#search(source, pending)
+    if (written === undefined) return false
     // The batch may belong to another source of a dead-letter target. Resolving its letters requires the keys that the scan reads.
     const { offsets } = pending
     const wanted = new Set(offsets)
@@ -89,7 +111,8 @@ export class Redrive {
       maxBytes: Number.POSITIVE_INFINITY,
       isWanted: ({ record }) => wanted.has(record.offset),
     })
-    const count = writtenCount > 0 || source === undefined ? writtenCount : await this.#resend(source, pending, letters)
+    await this.#link(pending, letters, written)
+    const count = written.count > 0 || source === undefined ? written.count : await this.#resend(source, pending, letters)
     if (count !== undefined) await this.#resolve(pending, count)
     return count !== undefined
   }
@@ -100,8 +123,7 @@ export class Redrive {
    */
   #begin(pending: PendingRedrive): Promise<void> {
     return this.#queue.commit((journal) => {
-      if (journal.pending !== undefined)
-        throw new TidemarkError('BUSY', 'another request is redriving dead letters of this partition', { retryAfterMs: 10 })
+      checkIdle(journal)
       return { offsets: [], journal: { ...journal, pending } }
     }, pending.offsets)
   }
@@ -127,35 +149,49 @@ export class Redrive {
   async #append(
     context: RequestContext,
     source: TopicMetadata,
-    { topicId, partition, producerId, baseSequence }: PendingRedrive,
+    pending: PendingRedrive,
     { batch, letters }: PlannedBatch,
   ): Promise<TidemarkError | undefined> {
     const { broker, originals } = this.#parts
+    const { topicId, partition, producerId, baseSequence } = pending
     patchProducer(batch, 0, { id: producerId, epoch: 0, baseSequence })
     const originOffsets = letters.map(({ origin }) => origin.offset)
     const request: AppendRequest = { topic: source.name, topicId, partition, batch, originOffsets }
+    let baseOffset: number | undefined
     try {
       // Do not pass on `isForwarded` from the context: the page request may have been forwarded, but this append is a separate call.
-      await broker.router.toLeader({ access: context.access, clientId: context.clientId }, request, {
+      baseOffset = await broker.router.toLeader<number | undefined>({ access: context.access, clientId: context.clientId }, request, {
         kind: 'write',
         permissions: [['write', 'topic', source.name]],
         timeoutMs: APPEND_TIMEOUT_MS + RESPONSE_MS,
         local: () => originals.append(context, request),
         remote: (node) => node.appendRedriven(request),
       })
-      return undefined
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (error.outcome === 'failed') return error
       throw error
     }
+    if (baseOffset !== undefined) await this.#link(pending, letters, { baseOffset, count: letters.length })
+    return undefined
   }
 
-  /**
-   * Searches the destination partition for the pending batch. Returns the number of records in it, or 0 if it is not there. If the search
-   * times out, stores its position in the journal and returns undefined.
-   */
-  async #search(source: TopicMetadata, pending: PendingRedrive): Promise<number | undefined> {
+  /** Makes the ids of the written letters' jobs stand for the new records. */
+  async #link({ topicId, partition, offsets }: PendingRedrive, letters: readonly Letter[], { baseOffset, count }: Written): Promise<void> {
+    const { view, queues } = this.#parts.broker
+    const copyOffsets = new Map(offsets.slice(0, count).map((offset, at) => [offset, baseOffset + at]))
+    const jobs = letters.flatMap(({ record, origin }) => {
+      const [token, copyOffset] = [tokenOf(applicationHeaders(record.headers), origin.topic), copyOffsets.get(record.offset)]
+      if (token === undefined || copyOffset === undefined || record.isFromNode !== true || origin.topicId !== topicId) return []
+      const { group, offset, attempts, history } = origin
+      return { group, offset, attempts, copyOffset, token: history.redriven > 0 ? copyTokenOf(token) : token }
+    })
+    if (jobs[0] !== undefined && allNodesSupport(view.image, 'job-retries'))
+      await queues.retries.requestLinks({ group: jobs[0].group, topicId, partition, jobs })
+  }
+
+  /** Searches the destination partition for the pending batch. If the search times out, stores its position and returns undefined. */
+  async #search(source: TopicMetadata, pending: PendingRedrive): Promise<Written | undefined> {
     const { broker } = this.#parts
     const { clock } = broker.runtime
     const deadlineMs = clock.monotonic() + SEARCH_MS
@@ -176,11 +212,11 @@ export class Redrive {
       const found = batches.find(
         (batch) => readProducerId(batch) === pending.producerId && readBaseSequence(batch) === pending.baseSequence,
       )
-      if (found !== undefined) return readLastOffsetDelta(found) + 1
+      if (found !== undefined) return { baseOffset: readBaseOffset(found), count: readLastOffsetDelta(found) + 1 }
       const last = batches.at(-1)
       next = last === undefined ? highWatermark : readLastOffset(last) + 1
     }
-    return 0
+    return NOT_WRITTEN
   }
 
   /**

@@ -1,14 +1,15 @@
 /** The status, result and cancellation of individual jobs. Any node handles a request, and forwards it to the queue's coordinator. */
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
-import { TidemarkError } from '../../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { parseJobId } from '../../../protocol/job-ids.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
-import { authorize, type Permission } from '../../access/access.ts'
+import { type Access, authorize, type Permission } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { LONG_POLL_GRACE_MS, type Router } from '../../records/router.ts'
+import { mayReadQueue } from '../options/leader-options.ts'
 import type { Queues } from '../queues.ts'
 import {
   type CancelJobRequest,
@@ -19,6 +20,7 @@ import {
   type RemoteJobStatus,
 } from '../results/job-queries.ts'
 import { hasEnded, type JobStatus } from '../results/job-status.ts'
+import { freeDedupeOf } from './free-dedupe.ts'
 import { type JobDependencyDeps, withDependencies } from './job-dependencies.ts'
 import { workPermissions } from './queues.ts'
 import { type UnknownGroupDeps, unknownGroupWarning } from './unknown-group.ts'
@@ -72,6 +74,7 @@ export async function describeJobs(
       throw new TidemarkError('BUSY', 'the client has exceeded its consumer_byte_rate quota', { retryAfterMs })
     }
     let jobs = await queues.jobs.describe(query, request, { untilMs, signal: context.signal, check })
+    jobs = jobs.map((job) => visibleTo(context.access, job))
     const bytes = jobs.reduce((sum, { result }) => sum + (result?.length ?? 0), 0)
     quotas.count('consumer_byte_rate', context, bytes)
     if (request.finishedOnly) return jobs.filter((job) => hasEnded(job) || (request.omitsResults === true && job.duplicateOf !== undefined))
@@ -94,7 +97,11 @@ export async function describeJobs(
 }
 
 /** Cancels a job unless it has finished, and returns its status without its result. */
-export async function cancelJob(context: RequestContext, broker: JobStatusDeps, request: CancelJobRequest): Promise<JobStatus> {
+export async function cancelJob(
+  context: RequestContext,
+  broker: JobStatusDeps,
+  { freeDedupe = false, ...request }: CancelJobRequest,
+): Promise<JobStatus> {
   const { router, queues } = broker
   const permissions = workPermissions(request)
   broker.checkServing()
@@ -102,21 +109,32 @@ export async function cancelJob(context: RequestContext, broker: JobStatusDeps, 
   checkIds(broker, request, request.id === undefined ? [] : [request.id])
   const query = await placeOf(broker, request)
   context.access.checkCompanion('results', request)
-  await enableFeature(broker, request.id === undefined ? 'job-results' : 'job-options', context.signal)
-  return router.toLeader(context, await queues.coordinatorOf(query.queueId), {
+  await enableFeature(broker, freeDedupe ? 'job-retries' : request.id === undefined ? 'job-results' : 'job-options', context.signal)
+  const job = await router.toLeader<JobStatus>(context, await queues.coordinatorOf(query.queueId), {
     kind: 'idempotent',
     permissions,
     timeoutMs: CANCEL_TIMEOUT_MS,
     retryMs: router.failoverMs,
     local: async () => {
       const warning = await unknownGroupWarning(context.access, broker, query)
-      return { ...(await queues.jobs.cancel(query, request)), result: null, warning }
+      return { ...visibleTo(context.access, await queues.jobs.cancel(query, request)), result: null, warning }
     },
     remote: (node) => node.cancelJob(request),
   })
+  if (freeDedupe && (job.state === 'cancelled' || job.state === 'failed'))
+    await router
+      .retry(context, router.failoverMs, () => freeDedupeOf(broker, request, job))
+      .catch((error: unknown) => {
+        throw withOutcome(TidemarkError.from(error), 'indeterminate')
+      })
+  return job
 }
 
-function checkIds({ view }: JobStatusDeps, { topic, group, partition }: QueuePartition, ids: readonly string[]): void {
+function visibleTo(access: Access, job: JobStatus): JobStatus {
+  return job.cause === undefined || mayReadQueue(access, parseJobId(job.cause.id)) ? job : { ...job, cause: undefined }
+}
+
+export function checkIds({ view }: JobStatusDeps, { topic, group, partition }: QueuePartition, ids: readonly string[]): void {
   if (ids.length > 0) checkAllNodesSupport(view.image, 'job-options')
   for (const id of ids) {
     const job = parseJobId(id)

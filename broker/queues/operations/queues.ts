@@ -6,7 +6,7 @@ import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-l
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
+import { boundedStack, checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
 import { isJson } from '../../../protocol/json-check.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import {
@@ -226,7 +226,6 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'no transactional producer has been initialized in this cluster', {
       outcome: 'failed',
     })
-  const resultBytes = resultBytesOf(request)
   const leaseMs = request.leaseMs || LEASE_DEFAULT_MS
   checkRange('max_jobs', maxJobs, 0, JOBS_MAX)
   if (retirement !== undefined) {
@@ -239,6 +238,7 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
   const attemptsMax = request.attemptsMax || ATTEMPTS_DEFAULT
   if (attemptsMax !== UNLIMITED_ATTEMPTS) checkRange('attempts_max', attemptsMax, 1, ATTEMPTS_MAX)
   const bounded = settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement, leaseMinMs) }))
+  const resultBytes = resultBytesOf({ settlements: bounded })
   if (resultBytes > REQUEST_RESULT_BYTES_MAX)
     throw invalidRequest(
       `the results in one request have ${resultBytes} bytes, at most ${REQUEST_RESULT_BYTES_MAX} are allowed`,
@@ -290,5 +290,9 @@ function boundedOutcome({ attempt, outcome }: Settlement, leaseMinMs: number): S
   if (outcome.kind === 'return') checkRange('after_ms of a pause', outcome.pauseMs ?? 0, 0, PAUSE_MAX_MS)
   if (outcome.kind === 'retry') checkRange('after_ms of a retry', outcome.delayMs, 0, DELAY_MAX_MS)
   if (outcome.kind !== 'retry' && outcome.kind !== 'reject') return outcome
-  return { ...outcome, reason: outcome.reason.slice(0, REASON_LENGTH_MAX).toWellFormed() }
+  return {
+    ...outcome,
+    reason: outcome.reason.slice(0, REASON_LENGTH_MAX).toWellFormed(),
+    stack: outcome.stack && boundedStack(outcome.stack),
+  }
 }

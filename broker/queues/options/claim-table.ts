@@ -1,6 +1,9 @@
 /**
  * The deduplication ids of a queue, over all its partitions. A *claim* says that a record was the first with its id. Records with that id
  * are duplicates if their timestamps are within the window of the claim's. Pure.
+ *
+ * A job can be cancelled before the queue has read it, and then still makes its claim. To free its id, the table stores a *waiver*, which voids
+ * the claim whenever it is made.
  */
 import { hash } from 'node:crypto'
 import { murmur2 } from '../../../protocol/partitioner.ts'
@@ -14,6 +17,9 @@ const TOKEN_HASH_AT = 32
 
 /** A page is rewritten whenever a claim is added to it, so it is small. */
 const PAGE_BYTES = 64 * CLAIM_BYTES
+
+/** Waivers have the format of claims, and are evicted like them. Their pages have this partition. */
+const WAIVERS = -1
 
 export interface ClaimPage {
   readonly partition: number
@@ -74,6 +80,8 @@ export class ClaimTable {
   readonly #partitions = new Map<number, { readonly slots: Set<number>; last: number }>()
   /** All slots below this one are in use. */
   #firstFreeSlot = 0
+  /** No slot from this one on is in use. */
+  #endSlot = 0
   #size = 0
 
   get size(): number {
@@ -101,6 +109,7 @@ export class ClaimTable {
       if (at >= keptBytes) this.#index.add(claims.readUInt32LE(at), slot)
       newestMs = Math.max(newestMs, claims.readDoubleLE(at + TIMESTAMP_AT))
     }
+    this.#endSlot = Math.max(this.#endSlot, slot + 1)
     this.#pages.set(slot, { ...value, claims, newestMs })
     this.#partitions.set(value.partition, { slots: (this.#partitions.get(value.partition)?.slots ?? new Set()).add(slot), last: slot })
   }
@@ -114,10 +123,13 @@ export class ClaimTable {
     let index = 0
     for (; index < claims.length / CLAIM_BYTES; index++) {
       const claim = claims.subarray(index * CLAIM_BYTES, (index + 1) * CLAIM_BYTES)
+      if (this.#isWaived(claim, claim.readUInt32LE(TOKEN_HASH_AT))) continue
       const key = claim.readUInt32LE(0)
       const earlier = addedByHash.get(key) ?? []
       const stored = [...new Set(this.#index.slotsOf(key))].map((slot) => this.#pages.get(slot) as ClaimPage)
-      const matches = [...stored, ...earlier].flatMap((page) => matchesIn(page, claim, rules))
+      const matches = [...stored, ...earlier]
+        .flatMap((page) => matchesIn(page, claim, rules))
+        .filter(({ tokenHash }) => !this.#isWaived(claim, tokenHash))
       if (matches.some((match) => match.partition === partition && match.offset === claim.readDoubleLE(DIGEST_BYTES))) continue
       if (matches[0] !== undefined) duplicates.push({ index, ...matches[0] })
       else if (rules.hasRoom(this.#size + added.length + 1, claim.readDoubleLE(TIMESTAMP_AT))) {
@@ -157,6 +169,51 @@ export class ClaimTable {
     return Array.from(old.take(max), ([slot]) => ({ kind: 'claims', slot, value: null }))
   }
 
+  /** The records that void a claim. */
+  waive(claim: Buffer, nowMs: number): ClaimRecord[] {
+    const tokenHash = claim.readUInt32LE(TOKEN_HASH_AT)
+    if (this.#isWaived(claim, tokenHash)) return []
+    const waiver = waiverOf(claim, tokenHash)
+    // The entries of a page have increasing offsets.
+    waiver.writeDoubleLE(nowMs, DIGEST_BYTES)
+    return this.#append({ partition: WAIVERS, leaderEpoch: 0, claimedMs: nowMs, claims: waiver }, [waiver])
+  }
+
+  /** The offsets of at most `max` of a partition's claims, in whole pages from `fromSlot` on. */
+  list(partition: number, fromSlot: number, max: number): { offsets: number[]; nextSlot: number } {
+    const offsets: number[] = []
+    let nextSlot = fromSlot
+    for (; nextSlot < this.#endSlot && offsets.length + PAGE_BYTES / CLAIM_BYTES <= max; nextSlot++)
+      for (const claim of this.#claimsIn(nextSlot, partition)) offsets.push(claim.readDoubleLE(DIGEST_BYTES))
+    return { offsets, nextSlot }
+  }
+
+  /** The records that remove the claims of these offsets from a range of slots. */
+  remove(partition: number, offsets: ReadonlySet<number>, fromSlot: number, toSlot: number): ClaimRecord[] {
+    const records: ClaimRecord[] = []
+    for (let slot = fromSlot; slot < Math.min(toSlot, this.#endSlot); slot++) {
+      const all = this.#claimsIn(slot, partition)
+      const kept = all.filter((claim) => !offsets.has(claim.readDoubleLE(DIGEST_BYTES)))
+      const page = this.#pages.get(slot) as ClaimPage
+      if (kept.length < all.length)
+        records.push({ kind: 'claims', slot, value: kept.length === 0 ? null : { ...page, claims: Buffer.concat(kept) } })
+    }
+    return records
+  }
+
+  #claimsIn(slot: number, partition: number): Buffer[] {
+    const page = this.#pages.get(slot)
+    if (page?.partition !== partition) return []
+    return Array.from({ length: page.claims.length / CLAIM_BYTES }, (_, at) =>
+      page.claims.subarray(at * CLAIM_BYTES, (at + 1) * CLAIM_BYTES),
+    )
+  }
+
+  #isWaived(claim: Buffer, tokenHash: number): boolean {
+    if (!this.#partitions.get(WAIVERS)?.slots.size) return false
+    return this.matches(waiverOf(claim, tokenHash), { windowMs: Number.POSITIVE_INFINITY, isLost: () => false }).length > 0
+  }
+
   #append(request: ClaimPage, added: readonly Buffer[]): ClaimRecord[] {
     const last = this.#partitions.get(request.partition)?.last ?? -1
     const page = this.#pages.get(last)
@@ -178,6 +235,14 @@ export class ClaimTable {
     }
     return records
   }
+}
+
+/** The digest of a waiver includes the job's token, so it matches no claim, and no waiver of another job. */
+function waiverOf(claim: Buffer, tokenHash: number): Buffer {
+  const waiver = Buffer.from(claim)
+  waiver.writeInt32LE(claim.readInt32LE(0) ^ tokenHash, 0)
+  waiver.writeInt32LE(~claim.readInt32LE(4), 4)
+  return waiver
 }
 
 /** The offset in the claim that ends at `end`. */

@@ -7,11 +7,14 @@
 import { gapsOf } from '../../../controller/metadata/archives.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { type FreeIdsRequest, type FreeIdsResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
 import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { listQueues } from '../list-queues.ts'
 import { DEDUPE_ID } from '../queue-memory.ts'
 import type { QueueId, QueueState } from '../queue-state.ts'
-import type { ClaimRecord, ClaimResult, ClaimRules, ClaimTable } from './claim-table.ts'
+import { CLAIM_BYTES, type ClaimRecord, type ClaimResult, type ClaimRules, type ClaimTable } from './claim-table.ts'
 import { isRecordLost } from './lost-records.ts'
 import { atOptionsCoordinator, type ClaimRequest, type OptionDeps, oldestTimestamp, optionsQueueOf } from './option-services.ts'
 
@@ -68,6 +71,28 @@ export class Deduplicator {
       }
       const { records, ...result } = state.options.claims.claim({ partition, leaderEpoch, claims, claimedMs }, rules)
       return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => result }
+    })
+  }
+
+  sendFree(request: FreeIdsRequest): Promise<FreeIdsResponse> {
+    return atOptionsCoordinator(this.#broker, request, { local: () => this.free(request), remote: (node) => node.freeIds(request) })
+  }
+
+  /** See `FreeIdsRequest`. */
+  free({ topic, partition, claim, offsets, fromSlot, toSlot, ...id }: FreeIdsRequest): Promise<FreeIdsResponse> {
+    const queueId = optionsQueueOf(id)
+    return this.#broker.queues.coordinator.change(topic, queueId, (state, nowMs) => {
+      const { claims } = state.options
+      if (claim === undefined && offsets.length === 0)
+        return { records: [], respond: () => claims.list(partition, fromSlot, DESCRIBED_JOBS_MAX) }
+      if (claim !== undefined && claim.length !== CLAIM_BYTES) throw invalidRequest(`a claim must have ${CLAIM_BYTES} bytes`)
+      if (claim !== undefined && claims.size >= this.#capacityOf(state))
+        throw invalidRequest(
+          'cannot free the deduplication value: the queue is at queues.dedupe_ids or limits.state_memory',
+          'LIMIT_EXCEEDED',
+        )
+      const records = claim === undefined ? claims.remove(partition, new Set(offsets), fromSlot, toSlot) : claims.waive(claim, nowMs)
+      return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => ({ offsets: [], nextSlot: 0 }) }
     })
   }
 

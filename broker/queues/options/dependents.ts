@@ -2,21 +2,25 @@
  * Unblocks or fails the dependent jobs of a coordinator's queues. The queue state says only that a job is blocked. Its dependencies are
  * read from its record, and a new coordinator checks them all again.
  */
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type JobHeaders, validJobHeaders } from '../../../protocol/job-headers.ts'
 import { parseJobId } from '../../../protocol/job-ids.ts'
 import type { LiveQueue } from '../live-queue.ts'
+import { FAILED_DEPENDENT } from '../queue-memory.ts'
 import type { QueueId } from '../queue-state.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
 import { hasEnded, type JobStatus } from '../results/job-status.ts'
+import type { CausingJob } from '../retries/failure-causes.ts'
 import { leadsTo } from './dependency-cycles.ts'
 import type { DependencyListener, DependencyWaits } from './dependency-waits.ts'
 import type { JobResolver } from './job-resolver.ts'
 import { DECIDED_JOBS_MAX, unblock, type Verdict } from './option-decisions.ts'
 import type { OptionDeps } from './option-services.ts'
 import { isBlocked, type StoredOptions } from './option-state.ts'
-import { queuesOf, storedTokenOf } from './record-options.ts'
+import { queuesOf, hasStoredToken } from './record-options.ts'
 import type { ResultHolds } from './result-holds.ts'
 import { recordsAt } from './token-search.ts'
 
@@ -89,7 +93,7 @@ export class Dependents {
 
   /** Never rejects. */
   async #run(watch: Watch): Promise<void> {
-    const { view, runtime, queues } = this.#broker
+    const { view, runtime } = this.#broker
     const { queue, verdicts } = watch
     const { queueId } = queue.state
     watch.isRunning = true
@@ -97,14 +101,7 @@ export class Dependents {
       for (let hasMore = true; hasMore && !queue.watch.isClosed; hasMore ||= verdicts.length > 0) {
         const source = topicById(view.image, queueId.topicId)
         if (source === undefined) return
-        if (verdicts.length > 0) {
-          const count = await queues.coordinator.change(source.name, queueId, (state, nowMs) => {
-            const some = verdicts.slice(0, DECIDED_JOBS_MAX)
-            return { records: unblock(state, some, nowMs), respond: () => some.length }
-          })
-          verdicts.splice(0, count)
-          this.#parts.wakeLeader(queueId)
-        }
+        if (verdicts.length > 0) await this.#store(verdicts, { source, queueId })
         hasMore = await this.#watchMore(watch, { source, queueId })
       }
       this.#report(watch, OWN_QUEUE, undefined)
@@ -114,6 +111,20 @@ export class Dependents {
     } finally {
       watch.isRunning = false
     }
+  }
+
+  /** Commits and removes the first verdicts. */
+  async #store(verdicts: Verdict[], { source, queueId }: QueuePlace): Promise<void> {
+    const { view, config, queues } = this.#broker
+    const some = verdicts.slice(0, DECIDED_JOBS_MAX)
+    const hasCauses = some.some(({ cause }) => cause !== undefined) && allNodesSupport(view.image, 'job-retries')
+    if (hasCauses) await enableFeature(this.#broker, 'job-retries')
+    await queues.coordinator.change(source.name, queueId, (state, nowMs) => {
+      const causesMax = hasCauses ? queues.coordinator.capacity(config.queues.unfinished, state.options.causes.size, FAILED_DEPENDENT) : 0
+      return { records: unblock(state, some, nowMs, causesMax), respond: () => undefined }
+    })
+    verdicts.splice(0, some.length)
+    this.#parts.wakeLeader(queueId)
   }
 
   /** Reads the records of the unwatched jobs. Returns false if there are none, or if the limit is reached. */
@@ -137,7 +148,7 @@ export class Dependents {
         if (!hasRoom()) return true
         const parsed = validJobHeaders(record.headers, place.source.name)
         // The offset has another record if the partition has lost the job's.
-        if (!parsed?.after.length || storedTokenOf(parsed, record.timestampMs) !== options.token) continue
+        if (!parsed?.after.length || !hasStoredToken(parsed, record.timestampMs, options.token)) continue
         for (const dependency of queuesOf(parsed.after)) await this.#parts.holds.place(dependency, place.queueId, 0)
         if (isTurn) watch.turnOffset = offset
         jobs.delete(offset)
@@ -156,7 +167,14 @@ export class Dependents {
     const { clock } = this.#broker.runtime
     const startedMs = clock.monotonic()
     /** The unfinished dependencies, each with the earliest time (monotonic) of its next search for a cycle. */
-    const open = new Map(after.map((id) => [id, startedMs + SLOW_MS]))
+    const open = new Map<string, number>()
+    const failures = new ToleratedFailures()
+    const waitFor = (ids: readonly string[]): void => {
+      for (const id of ids) open.set(id, clock.monotonic() + SLOW_MS)
+      watch.waitCounts[kind] += open.size
+      for (const id of open.keys()) waits.add(id, listener)
+      if (open.size === 0) decide(undefined)
+    }
     const close = (id: string): void => {
       open.delete(id)
       watch.waitCounts[kind]--
@@ -165,9 +183,9 @@ export class Dependents {
     }
     const isCurrent = (): boolean =>
       !queue.watch.isClosed && queue.state.job(offset)?.options === options && isBlocked(queue.state.job(offset))
-    const decide = (reason: string | undefined): void => {
+    const decide = (reason: string | undefined, cause?: CausingJob): void => {
       open.keys().forEach(close)
-      watch.verdicts.push({ offset, options, reason })
+      watch.verdicts.push({ offset, options, reason, cause })
       this.tick(queue)
     }
     const searchCycle = async (id: string): Promise<void> => {
@@ -184,10 +202,11 @@ export class Dependents {
         const error =
           status === result ? undefined : new TidemarkError('UNAVAILABLE', `cannot look up a dependency of the job at offset ${offset}`)
         this.#report(watch, id, error)
-        if (hasEnded(status)) {
+        if (status !== undefined && hasEnded(status)) {
           close(id)
-          if (status?.state !== 'completed' && !runsAfterFailure) decide(failureReason(id, status))
-          else if (open.size === 0) decide(undefined)
+          failures.ended(id, status)
+          if (status.state !== 'completed' && !runsAfterFailure) decide(failureReason(id, status), causeOf(id, status))
+          else if (open.size === 0) waitFor(failures.takeUnconfirmed())
           return
         }
         if (status?.duplicateOf !== undefined && status.state === 'waiting' && clock.monotonic() >= (open.get(id) as number)) {
@@ -199,8 +218,7 @@ export class Dependents {
         queue.state.options.unwatched.add(offset)
       },
     }
-    watch.waitCounts[kind] += open.size
-    for (const id of open.keys()) waits.add(id, listener)
+    waitFor(after)
   }
 
   /** Records the result of a lookup. The success of one must not hide that another keeps failing. */
@@ -210,6 +228,31 @@ export class Dependents {
       queue.dependencyFailures.failed(error, this.#broker.runtime.clock.monotonic())
     } else if (failing.delete(subject) && failing.size === 0) queue.dependencyFailures.succeeded()
   }
+}
+
+/** The failed dependencies of a job that runs anyway. They can be retried while it waits for others, so they are looked up again at the end. */
+class ToleratedFailures {
+  #failedMs: Map<string, number> | undefined
+  #hasChanged = false
+
+  ended(id: string, { state, finishedMs }: JobStatus): void {
+    this.#hasChanged ||= this.#failedMs?.get(id) !== finishedMs
+    if (state === 'failed') (this.#failedMs ??= new Map()).set(id, finishedMs)
+    else this.#failedMs?.delete(id)
+  }
+
+  /** Empty once a whole round of lookups has found the same failures. */
+  takeUnconfirmed(): string[] {
+    const ids = this.#hasChanged ? [...(this.#failedMs?.keys() ?? [])] : []
+    this.#hasChanged = false
+    return ids
+  }
+}
+
+function causeOf(id: string, { state, cause, duplicateOf, offset }: JobStatus): CausingJob | undefined {
+  if (state !== 'failed') return undefined
+  const position = cause ?? duplicateOf ?? { partition: parseJobId(id).partition, offset }
+  return { id: cause?.id ?? id, partition: position.partition, offset: position.offset }
 }
 
 function failureReason(id: string, status: JobStatus | undefined): string {

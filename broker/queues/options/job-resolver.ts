@@ -15,6 +15,7 @@ import {
   checkNotDeleted,
   type DescribeJobsRequest,
   placeOf,
+  type QueuePartition,
   type QueuePlace,
   type RemoteJobStatus,
 } from '../results/job-queries.ts'
@@ -40,7 +41,7 @@ const FIRST_LOST = 'it is a duplicate of a job that was lost in an unclean elect
 /** The states in which the queue may lack a job's token, because it has not admitted the job or has no outcome for it. */
 const TOKENLESS_STATES: readonly string[] = ['unknown', 'waiting', 'cancelled', 'expired', 'finished']
 
-type Selection = Pick<DescribeJobsRequest, 'offsets' | 'byId' | 'omitsResults'>
+type Selection = Pick<DescribeJobsRequest, 'offsets' | 'byId' | 'omitsResults' | 'omitsCauses'>
 
 /** A requested job. */
 interface Target {
@@ -101,6 +102,11 @@ export class JobResolver {
     )
   }
 
+  /** Like `describeIds`, but without waiting, and without the causes of failures. */
+  describeNow(queue: QueuePartition, selection: Pick<Selection, 'offsets' | 'byId'>): Promise<readonly JobStatus[]> {
+    return this.#route({ ...queue, ...selection, maxWaitMs: 0, finishedOnly: false, omitsResults: true, omitsCauses: true }, NEVER_ABORTED)
+  }
+
   /** Resolves with the job's status once its cancellation is committed. */
   async cancel(place: QueuePlace, request: CancelJobRequest): Promise<JobStatus> {
     const { id } = request
@@ -110,7 +116,7 @@ export class JobResolver {
         id === undefined ? [] : await this.#resolve(place, selection, this.#waitOf(place, 0))
       const { offset, token, status: before, rejected }: Target = target
       if (before?.state === 'unknown') throw missingResultError(id as string, before) as TidemarkError
-      if (before !== undefined && hasEnded(before)) return statusOf(target, before)
+      if (before !== undefined && hasEnded(before) && before.cause === undefined) return statusOf(target, before)
       if (offset === undefined) {
         const { logStartOffset } = await logRangeOf(this.#broker, request)
         await this.#broker.queues.coordinator.change(place.source.name, place.queueId, (state, nowMs) => ({
@@ -146,8 +152,12 @@ export class JobResolver {
   }
 
   /** A shortcut for a request by offset. Returns undefined if one of its jobs needs more than one lookup. */
-  async #describePlain(place: QueuePlace, { offsets, omitsResults }: Selection, wait: WaitOptions): Promise<JobStatus[] | undefined> {
-    const statuses = await this.#jobs.describe({ ...place, offsets: sortedSet(offsets), omitsResults }, wait)
+  async #describePlain(
+    place: QueuePlace,
+    { offsets, omitsResults, omitsCauses }: Selection,
+    wait: WaitOptions,
+  ): Promise<JobStatus[] | undefined> {
+    const statuses = await this.#jobs.describe({ ...place, offsets: sortedSet(offsets), omitsResults, omitsCauses }, wait)
     if (statuses.some(({ state, duplicateOf }) => state === 'unknown' || duplicateOf !== undefined)) return undefined
     return statuses.map((status) => statusOf({ offset: status.offset, rejected: [] }, status))
   }
@@ -160,7 +170,8 @@ export class JobResolver {
     return this.#lookUp(place, selection, wait)
   }
 
-  async #lookUp(place: QueuePlace, { offsets, byId, omitsResults }: Selection, wait: WaitOptions): Promise<Target[]> {
+  async #lookUp(place: QueuePlace, { offsets, byId, omitsResults, omitsCauses }: Selection, wait: WaitOptions): Promise<Target[]> {
+    const omitted = { omitsResults, omitsCauses }
     const { clock } = this.#broker.runtime
     const startedMs = clock.monotonic()
     const isExact = wait.untilMs <= startedMs
@@ -174,11 +185,11 @@ export class JobResolver {
     for (;;) {
       const { unlocated, remote } = Object.groupBy(targets, kindOf)
       if (unlocated !== undefined) await this.#locate(place, unlocated, isExact)
-      if (remote !== undefined) await this.#describeFirst(place, remote, omitsResults, wait.signal)
+      if (remote !== undefined) await this.#describeFirst(place, remote, omitted, wait.signal)
       const local = targets.filter((target) => kindOf(target) === 'local')
       const pausesMs = targets.filter((target) => kindOf(target) !== 'local').map((target) => this.#pauseFor(target, startedMs))
       const untilMs = Math.min(wait.untilMs, clock.monotonic() + Math.min(...pausesMs))
-      const statuses = await this.#jobs.describe({ ...place, offsets: sortedSet(local.map(offsetOf)), omitsResults }, { ...wait, untilMs })
+      const statuses = await this.#jobs.describe({ ...place, offsets: sortedSet(local.map(offsetOf)), ...omitted }, { ...wait, untilMs })
       const byOffset = new Map(statuses.map((status) => [status.offset, status]))
       for (const target of local) target.status = byOffset.get(offsetOf(target))
       const isAnyEnded = targets.some(({ status }) => hasEnded(status))
@@ -246,11 +257,11 @@ export class JobResolver {
   async #describeFirst(
     { source, queueId }: QueuePlace,
     targets: readonly Target[],
-    omitsResults: boolean | undefined,
+    omitted: Pick<Selection, 'omitsResults' | 'omitsCauses'>,
     signal: AbortSignal,
   ) {
     for (const [partition, some] of Map.groupBy(targets, ({ duplicateOf }) => duplicateOf?.partition ?? 0)) {
-      const request = { topic: source.name, group: queueId.group, partition, offsets: some.map(offsetOf), omitsResults }
+      const request = { topic: source.name, group: queueId.group, partition, offsets: some.map(offsetOf), ...omitted }
       const statuses = await this.#route({ ...request, maxWaitMs: 0, finishedOnly: false }, signal)
       const byOffset = new Map(statuses.map((status) => [status.offset, status]))
       // A waiting request reads the record at the start, and again before it reports an outcome that has no token.

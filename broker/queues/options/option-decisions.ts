@@ -4,6 +4,8 @@ import { afterReject } from '../attempts.ts'
 import { Draft } from '../draft.ts'
 import { supersedeReturned } from '../policies/latest.ts'
 import type { Job, QueueRecord, QueueState } from '../queue-state.ts'
+import type { CausingJob } from '../retries/failure-causes.ts'
+import { formatRetryInfo } from '../retries/retry-info.ts'
 import type { FirstJob } from './claim-table.ts'
 import { expiryOf, isBlocked, type StoredOptions } from './option-state.ts'
 
@@ -11,7 +13,7 @@ import { expiryOf, isBlocked, type StoredOptions } from './option-state.ts'
 export const DECIDED_JOBS_MAX = 500
 
 /** The options that the partition leader has read from a record. */
-export interface ScannedOptions extends Omit<StoredOptions, 'blockedSinceMs'> {
+export interface ScannedOptions extends Omit<StoredOptions, 'blockedSinceMs' | 'firstAttempt'> {
   readonly hasDependencies: boolean
   /** If set, the job is dead-lettered with this reason. */
   readonly problem?: string | undefined
@@ -56,7 +58,16 @@ export function finishOverdue(state: QueueState, draft: Draft, nowMs: number): v
       const reason = `overdue: the job had not started when it expired at ${isoOf(expiresMs)}`
       count++
       if (job.options?.dropsOverdue === true) {
-        if (draft.keepsResults) draft.addOutcome({ offset, state: 'failed', attempts: 0, finishedMs: nowMs, result: null, reason })
+        if (draft.keepsResults)
+          draft.addOutcome({
+            offset,
+            state: 'failed',
+            attempts: 0,
+            finishedMs: nowMs,
+            result: null,
+            reason,
+            retryInfo: formatRetryInfo(job),
+          })
         draft.set(offset, undefined)
         draft.totals.overdue++
       } else draft.set(offset, afterReject(job, nowMs, reason))
@@ -72,16 +83,26 @@ export interface Verdict {
   readonly options: StoredOptions
   /** Why the job fails. Undefined if it may run. */
   readonly reason: string | undefined
+  /** The failed job whose retry resumes this one. */
+  readonly cause?: CausingJob | undefined
 }
 
-export function unblock(state: QueueState, verdicts: readonly Verdict[], nowMs: number): readonly QueueRecord[] {
+const NOT_RESUMED = '; this job must be retried separately, because too many others have failed'
+
+/** `causesMax` is the number of failure causes that the queue may store. If it is 0, the cluster does not support them. */
+export function unblock(state: QueueState, verdicts: readonly Verdict[], nowMs: number, causesMax = 0): readonly QueueRecord[] {
   if (state.isGone) return []
   const draft = new Draft(state)
-  for (const { offset, options, reason } of verdicts) {
+  const causes: QueueRecord[] = []
+  for (const { offset, options, reason, cause } of verdicts) {
     const job = draft.job(offset)
     if (job?.options !== options || !isBlocked(job)) continue
-    draft.set(offset, reason === undefined ? { ...job, options: { ...options, blockedSinceMs: 0 } } : afterReject(job, nowMs, reason))
+    const canResume = cause !== undefined && draft.keepsResults && causesMax > 0
+    const hasRoom = state.options.causes.size + causes.length < causesMax
+    if (canResume && hasRoom) causes.push({ kind: 'cause', ...state.queueId, offset, value: { ...cause, failedMs: nowMs } })
+    if (reason === undefined) draft.set(offset, { ...job, options: { ...options, blockedSinceMs: 0 } })
+    else draft.set(offset, afterReject(job, nowMs, canResume && !hasRoom ? reason + NOT_RESUMED : reason))
   }
   supersedeReturned(draft)
-  return draft.records()
+  return [...draft.records(), ...causes]
 }

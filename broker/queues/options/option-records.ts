@@ -5,6 +5,7 @@ import {
   type QueueBlockOptions,
   QueueCancellationValue,
   QueueClaimsValue,
+  QueueFailureCause,
   QueueHoldsValue,
   type QueueRecordKey,
 } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
@@ -26,6 +27,11 @@ export function encodeOptionRecord(record: OptionRecord): { readonly subject: Su
         subject: { $case: 'holds', value: true },
         value: record.value && asBuffer(QueueHoldsValue.encode({ holds: [...record.value] }).finish()),
       }
+    case 'cause':
+      return {
+        subject: { $case: 'cause', value: record.offset },
+        value: record.value && asBuffer(QueueFailureCause.encode(record.value).finish()),
+      }
     case 'cancelled-token':
       return {
         subject: { $case: 'cancelledToken', value: record.token },
@@ -45,6 +51,8 @@ export function decodeOptionRecord(subject: Subject, value: Buffer | null): Opti
     }
     case 'holds':
       return { kind: 'holds', value: value && QueueHoldsValue.decode(value).holds }
+    case 'cause':
+      return { kind: 'cause', offset: subject.value, value: value && QueueFailureCause.decode(value) }
     case 'cancelledToken':
       return { kind: 'cancelled-token', token: subject.value, value: value && QueueCancellationValue.decode(value) }
     default:
@@ -61,6 +69,7 @@ export function encodeBlockOptions(block: Block): QueueBlockOptions {
     tokens: all.map(({ token }) => token).join(),
     expiriesMs: unlessZeros(all.map(({ expiresMs, dropsOverdue }) => (dropsOverdue ? -expiresMs : expiresMs))),
     blockedSinceMs: unlessZeros(all.map(({ blockedSinceMs }) => blockedSinceMs)),
+    firstAttempts: unlessZeros(all.map(({ firstAttempt = 0 }) => firstAttempt)),
   }
 }
 
@@ -70,6 +79,7 @@ export function addBlockOptions(block: (Job | undefined)[], value: QueueBlockOpt
     const [job, token, expiryMs] = [block[offset], tokens[index], value.expiriesMs[index] || 0]
     if (job === undefined || token === undefined) throw new TidemarkError('CORRUPT_LOG', `entry ${offset} has incomplete options`)
     const options = { token, expiresMs: Math.abs(expiryMs), dropsOverdue: expiryMs < 0, blockedSinceMs: value.blockedSinceMs[index] || 0 }
-    block[offset] = { ...job, options }
+    const firstAttempt = value.firstAttempts[index]
+    block[offset] = { ...job, options: firstAttempt ? { ...options, firstAttempt } : options }
   }
 }

@@ -1,6 +1,7 @@
 /** What the background work for job options needs from the node, and the calls that its parts share. */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { type FreeIdsRequest, type FreeIdsResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
 import type { TopicPartition } from '../../../protocol/ids.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import { type RoutedCall, type Router, THIS_NODE } from '../../records/router.ts'
@@ -21,6 +22,7 @@ export type HoldRequest = SharedId & { readonly hold: ResultHold | undefined }
 /** The operations of another node that coordinates `OPTIONS_PARTITION`. */
 export interface RemoteJobOptions {
   claimIds(request: ClaimRequest): Promise<ClaimResult>
+  freeIds(request: FreeIdsRequest): Promise<FreeIdsResponse>
   holdResults(request: HoldRequest): Promise<{ readonly holds: ResultHold[] }>
 }
 

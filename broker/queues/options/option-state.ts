@@ -1,6 +1,7 @@
 /** The part of a queue's state that serves job options: indexes of its jobs, and the records that only these options need. Pure. */
 import { isTimedToken } from '../../../protocol/job-ids.ts'
-import { BLOCKED_JOB_BYTES, DEDUPE_ID, ENTRY_BYTES } from '../queue-memory.ts'
+import { BLOCKED_JOB_BYTES, DEDUPE_ID, ENTRY_BYTES, FAILED_DEPENDENT } from '../queue-memory.ts'
+import { type CauseRecord, FailureCauses } from '../retries/failure-causes.ts'
 import { TimeQueue } from '../time-queue.ts'
 import { type ClaimRecord, ClaimTable } from './claim-table.ts'
 
@@ -16,6 +17,8 @@ export interface StoredOptions {
   readonly dropsOverdue: boolean
   /** Since when the job has been waiting for its dependencies. 0 if it is not. */
   readonly blockedSinceMs: number
+  /** Set if the job was retried after it had failed: the number of its first new attempt. */
+  readonly firstAttempt?: number | undefined
 }
 
 /** See `result-holds.ts`, and `QueueHold` for the fields. */
@@ -28,6 +31,7 @@ export interface ResultHold {
 
 export type OptionRecord =
   | ClaimRecord
+  | CauseRecord
   | { readonly kind: 'holds'; readonly value: readonly ResultHold[] | null }
   | { readonly kind: 'cancelled-token'; readonly token: string; readonly value: { readonly cancelledMs: number } | null }
 
@@ -53,6 +57,7 @@ export class OptionState {
   readonly unwatched = new Set<number>()
   /** The waiting jobs by `expiryOf`. */
   readonly expiring = new TimeQueue()
+  readonly causes = new FailureCauses()
   #claims: ClaimTable | undefined
   #holds: readonly ResultHold[] = []
 
@@ -74,15 +79,21 @@ export class OptionState {
   }
 
   get memoryBytes(): number {
-    return this.claimCount * DEDUPE_ID.bytes + this.blocked.size * BLOCKED_JOB_BYTES + this.cancelled.size * ENTRY_BYTES
+    return (
+      this.causes.size * FAILED_DEPENDENT.bytes +
+      this.claimCount * DEDUPE_ID.bytes +
+      this.blocked.size * BLOCKED_JOB_BYTES +
+      this.cancelled.size * ENTRY_BYTES
+    )
   }
 
   get needsBackgroundWork(): boolean {
-    return this.claimCount + this.blocked.size + this.cancelled.size > 0
+    return this.claimCount + this.blocked.size + this.cancelled.size + this.causes.size > 0
   }
 
   apply(record: OptionRecord): void {
     if (record.kind === 'claims') this.claims.apply(record)
+    else if (record.kind === 'cause') this.causes.apply(record)
     else if (record.kind === 'holds') this.#holds = record.value ?? []
     else if (record.value === null) this.cancelled.delete(record.token)
     else this.cancelled.set(record.token, record.value.cancelledMs)
@@ -106,11 +117,12 @@ export class OptionState {
     return [
       ...(this.#claims?.evict(all, all, all) ?? []),
       ...Array.from(this.cancelled.keys(), (token): OptionRecord => ({ kind: 'cancelled-token', token, value: null })),
+      ...this.causes.tombstones({}, this.causes.offsets()),
       ...(this.#holds.length > 0 ? [{ kind: 'holds', value: null } as const] : []),
     ]
   }
 }
 
 export function isOptionRecord(record: { readonly kind: string }): record is OptionRecord {
-  return record.kind === 'claims' || record.kind === 'holds' || record.kind === 'cancelled-token'
+  return record.kind === 'claims' || record.kind === 'holds' || record.kind === 'cancelled-token' || record.kind === 'cause'
 }

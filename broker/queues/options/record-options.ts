@@ -39,12 +39,23 @@ export function optionsOf(
 }
 
 /**
- * The token that the queue stores for a job, or else empty. A job that has no id but can have duplicates gets a token from its record, by
- * which they recognize it. Such a token is not valid in an id, and is shorter than a timed one.
+ * The token that the queue stores for a job, or else empty. A job that has no id but can have duplicates, or is the redriven copy of a job
+ * with an id, gets a token from its record. Such a token is not valid in an id, and is shorter than a timed one.
  */
 export function storedTokenOf(headers: JobHeaders | undefined, timestampMs: number): string {
-  const { token, dedupe } = headers ?? {}
+  const { token, originalToken, dedupe } = headers ?? {}
+  if (originalToken !== undefined) return copyTokenOf(originalToken)
   return token ?? (dedupe === undefined ? '' : `x${(murmur2(dedupe) >>> 0).toString(36)}${timestampMs.toString(36).slice(-5)}`)
+}
+
+/** Whether the record is that of a job with this stored token. Earlier versions have stored none for a redriven copy. */
+export function hasStoredToken(headers: JobHeaders | undefined, timestampMs: number, token: string): boolean {
+  return storedTokenOf(headers, timestampMs) === token || (token === '' && headers?.originalToken !== undefined)
+}
+
+/** The token of a redriven copy of the job with this token, which can itself be a copy. */
+export function copyTokenOf(token: string): string {
+  return `x${token.slice(-12)}`
 }
 
 /** One of the jobs for each of their queues. */

@@ -5,9 +5,10 @@
 import { readLastOffset } from '../../../protocol/batch-header.ts'
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { type DelayedJobRequest, type DelayedJobResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
 import { tokenOf } from '../../../protocol/job-headers.ts'
 import { isDelayedToken, isTimedToken, timeOfToken } from '../../../protocol/job-ids.ts'
-import { lookUpPositions } from '../../records/log-positions.ts'
+import { type LogPositionsDeps, lookUpPositions } from '../../records/log-positions.ts'
 import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../../records/read-batches.ts'
 import type { Target } from '../../records/router.ts'
 import type { QueuePlace } from '../results/job-queries.ts'
@@ -19,6 +20,7 @@ const CACHED_MAX = 50_000
 /** The part of `Schedules` that jobs need. */
 export interface DelayedJobs {
   nowMs(): number
+  findJob(request: DelayedJobRequest): Promise<DelayedJobResponse>
   firstPending(
     topic: QueuePlace['source'],
     dueFromMs: number,
@@ -173,7 +175,11 @@ export async function* recordsAt(
 }
 
 /** The range of a log that once had `offset`. If the range ends before it, the record is lost: a deposed leader is ruled out. */
-export async function rangeReaching(broker: JobRequestsDeps, target: Target, offset: number): Promise<LogRange> {
+export async function rangeReaching(
+  broker: LogPositionsDeps & Pick<JobRequestsDeps, 'catchUp'>,
+  target: Target,
+  offset: number,
+): Promise<LogRange> {
   const range = await logRangeOf(broker, target)
   if (offset < range.highWatermark) return range
   await broker.catchUp.requireSync()

@@ -10,6 +10,7 @@ import { withOptions } from '../options/option-decisions.ts'
 import { type Job, NEW_JOB } from '../queue-state.ts'
 import type { RoundPolicy } from '../round.ts'
 import { latestKeyOf, SUPERSEDING_BLOCKS_MAX, supersede } from './latest.ts'
+import { reviewIfOutdated } from './review.ts'
 
 /** The limit while jobs remain whose keys were stored for `limits.perKey`. Without a limit, those keys would order the jobs. */
 const UNLIMITED = 2 ** 31
@@ -21,6 +22,7 @@ export function applyKeying(draft: Draft, { ordering, perKey: limit }: RoundPoli
   const perKey = ordering === 'none' ? limit || (before.perKey > 0 && hasJobs ? UNLIMITED : 0) : 0
   if (isLatest === before.isLatest && perKey === before.perKey) return
   draft.keying = isLatest || perKey > 0 ? { isLatest, perKey } : undefined
+  if (!isLatest) draft.review = undefined
   const needsKeys = isLatest || (isLimit(perKey) && !isLimit(before.perKey))
   if (needsKeys && draft.trackedCount > 0) draft.recheck = { offset: draft.startOffset, isAfterLoss: draft.recheck?.isAfterLoss ?? false }
 }
@@ -61,7 +63,9 @@ function addKey(draft: Draft, { offset, key, digest, redriveDistance = 0 }: Scan
   let latest = job.latest ?? (isLatest ? latestKeyOf(digest, offset) : undefined)
   if (latest !== undefined && redriveDistance > 0) latest = { ...latest, redriveDistance }
   if (job.key !== key || job.latest !== latest) draft.set(offset, { ...job, key, latest })
-  if (isLatest) supersede(draft, digest)
+  if (!isLatest) return
+  supersede(draft, digest)
+  reviewIfOutdated(draft, offset)
 }
 
 /** Moves a restored job (see `restoreSuperseded`) to a newer record of its key, which had been superseded too. */

@@ -42,7 +42,7 @@ export function supersede(draft: Draft, digest: string): void {
   }
 }
 
-function originalOffset(draft: Draft, offset: number): number {
+export function originalOffset(draft: Draft, offset: number): number {
   return offset - (draft.job(offset)?.latest?.redriveDistance ?? 0)
 }
 

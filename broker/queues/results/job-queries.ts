@@ -1,8 +1,10 @@
 /** The requests about individual jobs, and the lookup of the queue that they name. */
+import { topicById } from '../../../controller/metadata/lookup.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import type { QueueId } from '../queue-state.ts'
 import type { JobQuery } from './job-requests.ts'
 import type { JobStatus } from './job-status.ts'
 
@@ -19,13 +21,18 @@ export interface DescribeJobsRequest extends QueuePartition {
   readonly maxWaitMs: number
   readonly finishedOnly: boolean
   readonly omitsResults?: boolean | undefined
+  readonly omitsCauses?: boolean | undefined
   readonly listsDependencies?: boolean | undefined
 }
 
-export interface CancelJobRequest extends QueuePartition {
+export interface OneJobRequest extends QueuePartition {
   readonly offset: number
   /** If set, it replaces `offset`. */
   readonly id?: string | undefined
+}
+
+export interface CancelJobRequest extends OneJobRequest {
+  readonly freeDedupe?: boolean | undefined
 }
 
 /** The job operations of a coordinator on another node. */
@@ -47,6 +54,20 @@ export async function placeOf(
   if (source === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
   if (source.partitions[partition] === undefined) throw invalidRequest(`topic ${topic} has no partition ${partition}`, 'UNKNOWN_PARTITION')
   return { source, queueId: { group, topicId: source.topicId, partition } }
+}
+
+/** Undefined if the topic was deleted. */
+export async function placeById(
+  { catchUp, view }: Pick<NodeServices, 'catchUp' | 'view'>,
+  { group, topicId, partition }: QueueId,
+): Promise<QueuePlace | undefined> {
+  if (topicById(view.image, topicId)?.partitions[partition] === undefined) await catchUp.requireSync()
+  const source = topicById(view.image, topicId)
+  return source?.partitions[partition] && { source, queueId: { group, topicId, partition } }
+}
+
+export function selectionOf({ id, offset }: OneJobRequest): Pick<DescribeJobsRequest, 'offsets' | 'byId'> {
+  return id === undefined ? { offsets: [offset] } : { offsets: [], byId: { ids: [id] } }
 }
 
 /** Throws if the topic was deleted. The offsets would identify other jobs in a new topic with the same name. */

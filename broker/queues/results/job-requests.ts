@@ -3,6 +3,7 @@ import { gapsOf } from '../../../controller/metadata/archives.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { sleep } from '../../../protocol/retry.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { logRangeOf, recordPortions } from '../../records/read-batches.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
@@ -11,6 +12,7 @@ import type { QueueCoordinator } from '../coordinator.ts'
 import { hashOf } from '../job-reader.ts'
 import type { LiveQueue } from '../live-queue.ts'
 import type { QueueId } from '../queue-state.ts'
+import { type CauseStatus, type FailureCause } from '../retries/failure-causes.ts'
 import {
   cancelJob,
   hasEnded,
@@ -32,8 +34,8 @@ export type JobRequestsDeps = ResultsTopicDeps & Pick<PartitionServices, 'purgat
 /** A response ends before the result that would exceed this size, so that it fits the default message limit of gRPC clients. */
 export const RESPONSE_BYTES = 3 * 1024 * 1024
 
-/** How often a wait checks whether a queue that does not exist has been created. */
-const MISSING_QUEUE_POLL_MS = 100
+/** How often a wait checks whether a queue that does not exist has been created, or a job has resumed. */
+const POLL_MS = 100
 
 export interface JobQuery {
   readonly source: TopicMetadata
@@ -41,6 +43,7 @@ export interface JobQuery {
   /** Sorted, without duplicates. */
   readonly offsets: readonly number[]
   readonly omitsResults?: boolean | undefined
+  readonly omitsCauses?: boolean | undefined
 }
 
 export interface WaitOptions {
@@ -55,7 +58,12 @@ interface Snapshot {
   readonly queue: LiveQueue
   readonly location: ResultsLocation | undefined
   readonly jobs: readonly JobLookup[]
+  /** By the offsets of the jobs that dependencies have failed. */
+  readonly causes: ReadonlyMap<number, FailureCause>
 }
+
+/** Looks up the causes of failed dependent jobs. Omits those that are unavailable. */
+export type ExplainCauses = (queue: LiveQueue, causes: Snapshot['causes']) => Promise<ReadonlyMap<number, CauseStatus>>
 
 function isLost({ source, queueId }: JobQuery, offset: number): boolean {
   return gapAt(gapsOf(source, queueId.partition), offset) !== undefined
@@ -65,8 +73,10 @@ export class JobRequests {
   readonly #broker: JobRequestsDeps
   readonly #coordinator: QueueCoordinator
   readonly #resultsTopic: ResultsTopic
+  readonly #explain: ExplainCauses
 
-  constructor(broker: JobRequestsDeps, coordinator: QueueCoordinator, resultsTopic: ResultsTopic) {
+  constructor(broker: JobRequestsDeps, coordinator: QueueCoordinator, resultsTopic: ResultsTopic, explain: ExplainCauses) {
+    this.#explain = explain
     this.#broker = broker
     this.#coordinator = coordinator
     this.#resultsTopic = resultsTopic
@@ -89,14 +99,23 @@ export class JobRequests {
         endOffset = range.highWatermark
         queue.watch.knownEnd = { leaderEpoch, offset: endOffset }
       }
+      const explained = snapshot.causes.size === 0 ? undefined : await this.#explain(queue, snapshot.causes)
       const known = jobs.map((job) => {
+        // The job resumes in the background. A caller that has just retried its dependency must not find it failed.
+        if (explained?.get(job.offset)?.state === 'retried') return plainStatus(job.offset, 'waiting')
         if (job.state !== 'waiting' || (job.offset >= startOffset && job.offset < endOffset)) return job
         return plainStatus(job.offset, job.offset < startOffset ? 'finished' : 'unknown')
       })
       const isOver = wait.signal.aborted || this.#broker.runtime.clock.monotonic() >= wait.untilMs
-      if (isOver || known.some(hasEnded)) return this.#resolve(query, { ...snapshot, jobs: known })
-      await this.#waitForChange(query, queue, keys, wait)
+      if (isOver || known.some(hasEnded)) return this.#resolve(query, { ...snapshot, jobs: known }, explained)
+      await (explained === undefined ? this.#waitForChange(query, queue, keys, wait) : sleep(POLL_MS, this.#broker.runtime.timers))
     }
+  }
+
+  /** The states of the jobs at these offsets themselves, without following duplicates or causes. */
+  async stored(place: Pick<JobQuery, 'source' | 'queueId'>, offsets: readonly number[]): Promise<JobStatus[]> {
+    const query = { ...place, offsets: offsets.toSorted((a, b) => a - b), omitsResults: true, omitsCauses: true }
+    return this.#resolve(query, await this.#lookUp(query, new Map()))
   }
 
   /** Resolves with the job's status once its cancellation is committed. Rejects with `UNKNOWN_JOB` in a gap or beyond the log end. */
@@ -139,6 +158,7 @@ export class JobRequests {
       const snapshot = await this.#coordinator.inspect(query.queueId, (queue) => ({
         queue,
         location: queue.state.results.location,
+        causes: queue.state.options.causes.of(query.omitsCauses === true ? [] : query.offsets),
         jobs: query.offsets.map((offset) => {
           const job = isLost(query, offset) ? lostStatus(offset) : lookUpJob(queue.state, offset, keys)
           return job.state === 'running' ? { ...job, progress: queue.watch.progressOf(offset) } : job
@@ -166,11 +186,18 @@ export class JobRequests {
   }
 
   /** Reads the archived outcomes, and omits the jobs whose results do not fit into the response. */
-  async #resolve({ queueId, omitsResults }: JobQuery, { jobs, location }: Snapshot): Promise<JobStatus[]> {
+  async #resolve(
+    { queueId, omitsResults }: JobQuery,
+    { jobs, location, causes }: Snapshot,
+    explained?: ReadonlyMap<number, CauseStatus>,
+  ): Promise<JobStatus[]> {
     const statuses: JobStatus[] = []
     let bytes = 0
     const add = (full: JobStatus): boolean => {
-      const status = omitsResults === true ? { ...full, result: null, progress: '' } : full
+      let status = omitsResults === true ? { ...full, result: null, progress: '', stack: undefined } : full
+      const cause = causes.get(full.offset)
+      if (cause?.failedMs === full.finishedMs)
+        status = { ...status, cause: { ...cause, reason: explained?.get(full.offset)?.reason ?? '' } }
       bytes += sizeOfStatus(status)
       return bytes <= RESPONSE_BYTES && statuses.push(status) > 0
     }
@@ -199,7 +226,7 @@ export class JobRequests {
     if (isSatisfied() || queue.watch.isClosed || signal.aborted) return Promise.resolve()
     const waiter: JobWaiter = { first: offsets[0] ?? 0, last: offsets.at(-1) ?? 0, isSatisfied, parked: new Set() }
     // A queue without state is not in its shard, so no change reaches this instance.
-    const deadlineMs = queue.isGone ? Math.min(untilMs, runtime.clock.monotonic() + MISSING_QUEUE_POLL_MS) : untilMs
+    const deadlineMs = queue.isGone ? Math.min(untilMs, runtime.clock.monotonic() + POLL_MS) : untilMs
     return new Promise((resolve) => {
       const wake = (): void => parked.wake()
       const parked = purgatory.park([waiter], Number.POSITIVE_INFINITY, deadlineMs, () => {

@@ -2,8 +2,10 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isFinalState, type JobStateName } from '../../../protocol/job-states.ts'
 import { Draft } from '../draft.ts'
+import { stackOf } from '../job-stacks.ts'
 import type { JobPosition } from '../options/claim-table.ts'
 import { FINISHED_JOB, type QueueRecord, type QueueState } from '../queue-state.ts'
+import type { CausingJob } from '../retries/failure-causes.ts'
 import { blockedError } from '../settle-jobs.ts'
 import type { JobOutcome } from './result-state.ts'
 
@@ -29,6 +31,11 @@ export interface JobStatus {
   /** The hash of the first job's token. Set only in the status of a duplicate's own outcome. */
   readonly firstTokenHash?: number | undefined
   readonly waitingFor?: readonly string[] | undefined
+  readonly stack?: string | undefined
+  /** The dependency whose failure has caused this one, with its reason. */
+  readonly cause?: (CausingJob & { readonly reason: string }) | undefined
+  /** See `../retries/retry-info.ts`. Empty while the job's dead letter is being written. */
+  readonly retryInfo?: string | undefined
 }
 
 /** What the state of a queue says about a job. For the last two, the caller must read a log to find out more. */
@@ -55,8 +62,8 @@ export function hasEnded(job: JobLookup | undefined): boolean {
   return job !== undefined && (isFinal(job) || job.state === 'unknown')
 }
 
-export function sizeOfStatus({ result, progress, reason }: JobStatus): number {
-  return (result?.length ?? 0) + progress.length + reason.length
+export function sizeOfStatus({ result, progress, reason, stack, cause }: JobStatus): number {
+  return (result?.length ?? 0) + progress.length + reason.length + (stack?.length ?? 0) + (cause?.reason.length ?? 0)
 }
 
 export function plainStatus(offset: number, state: JobStatus['state']): JobStatus {
@@ -87,7 +94,8 @@ export function lookUpJob(state: QueueState, offset: number, keys: KeyHashes): J
   } else if (job.state !== 'finished' && job.isCancelled !== true) {
     const { attempts, reason, timeMs } = job
     const token = job.options?.token
-    if (job.state === 'dead') return { ...NO_DETAILS, offset, state: 'failed', attempts, reason, finishedMs: timeMs, token }
+    if (job.state === 'dead')
+      return { ...NO_DETAILS, offset, state: 'failed', attempts, reason, finishedMs: timeMs, token, stack: stackOf(job), retryInfo: '' }
     return { ...NO_DETAILS, offset, state: job.state === 'leased' ? 'running' : timeMs > 0 ? 'delayed' : 'waiting', attempts, token }
   }
   const { results } = state
@@ -121,7 +129,9 @@ export interface CancelContext {
  */
 export function cancelJob(state: QueueState, offset: number, context: CancelContext): readonly QueueRecord[] {
   const found = lookUpJob(state, offset, context.keys)
-  if (isFinal(found) || found.state === 'needs-key' || (state.isGone && offset < context.logStartOffset)) return []
+  // A job that a dependency has failed must not resume after this.
+  if (isFinal(found)) return state.options.causes.tombstones(state.queueId, [offset])
+  if (found.state === 'needs-key' || (state.isGone && offset < context.logStartOffset)) return []
   const draft = new Draft(state, { offset: context.logStartOffset, isProvisional: true })
   const job = draft.job(offset)
   if (job?.transaction !== undefined) throw blockedError(offset)

@@ -15,10 +15,13 @@ export interface JobOutcome {
   /** In milliseconds since 1970. 0 for a superseded job. */
   readonly finishedMs: number
   readonly result: Buffer | null
-  /** Why the job has no result. For a duplicate, `PARTITION-OFFSET-TOKEN_HASH` of the first job. */
+  /** Why the job has no result. For a duplicate, `PARTITION-OFFSET-TOKEN_HASH` of the first job, or of a redriven job's copy. */
   readonly reason: string
   /** The token in the job's id. */
   readonly token?: string | undefined
+  readonly stack?: string | undefined
+  /** See `../retries/retry-info.ts`. */
+  readonly retryInfo?: string | undefined
 }
 
 /** Where a queue's outcomes are archived. A queue that has this record also stores the outcomes of failed and superseded jobs. */
@@ -41,8 +44,8 @@ export type ResultRecord =
 /** The approximate memory of an outcome without its result and reason. */
 const OUTCOME_OVERHEAD_BYTES = 100
 
-export function sizeOfOutcome({ result, reason }: JobOutcome): number {
-  return OUTCOME_OVERHEAD_BYTES + (result?.length ?? 0) + reason.length
+export function sizeOfOutcome({ result, reason, stack }: JobOutcome): number {
+  return OUTCOME_OVERHEAD_BYTES + (result?.length ?? 0) + reason.length + (stack?.length ?? 0)
 }
 
 /** The memory of an index page without the contents of its arrays. */

@@ -143,7 +143,7 @@ function keyOf({ partition }: QueueId, offset: number): string {
   return `${partition}-${offset}`
 }
 
-function headersOf({ state, attempts, finishedMs, reason, token }: JobOutcome): HeaderEntry[] {
+function headersOf({ state, attempts, finishedMs, reason, token, stack, retryInfo }: JobOutcome): HeaderEntry[] {
   const headers: HeaderEntry[] = [
     [RESULT_HEADERS.state, utf8Bytes(state)],
     [RESULT_HEADERS.attempts, utf8Bytes(String(attempts))],
@@ -151,6 +151,8 @@ function headersOf({ state, attempts, finishedMs, reason, token }: JobOutcome): 
   ]
   if (reason !== '') headers.push([RESULT_HEADERS.reason, utf8Bytes(reason)])
   if (token !== undefined) headers.push([RESULT_HEADERS.token, utf8Bytes(token)])
+  if (stack !== undefined) headers.push([RESULT_HEADERS.stack, utf8Bytes(stack)])
+  if (retryInfo !== undefined) headers.push([RESULT_HEADERS.retryInfo, utf8Bytes(retryInfo)])
   return headers
 }
 
@@ -168,5 +170,7 @@ function outcomeOf({ key, value, headers }: RecordView, queueId: QueueId, offset
     result: value,
     reason: text(RESULT_HEADERS.reason),
     token: text(RESULT_HEADERS.token) || undefined,
+    stack: text(RESULT_HEADERS.stack) || undefined,
+    retryInfo: text(RESULT_HEADERS.retryInfo) || undefined,
   }
 }

@@ -29,8 +29,10 @@ export function createRedriveService(broker: Broker): RedriveServer {
       return { ...inspection, originals: [...inspection.originals] }
     }),
     appendRedriven: unary(async (request, call) => {
-      const error = await originals.append(new GrpcContext(call, broker), request).then(() => undefined, TidemarkError.from)
-      return { error: error && toErrorDetail(error), notWritten: error?.outcome === 'failed' }
+      const result = await originals.append(new GrpcContext(call, broker), request).catch(TidemarkError.from)
+      if (typeof result === 'number') return { error: undefined, notWritten: false, baseOffset: result }
+      return { error: toErrorDetail(result), notWritten: result.outcome === 'failed' }
     }),
+    retryLetters: unary(async (request) => ({ refusals: await broker.retryLetters(request) })),
   }
 }

@@ -183,6 +183,7 @@ function decodeOutcome({
   outcome,
   afterMs,
   reason,
+  stack,
   start,
   recordGone,
   transaction,
@@ -198,11 +199,11 @@ function decodeOutcome({
     case JobOutcome.DONE:
       return recordGone ? { kind: 'gone' } : { kind: 'done', result }
     case JobOutcome.RETRY:
-      return { kind: 'retry', delayMs: afterMs, reason }
+      return { kind: 'retry', delayMs: afterMs, reason, stack }
     case JobOutcome.REJECT:
-      return { kind: 'reject', reason }
+      return { kind: 'reject', reason, stack }
     case JobOutcome.RETURN:
-      return { kind: 'return' }
+      return start ? { kind: 'return', isInterrupted: true } : { kind: 'return' }
     case JobOutcome.RATE_LIMITED:
       return { kind: 'return', pauseMs: afterMs }
     case JobOutcome.EXTEND:
@@ -236,7 +237,8 @@ export function encodeSettlement({ offset, attempt, outcome }: Settlement): Sett
     outcome: pauseMs === undefined ? OUTCOMES[outcome.kind] : JobOutcome.RATE_LIMITED,
     afterMs: outcome.kind === 'retry' ? outcome.delayMs : outcome.kind === 'extend' ? outcome.leaseMs : (pauseMs ?? 0),
     reason: 'reason' in outcome ? outcome.reason : '',
-    start: outcome.kind === 'extend' && outcome.isStart === true,
+    stack: 'stack' in outcome ? outcome.stack : undefined,
+    start: (outcome.kind === 'extend' && outcome.isStart === true) || (outcome.kind === 'return' && outcome.isInterrupted === true),
     recordGone: outcome.kind === 'gone',
     transaction: outcome.kind === 'done-in-transaction' ? outcome.transaction : undefined,
     result: 'result' in outcome && outcome.result !== undefined ? { value: outcome.result ?? undefined } : undefined,

@@ -14,7 +14,8 @@ import type {
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Broker } from '../../broker.ts'
 import { changeShared, hasPolicies } from '../../queues/policies/shared-calls.ts'
-import { handlersFor, same } from './calls.ts'
+import { THIS_NODE } from '../../records/router.ts'
+import { handlersFor, same, unary } from './calls.ts'
 import { decodeDecideRequest, encodeDecided, encodeListing } from './queue-coordinator-codec.ts'
 
 export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorServer {
@@ -70,6 +71,7 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     claimIds: handle(same, (_, { queues }, request: ClaimIdsRequest) => queues.deduplicator.claim(request), same),
     holdResults: handle(same, (_, { queues }, request: HoldResultsRequest) => queues.holds.change(request), same),
+    ...jobCalls(broker),
     refresh: handle(
       same,
       async (_, { queues }, { topic, keepsPosition, ...place }: RefreshQueueRequest) => {
@@ -79,5 +81,16 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
       },
       (waitingCount) => ({ waitingCount }),
     ),
+  }
+}
+
+function jobCalls(broker: Broker): Pick<QueueCoordinatorServer, 'freeIds' | 'reviveJobs' | 'linkCopies' | 'endBackoff' | 'findDelayedJob'> {
+  const { deduplicator, retries } = broker.queues
+  return {
+    freeIds: unary((request) => deduplicator.free(request)),
+    reviveJobs: unary(async (request) => ({ refusals: await retries.revive(request) })),
+    linkCopies: unary((request) => retries.link(request).then(() => ({}))),
+    endBackoff: unary((request) => retries.endBackoff(request).then(() => ({}))),
+    findDelayedJob: unary(async (request) => (await broker.lazySchedules.load()).findJob(request, { ...THIS_NODE, isForwarded: true })),
   }
 }

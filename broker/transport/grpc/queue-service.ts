@@ -1,5 +1,6 @@
 /** The `Queues` service. The unary `Work` call and the worker streams share one handler. */
 import type * as grpc from '@grpc/grpc-js'
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type {
   PurgeQueuesRequest,
@@ -16,6 +17,7 @@ import { invalidRequest } from '../../limits/request-checks.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'
 import { COMPLETE_PURGE, QUEUE_DELETION, QUEUE_FILTER_CHANGE, QUEUE_PURGE, QUEUE_RESET } from '../../queues/audit-changes.ts'
 import { describeQueues, peekJobs } from '../../queues/operations/describe-queues.ts'
+import { freePurged } from '../../queues/operations/free-dedupe.ts'
 import { memoryOfJobs } from '../../queues/operations/job-search.ts'
 import { purgeQueues } from '../../queues/operations/purge-queues.ts'
 import { work } from '../../queues/operations/queues.ts'
@@ -81,6 +83,15 @@ function holdUntilSent(
 }
 
 async function purge(context: RequestContext, broker: Broker, request: PurgeQueuesRequest): Promise<PurgeQueuesResponse> {
+  const { topic, group, freeDedupe } = request
+  if (freeDedupe !== true) return purgeJobs(context, broker, request)
+  checkAllNodesSupport(broker.view.image, 'job-retries')
+  const response = await purgeJobs(context, broker, request)
+  for (const { partition, error } of response.partitions) if (error === undefined) await freePurged(broker, { topic, group, partition })
+  return { ...response, freeDedupe }
+}
+
+async function purgeJobs(context: RequestContext, broker: Broker, request: PurgeQueuesRequest): Promise<PurgeQueuesResponse> {
   if (request.complete !== true) return encodePurgeResults(await audited(purgeQueues, QUEUE_PURGE)(context, broker, request))
   if (request.partitions.length > 0) throw invalidRequest('a complete purge applies to all partitions, so partitions must be empty')
   const { purgeCompletely } = await import('../../schedules/operations/complete-purge.ts')

@@ -16,6 +16,7 @@ import type { RemoteJobOptions } from '../../queues/options/option-services.ts'
 import type { RemoteJobStatus } from '../../queues/results/job-queries.ts'
 import type { RemoteJobs } from '../../queues/operations/jobs.ts'
 import type { RemoteQueues } from '../../queues/remote-queues.ts'
+import type { RemoteJobRetries } from '../../queues/retries/job-retries.ts'
 import type { Hop, RemoteNode } from '../../records/remote-node.ts'
 import type { RemoteSchedules } from '../../schedules/schedules.ts'
 import type { RemoteTransactionAdmin } from '../../transactions/operations/admin.ts'
@@ -89,6 +90,7 @@ function scheduleCalls(call: NodeCall): RemoteSchedules {
     countDelayedRecords: (request) => call('Schedules', 'countDelayedRecords', request),
     listDelayedRecords: (request) => call('Schedules', 'listDelayedRecords', request),
     cancelDelayedRecords: (request) => call('Schedules', 'cancelDelayedRecords', request),
+    findDelayedJob: (request) => call('QueueCoordinator', 'findDelayedJob', request),
     async delayRecords(request) {
       const { encodeDelayRequest } = await import('./schedules-codec.ts')
       return (await call('Schedules', 'delayRecords', encodeDelayRequest(request))).dueMs
@@ -130,10 +132,11 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
     },
     verifyPermits: async (queueId, token) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token })),
     claimIds: (request) => call('QueueCoordinator', 'claimIds', request),
+    freeIds: (request) => call('QueueCoordinator', 'freeIds', request),
     holdResults: (request) => call('QueueCoordinator', 'holdResults', request),
     async peekQueue(queueId, maxJobs) {
-      const { jobs, nextOffset, initialPartitionCount } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
-      return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }
+      const { jobs, ...progress } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
+      return { jobs: jobs as readonly TrackedJob[], ...progress, nextOffset: progress.nextOffset }
     },
     async purgeQueue(topic, queueId, { from, ...range }) {
       return (await call('QueueCoordinator', 'purge', { ...queueId, topic, ...range, logStartOffset: from })).purged
@@ -166,8 +169,12 @@ function jobCalls(call: NodeCall, nodeId: number): RemoteJobs & RemotePeek & Rem
   }
 }
 
-function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals {
+function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals & RemoteJobRetries {
   return {
+    retryLetters: async (request) => (await call('Redrive', 'retryLetters', request)).refusals,
+    reviveJobs: async (request) => (await call('QueueCoordinator', 'reviveJobs', request)).refusals,
+    linkCopies: async (request) => void (await call('QueueCoordinator', 'linkCopies', request)),
+    endBackoff: async (request) => void (await call('QueueCoordinator', 'endBackoff', request)),
     async deadLetterPage(request) {
       const { decodePage, encodePageRequest } = await import('./dead-letters-codec.ts')
       return decodePage(await call('DeadLetters', `${request.action}DeadLetters`, encodePageRequest(request)))
@@ -176,8 +183,12 @@ function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals {
       return (await call('Redrive', 'inspectOriginals', { ...request, claims: [...request.claims] })) as Inspection
     },
     async appendRedriven(request) {
-      const { error, notWritten } = await call('Redrive', 'appendRedriven', { ...request, originOffsets: [...request.originOffsets] })
+      const { error, notWritten, baseOffset } = await call('Redrive', 'appendRedriven', {
+        ...request,
+        originOffsets: [...request.originOffsets],
+      })
       if (error !== undefined) throw fromErrorDetail(error, notWritten ? 'failed' : 'indeterminate')
+      return baseOffset
     },
   }
 }

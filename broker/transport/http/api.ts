@@ -16,7 +16,7 @@ import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, contextOf, type Exchange, isRegistryRequest, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
-import { cancel, result, status } from './job-status.ts'
+import { cancel, result, retryFailed, runNow, status } from './job-status.ts'
 import { NodeGateway } from './node-gateway.ts'
 import { handleOrigin } from './origins.ts'
 import { receive, settle } from './queue-jobs.ts'
@@ -46,6 +46,8 @@ export const ROUTES: readonly Route[] = [
   { method: 'GET', path: '/queues/{topic}/status', handle: status },
   { method: 'GET', path: '/queues/{topic}/result', handle: result },
   { method: 'POST', path: '/queues/{topic}/cancel', handle: cancel },
+  { method: 'POST', path: '/queues/{topic}/retry-job', handle: retryFailed },
+  { method: 'POST', path: '/queues/{topic}/run-now', handle: runNow },
   {
     method: 'POST',
     path: '/transactions',

@@ -1,16 +1,17 @@
-/** `/queues/TOPIC/status`, `result` and `cancel`: requests about one job, which is identified by its id, or by its group, partition and offset. */
+/** The requests about one job, which is identified by its id, or by its group, partition and offset. */
 import { isUtf8 } from 'node:buffer'
 import { parseJobId } from '../../../protocol/job-ids.ts'
-import { missingResultError } from '../../../protocol/job-states.ts'
+import { missingResultError, reasonWithCause } from '../../../protocol/job-states.ts'
 import { isJson } from '../../../protocol/json-check.ts'
 import { compactJson } from '../../../protocol/json-source.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { JOB_CANCELLATION } from '../../queues/audit-changes.ts'
+import { JOB_CANCELLATION, JOB_RETRY, JOB_RUN_NOW } from '../../queues/audit-changes.ts'
 import { cancelJob, describeJobs, describePermissions } from '../../queues/operations/job-status.ts'
-import type { CancelJobRequest } from '../../queues/results/job-queries.ts'
+import { retryJob, runJobNow } from '../../queues/operations/rerun-job.ts'
+import { type CancelJobRequest, selectionOf } from '../../queues/results/job-queries.ts'
 import { isFinal, type JobStatus } from '../../queues/results/job-status.ts'
 import { type Exchange, reply } from './exchange.ts'
 import { durationOf } from './json.ts'
@@ -37,9 +38,26 @@ export function result(exchange: Exchange, broker: Broker, context: RequestConte
 }
 
 export async function cancel(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
-  const request = jobOf(topic, await bodyOf(exchange, JOB_FIELDS))
+  const { freeDedupe = false, ...fields } = await bodyOf(exchange, [...JOB_FIELDS, 'freeDedupe'])
+  if (typeof freeDedupe !== 'boolean') throw invalidRequest('freeDedupe must be true or false')
+  const request = { ...jobOf(topic, fields), freeDedupe }
   await broker.lazyQueues.load()
   replyStatus(exchange, 200, await audited(cancelJob, JOB_CANCELLATION)(context, broker, request))
+}
+
+export async function retryFailed(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  const { finishedAt, ...fields } = await bodyOf(exchange, [...JOB_FIELDS, 'finishedAt'])
+  const failedMs = numberOf(finishedAt === undefined ? undefined : JSON.stringify(finishedAt), 'finishedAt', 0, Number.MAX_SAFE_INTEGER)
+  await broker.lazyQueues.load()
+  const { job, applied } = await audited(retryJob, JOB_RETRY)(context, broker, { ...jobOf(topic, fields), failedMs })
+  replyStatus(exchange, 200, job, applied)
+}
+
+export async function runNow(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  const request = jobOf(topic, await bodyOf(exchange, JOB_FIELDS))
+  await broker.lazyQueues.load()
+  const { job, applied } = await audited(runJobNow, JOB_RUN_NOW)(context, broker, request)
+  replyStatus(exchange, 200, job, applied)
 }
 
 async function withStatus(
@@ -51,7 +69,7 @@ async function withStatus(
 ): Promise<void> {
   const query = queryOf(exchange.request, [...JOB_FIELDS, 'wait'])
   const { id, offset, ...queue } = jobOf(topic, query)
-  const selection = id === undefined ? { offsets: [offset] } : { offsets: [], byId: { ids: [id] } }
+  const selection = selectionOf({ ...queue, id, offset })
   const maxWaitMs = durationOf(query.wait ?? 0, 'wait')
   await broker.lazyQueues.load()
   await runLongRequest(broker, context, describePermissions(queue), async (caller) => {
@@ -83,10 +101,11 @@ function jobOf(topic: string, fields: Partial<Record<(typeof JOB_FIELDS)[number]
 }
 
 /** Progress and result are embedded as source text, so that their numbers are not rounded. */
-function replyStatus(exchange: Exchange, httpStatus: number, job: JobStatus): void {
-  const { state, attempts, progress, result, reason, finishedMs, warning, waitingFor } = job
+function replyStatus(exchange: Exchange, httpStatus: number, job: JobStatus, applied?: boolean): void {
+  const { state, attempts, progress, result, stack, finishedMs, warning, waitingFor } = job
   const duplicateOf = job.duplicateOf && { partition: job.duplicateOf.partition, offset: job.duplicateOf.offset }
-  const fields = { state, attempts, reason: reason || undefined, finishedAt: finishedMs || undefined, warning, waitingFor, duplicateOf }
+  const failure = { reason: reasonWithCause(job) || undefined, stack, causedBy: job.cause?.id }
+  const fields = { applied, state, attempts, ...failure, finishedAt: finishedMs || undefined, warning, waitingFor, duplicateOf }
   const members = [JSON.stringify(fields).slice(1, -1)]
   if (progress !== '') members.push(`"progress":${compactJson(progress)}`)
   if (result !== null) members.push(resultMember(result))

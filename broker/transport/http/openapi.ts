@@ -81,11 +81,14 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       progress: described({}, 'The last progress report of a running job.'),
       ...RESULT,
       reason: described(text, 'Why a finished job has no result.'),
+      stack: described(text, 'The stack trace of a failed job, if its worker has sent one.'),
+      causedBy: described(text, 'The id of the dependency whose failure has caused this one.'),
+      applied: described({ type: 'boolean' }, 'After retry-job or run-now: false if the job was not failed or delayed.'),
       finishedAt: described(nonNegativeInteger, 'Milliseconds since 1970.'),
       waitingFor: described(list(text), 'The ids of the unfinished dependencies of a waiting job.'),
       duplicateOf: described(
         object({ partition: nonNegativeInteger, offset: nonNegativeInteger }),
-        'The first job with the same dedupe value, which the other fields describe.',
+        'The first job with the same dedupe value, or the redriven copy, which the other fields describe.',
       ),
       warning: described(text, 'Present if the group has no workers on the topic, so that its name may be mistyped.'),
     },
@@ -312,13 +315,13 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /queues/{topic}/retry': {
     summary: 'Returns jobs to the queue, to be redelivered after a delay.',
     tag: 'Jobs',
-    request: json(object({ ...receipts, after: duration, reason: text }, [])),
+    request: json(object({ ...receipts, after: duration, reason: text, stack: text }, [])),
     response: settled,
   },
   'POST /queues/{topic}/reject': {
     summary: 'Dead-letters jobs without further attempts.',
     tag: 'Jobs',
-    request: json(object({ ...receipts, reason: text }, [])),
+    request: json(object({ ...receipts, reason: text, stack: text }, [])),
     response: settled,
   },
   'POST /queues/{topic}/extend': {
@@ -347,6 +350,18 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   },
   'POST /queues/{topic}/cancel': {
     summary: 'Cancels a job unless it has finished, and returns its state.',
+    tag: 'Jobs',
+    request: json(object({ ...JOB, freeDedupe: described({ type: 'boolean' }, 'Lets another job use its dedupe value.') }, [])),
+    response: json(ref('JobStatus')),
+  },
+  'POST /queues/{topic}/retry-job': {
+    summary: 'Runs a failed job again under its id. The jobs that failed only because of it resume.',
+    tag: 'Jobs',
+    request: json(object({ ...JOB, finishedAt: described(nonNegativeInteger, 'Retries only the failure with this time.') }, [])),
+    response: json(ref('JobStatus')),
+  },
+  'POST /queues/{topic}/run-now': {
+    summary: 'Ends the delay or the backoff of a job.',
     tag: 'Jobs',
     request: json(object(JOB, [])),
     response: json(ref('JobStatus')),
@@ -410,6 +425,8 @@ const JOB_OPERATION_IDS: Readonly<Record<string, string>> = {
   status: 'getJobStatus',
   result: 'getJobResult',
   cancel: 'cancelJob',
+  'retry-job': 'retryFailedJob',
+  'run-now': 'runJobNow',
 }
 
 function operationIdOf(route: string, tag: Operation['tag']): string {

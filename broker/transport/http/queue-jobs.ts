@@ -146,15 +146,16 @@ function indeterminateSettlement(): TidemarkError {
 
 const OPTIONS: Readonly<Record<SettlementKind, readonly string[]>> = {
   ack: ['result', 'resultBase64'],
-  retry: ['after', 'reason', 'rateLimited'],
-  reject: ['reason'],
+  retry: ['after', 'reason', 'rateLimited', 'stack'],
+  reject: ['reason', 'stack'],
   extend: ['lease'],
   progress: ['progress'],
 }
 
 function outcomeOf(kind: SettlementKind, { json, source }: ParsedBody): SettlementOutcome {
   const body = withoutNulls(json)
-  const { reason = '' } = body
+  const { reason = '', stack = '' } = body
+  if (typeof stack !== 'string') throw invalidRequest('stack must be a string')
   if (typeof reason !== 'string') throw invalidRequest(`reason is ${JSON.stringify(reason)}, expected a string`)
   switch (kind) {
     case 'ack':
@@ -168,10 +169,10 @@ function outcomeOf(kind: SettlementKind, { json, source }: ParsedBody): Settleme
       const { rateLimited = false } = body
       if (typeof rateLimited !== 'boolean') throw invalidRequest(`rateLimited is ${JSON.stringify(rateLimited)}, expected true or false`)
       const delayMs = durationOf(body.after ?? RETRY_DELAY_DEFAULT, 'after')
-      return rateLimited ? { kind: 'return', pauseMs: delayMs } : { kind: 'retry', delayMs, reason }
+      return rateLimited ? { kind: 'return', pauseMs: delayMs } : { kind: 'retry', delayMs, reason, stack }
     }
     case 'reject':
-      return { kind: 'reject', reason }
+      return { kind: 'reject', reason, stack }
     case 'extend': {
       if (body.lease === undefined)
         throw invalidRequest('lease is required, as in {"lease": "5m"}: it is the new lease duration, counted from now')

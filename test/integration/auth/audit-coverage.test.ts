@@ -89,6 +89,10 @@ function grpcSteps(receiver: string): Step[] {
     ['Groups/DeleteGroups', { groups: ['readers'] }, 'delete group readers', GROUP],
     ['Jobs/CancelJob', { group: 'cancellers', topic: 'jobs' }, 'cancel-job group cancellers'],
     ['POST /queues/{topic}/cancel', { group: 'cancellers', partition: 0, offset: 1 }, 'cancel-job group cancellers'],
+    ['Jobs/RetryJob', { group: 'rejecters', topic: 'jobs' }, 'retry-job group rejecters'],
+    ['POST /queues/{topic}/retry-job', { group: 'rejecters', partition: 0, offset: 1 }, 'retry-job group rejecters'],
+    ['Jobs/RunJobNow', { group: 'delayers', topic: 'jobs' }, 'run-job-now group delayers'],
+    ['POST /queues/{topic}/run-now', { group: 'delayers', partition: 0, offset: 1 }, 'run-job-now group delayers'],
     ['Queues/PurgeQueues', { group: 'workers', topic: 'orders' }, 'purge group workers'],
     ['DeadLetters/RedriveDeadLetters', { group: 'failing', topic: 'orders', pageSize: 1 }, 'redrive-dead-letters group failing'],
     [
@@ -264,6 +268,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await cluster.admin.producer().send('orders.failing.dead', [letter, letter])
     await cluster.createTopic('jobs', { partitions: 1 })
     await cluster.admin.producer().send('jobs', [{ value: 'first' }, { value: 'second' }])
+    for (const group of ['rejecters', 'delayers'])
+      for await (const job of cluster.admin.queue('jobs', { group, results: 'string' }).receive()) {
+        await (group === 'rejecters' ? job.reject(SECRET) : job.retry({ after: '1h' }))
+        if (Number(job.offset) === 1) break
+      }
     await admin.schedules.create('setup', { cron: '@yearly', to: 'orders', value: 'x' })
     await Promise.all([admin.schedules.list(), admin.queues.describe()])
     await cluster.createTopic('pending', { partitions: 1 })

@@ -89,6 +89,8 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     ResetQueue: { partitions: [], target: { $case: 'earliest', value: true } },
     DeleteQueue: { group: 'sweep' },
     DescribeJobs: { offsets: [0] },
+    RetryJob: { offset: 1e9 },
+    RunJobNow: { offset: 1e9 },
     CancelJob: { offset: 1e9 },
     RestoreTopic: { topicId: '', target: '' },
     CreateRoute: { source: topic, target: 'orders' },
@@ -143,7 +145,7 @@ export function httpRequest(method: string, path: string, { topic = 'orders', gr
   const url = path.replace('{topic}', topic)
   if (method === 'GET' && path.startsWith('/queues/')) return [`${url}?group=${group}&partition=0&offset=0`, {}]
   if (path.endsWith('/add')) return [url, { method, body: JSON.stringify({ group, value: 'sweep' }) }]
-  if (path.endsWith('/cancel')) return [url, { method, body: JSON.stringify({ group, partition: 0, offset: 1e9 }) }]
+  if (/\/(cancel|retry-job|run-now)$/.test(path)) return [url, { method, body: JSON.stringify({ group, partition: 0, offset: 1e9 }) }]
   if (method === 'GET') return [url.startsWith('/console/') ? `${url}?${new URLSearchParams({ topic, group }).toString()}` : url, {}]
   if (path === '/transactions') return [url, { method, body: JSON.stringify({ records: [{ topic, value: 'sweep' }] }) }]
   const body = path.endsWith('/records') ? { value: 'sweep' } : path.endsWith('/receive') ? { group } : { receipts: [] }

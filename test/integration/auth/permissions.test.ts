@@ -138,6 +138,8 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Queues/PeekJobs': { request: (topic, group) => ({ topic, group }) },
   'Jobs/DescribeJobs': { request: (topic, group) => ({ topic, group, offsets: [0] }) },
   'Jobs/PrepareJobs': { request: (topic, group) => ({ topic, group }) },
+  'Jobs/RetryJob': { request: (topic, group) => ({ topic, group }) },
+  'Jobs/RunJobNow': { request: (topic, group) => ({ topic, group }) },
   'Jobs/CancelJob': { request: (topic, group) => ({ topic, group }) },
   'Queues/PurgeQueues': { request: (topic, group) => ({ topic, group }) },
   'DeadLetters/ListDeadLetters': { request: (topic, group) => ({ topic, group }) },
@@ -312,6 +314,8 @@ describe('S06 a call', () => {
       records: { value: 1 },
       add: { group, value: 1 },
       receive: { group },
+      'retry-job': { group, partition: 0, offset: 0 },
+      'run-now': { group, partition: 0, offset: 0 },
       cancel: { group, partition: 0, offset: 0 },
       transactions: { records: [{ topic, value: 1 }] },
     }

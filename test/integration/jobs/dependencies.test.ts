@@ -58,7 +58,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     if (fate === 'purged') await admin.queues.purge({ topic: 'purged-parts', group: 'g' })
     if (fate === 'deleted') await admin.deleteTopic('deleted-parts')
     expect(await failureOf(joins.result(grandchild))).toContain(`its dependency ${child} did not complete`)
-    expect(await joins.status(child)).toMatchObject({ state: 'failed', attempts: 0, reason: `its dependency ${part} did not complete` })
+    const reason = `its dependency ${part} did not complete${fate === 'failed' ? ': secret' : ''}`
+    expect(await joins.status(child)).toMatchObject({ state: 'failed', attempts: 0, reason })
     expect(await joins.result(cleanup)).toBe(part)
     expect(worker.started).toEqual(['cleanup'])
   })

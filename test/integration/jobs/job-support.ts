@@ -72,3 +72,19 @@ export async function fromAllNodes(cluster: Deployment, path: string): Promise<s
   const texts = cluster.nodes.map(async (node) => (await fetch(cluster.url(path, node), { headers: { ...cluster.user?.headers } })).text())
   return (await Promise.all(texts)).join('\n')
 }
+
+/** The values of the queue's unresolved dead letters. */
+export async function lettersOf(tm: Tidemark, name: string): Promise<string[]> {
+  const values: string[] = []
+  await tm.admin.queues.deadLetters.list({ topic: name, group: 'g' }, { onLetter: ({ value }) => void values.push(String(value)) })
+  return values
+}
+
+/** A worker that fails each job whose value is in `failing`, which the test can change. */
+export function startFailingWorker(queue: TextQueue, values: readonly string[], options: WorkOptions<string, string> = {}) {
+  const failing = new Set(values)
+  const worker = startWorker(queue, { retry: { attempts: 1 }, ...options }, function chargeCard({ value }) {
+    if (failing.has(String(value))) throw new Error(`the bank refuses ${value}`)
+  })
+  return { ...worker, failing }
+}

@@ -10,7 +10,7 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/jobs.proto";
 
-/** The state of a job. All states from COMPLETED on are final. */
+/** The state of a job. All states from COMPLETED on are final, except that a failed job can be retried or redriven. */
 export const JobState = {
   /** UNSPECIFIED - The partition has no record at this offset yet, or the record was lost in a restore. */
   UNSPECIFIED: 0,
@@ -68,7 +68,11 @@ export interface DescribeJobsRequest {
     | boolean
     | undefined;
   /** Return `waiting_for`. The request must be for one job. */
-  listsDependencies?: boolean | undefined;
+  listsDependencies?:
+    | boolean
+    | undefined;
+  /** Do not look up `cause`. A job that is about to resume is then still FAILED. */
+  omitsCauses?: boolean | undefined;
 }
 
 /** A list of job ids. */
@@ -89,13 +93,45 @@ export interface CancelJobRequest {
   partition: number;
   offset: number;
   /** The id of a job of this group, topic and partition. It replaces `offset`. */
-  id?: string | undefined;
+  id?:
+    | string
+    | undefined;
+  /** If the job is cancelled or has failed, also free its deduplication value, so that another job can replace it. */
+  freeDedupe?: boolean | undefined;
 }
 
 /** The job after the request. */
 export interface CancelJobResponse {
   /** Its state is CANCELLED unless it had already finished in another way. It has no result. */
-  job: JobStatus | undefined;
+  job:
+    | JobStatus
+    | undefined;
+  /** Repeats the field of the request. Earlier versions ignore it. */
+  freeDedupe?: boolean | undefined;
+}
+
+/** The job to retry or to run now. */
+export interface RerunJobRequest {
+  group: string;
+  topic: string;
+  partition: number;
+  offset: number;
+  /** The id of a job of this group, topic and partition. It replaces `offset`. */
+  id?:
+    | string
+    | undefined;
+  /** RetryJob: the `finished_ms` of the failure to retry. With it, a repeated request does not retry a job that has failed again. */
+  failedMs?: number | undefined;
+}
+
+/** The job after the request. */
+export interface RerunJobResponse {
+  /** It has no result. */
+  job:
+    | JobStatus
+    | undefined;
+  /** False if the job had not failed (RetryJob), or was not delayed (RunJobNow). */
+  applied: boolean;
 }
 
 /** The status of one job. */
@@ -123,7 +159,7 @@ export interface JobStatus {
   id?:
     | string
     | undefined;
-  /** Set for a duplicate. The state and the result are those of this job. */
+  /** Set for a duplicate, and for a job whose dead letter was redriven. The state and the result are those of this job. */
   duplicateOf:
     | JobPosition
     | undefined;
@@ -132,7 +168,29 @@ export interface JobStatus {
     | JobIds
     | undefined;
   /** Used between nodes, to distinguish the jobs that have had this offset. Absent for a job that was requested by its id. */
-  tokenHash?: number | undefined;
+  tokenHash?:
+    | number
+    | undefined;
+  /** FAILED: the stack trace of the last error, if the worker has sent one. Omitted with `omits_results`. */
+  stack?:
+    | string
+    | undefined;
+  /** FAILED: the job whose failure has caused this one, if the caller may read it. Retrying that job resumes this one. */
+  cause?:
+    | JobCause
+    | undefined;
+  /** Used between nodes, to retry the job. */
+  retryInfo?: string | undefined;
+}
+
+/** A direct or indirect dependency that has failed. */
+export interface JobCause {
+  id: string;
+  /** Empty if it cannot be looked up. */
+  reason: string;
+  /** The position of the job for which the id stood. */
+  partition: number;
+  offset: number;
 }
 
 /** A job of the same queue. */
@@ -180,6 +238,7 @@ function createBaseDescribeJobsRequest(): DescribeJobsRequest {
     byId: undefined,
     omitsResults: undefined,
     listsDependencies: undefined,
+    omitsCauses: undefined,
   };
 }
 
@@ -215,6 +274,9 @@ export const DescribeJobsRequest: MessageFns<DescribeJobsRequest> = {
     }
     if (message.listsDependencies !== undefined) {
       writer.uint32(72).bool(message.listsDependencies);
+    }
+    if (message.omitsCauses !== undefined) {
+      writer.uint32(80).bool(message.omitsCauses);
     }
     return writer;
   },
@@ -314,6 +376,14 @@ export const DescribeJobsRequest: MessageFns<DescribeJobsRequest> = {
             message.listsDependencies = reader.bool();
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.omitsCauses = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -340,6 +410,7 @@ export const DescribeJobsRequest: MessageFns<DescribeJobsRequest> = {
     message.byId = (object.byId !== undefined && object.byId !== null) ? JobIds.fromPartial(object.byId) : undefined;
     message.omitsResults = object.omitsResults ?? undefined;
     message.listsDependencies = object.listsDependencies ?? undefined;
+    message.omitsCauses = object.omitsCauses ?? undefined;
     return message;
   },
 };
@@ -455,7 +526,7 @@ export const DescribeJobsResponse: MessageFns<DescribeJobsResponse> = {
 };
 
 function createBaseCancelJobRequest(): CancelJobRequest {
-  return { group: "", topic: "", partition: 0, offset: 0, id: undefined };
+  return { group: "", topic: "", partition: 0, offset: 0, id: undefined, freeDedupe: undefined };
 }
 
 export const CancelJobRequest: MessageFns<CancelJobRequest> = {
@@ -474,6 +545,9 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
     }
     if (message.id !== undefined) {
       writer.uint32(42).string(message.id);
+    }
+    if (message.freeDedupe !== undefined) {
+      writer.uint32(48).bool(message.freeDedupe);
     }
     return writer;
   },
@@ -531,6 +605,14 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
             message.id = reader.string();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.freeDedupe = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -553,18 +635,22 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
     message.partition = object.partition ?? 0;
     message.offset = object.offset ?? 0;
     message.id = object.id ?? undefined;
+    message.freeDedupe = object.freeDedupe ?? undefined;
     return message;
   },
 };
 
 function createBaseCancelJobResponse(): CancelJobResponse {
-  return { job: undefined };
+  return { job: undefined, freeDedupe: undefined };
 }
 
 export const CancelJobResponse: MessageFns<CancelJobResponse> = {
   encode(message: CancelJobResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.job !== undefined) {
       JobStatus.encode(message.job, writer.uint32(10).fork()).join();
+    }
+    if (message.freeDedupe !== undefined) {
+      writer.uint32(16).bool(message.freeDedupe);
     }
     return writer;
   },
@@ -590,6 +676,14 @@ export const CancelJobResponse: MessageFns<CancelJobResponse> = {
             message.job = JobStatus.decode(reader, reader.uint32());
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.freeDedupe = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -608,6 +702,189 @@ export const CancelJobResponse: MessageFns<CancelJobResponse> = {
   fromPartial<I extends Exact<DeepPartial<CancelJobResponse>, I>>(object: I): CancelJobResponse {
     const message = createBaseCancelJobResponse();
     message.job = (object.job !== undefined && object.job !== null) ? JobStatus.fromPartial(object.job) : undefined;
+    message.freeDedupe = object.freeDedupe ?? undefined;
+    return message;
+  },
+};
+
+function createBaseRerunJobRequest(): RerunJobRequest {
+  return { group: "", topic: "", partition: 0, offset: 0, id: undefined, failedMs: undefined };
+}
+
+export const RerunJobRequest: MessageFns<RerunJobRequest> = {
+  encode(message: RerunJobRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(24).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(32).uint64(message.offset);
+    }
+    if (message.id !== undefined) {
+      writer.uint32(42).string(message.id);
+    }
+    if (message.failedMs !== undefined) {
+      writer.uint32(48).uint64(message.failedMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RerunJobRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRerunJobRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.failedMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RerunJobRequest>, I>>(base?: I): RerunJobRequest {
+    return RerunJobRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RerunJobRequest>, I>>(object: I): RerunJobRequest {
+    const message = createBaseRerunJobRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
+    message.id = object.id ?? undefined;
+    message.failedMs = object.failedMs ?? undefined;
+    return message;
+  },
+};
+
+function createBaseRerunJobResponse(): RerunJobResponse {
+  return { job: undefined, applied: false };
+}
+
+export const RerunJobResponse: MessageFns<RerunJobResponse> = {
+  encode(message: RerunJobResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.job !== undefined) {
+      JobStatus.encode(message.job, writer.uint32(10).fork()).join();
+    }
+    if (message.applied !== false) {
+      writer.uint32(16).bool(message.applied);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RerunJobResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRerunJobResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.job = JobStatus.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.applied = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RerunJobResponse>, I>>(base?: I): RerunJobResponse {
+    return RerunJobResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RerunJobResponse>, I>>(object: I): RerunJobResponse {
+    const message = createBaseRerunJobResponse();
+    message.job = (object.job !== undefined && object.job !== null) ? JobStatus.fromPartial(object.job) : undefined;
+    message.applied = object.applied ?? false;
     return message;
   },
 };
@@ -626,6 +903,9 @@ function createBaseJobStatus(): JobStatus {
     duplicateOf: undefined,
     waitingFor: undefined,
     tokenHash: undefined,
+    stack: undefined,
+    cause: undefined,
+    retryInfo: undefined,
   };
 }
 
@@ -666,6 +946,15 @@ export const JobStatus: MessageFns<JobStatus> = {
     }
     if (message.tokenHash !== undefined) {
       writer.uint32(101).fixed32(message.tokenHash);
+    }
+    if (message.stack !== undefined) {
+      writer.uint32(106).string(message.stack);
+    }
+    if (message.cause !== undefined) {
+      JobCause.encode(message.cause, writer.uint32(114).fork()).join();
+    }
+    if (message.retryInfo !== undefined) {
+      writer.uint32(122).string(message.retryInfo);
     }
     return writer;
   },
@@ -779,6 +1068,30 @@ export const JobStatus: MessageFns<JobStatus> = {
             message.tokenHash = reader.fixed32();
             continue;
           }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.stack = reader.string();
+            continue;
+          }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.cause = JobCause.decode(reader, reader.uint32());
+            continue;
+          }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.retryInfo = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -812,6 +1125,102 @@ export const JobStatus: MessageFns<JobStatus> = {
       ? JobIds.fromPartial(object.waitingFor)
       : undefined;
     message.tokenHash = object.tokenHash ?? undefined;
+    message.stack = object.stack ?? undefined;
+    message.cause = (object.cause !== undefined && object.cause !== null)
+      ? JobCause.fromPartial(object.cause)
+      : undefined;
+    message.retryInfo = object.retryInfo ?? undefined;
+    return message;
+  },
+};
+
+function createBaseJobCause(): JobCause {
+  return { id: "", reason: "", partition: 0, offset: 0 };
+}
+
+export const JobCause: MessageFns<JobCause> = {
+  encode(message: JobCause, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.reason !== "") {
+      writer.uint32(18).string(message.reason);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(24).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(32).uint64(message.offset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): JobCause {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseJobCause();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<JobCause>, I>>(base?: I): JobCause {
+    return JobCause.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<JobCause>, I>>(object: I): JobCause {
+    const message = createBaseJobCause();
+    message.id = object.id ?? "";
+    message.reason = object.reason ?? "";
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
     return message;
   },
 };
@@ -1146,7 +1555,7 @@ export const RefusedDependency: MessageFns<RefusedDependency> = {
   },
 };
 
-/** The status, result and cancellation of individual jobs of a queue. Any node serves these calls. */
+/** The status, result, cancellation and retry of individual jobs of a queue. Any node serves these calls. */
 export type JobsService = typeof JobsService;
 export const JobsService = {
   /** Returns the status of jobs of one partition, with the results of those that have completed. Can wait until one of them has finished. */
@@ -1170,6 +1579,26 @@ export const JobsService = {
     responseSerialize: (value: CancelJobResponse): Buffer => Buffer.from(CancelJobResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CancelJobResponse => CancelJobResponse.decode(value),
   },
+  /** Runs a failed job again under its id, and resolves its dead letter. The jobs that failed only because of it resume. */
+  retryJob: {
+    path: "/tidemark.v1.Jobs/RetryJob" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RerunJobRequest): Buffer => Buffer.from(RerunJobRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RerunJobRequest => RerunJobRequest.decode(value),
+    responseSerialize: (value: RerunJobResponse): Buffer => Buffer.from(RerunJobResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RerunJobResponse => RerunJobResponse.decode(value),
+  },
+  /** Ends the delay or the backoff of a job. Ending a delay also needs `write` on the topic, because other groups get the record early too. */
+  runJobNow: {
+    path: "/tidemark.v1.Jobs/RunJobNow" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RerunJobRequest): Buffer => Buffer.from(RerunJobRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RerunJobRequest => RerunJobRequest.decode(value),
+    responseSerialize: (value: RerunJobResponse): Buffer => Buffer.from(RerunJobResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RerunJobResponse => RerunJobResponse.decode(value),
+  },
   /** Checks the dependencies of jobs before their records are written, and keeps the results of the dependencies for them. */
   prepareJobs: {
     path: "/tidemark.v1.Jobs/PrepareJobs" as const,
@@ -1187,6 +1616,10 @@ export interface JobsServer extends UntypedServiceImplementation {
   describeJobs: handleUnaryCall<DescribeJobsRequest, DescribeJobsResponse>;
   /** Cancels a job, so that it is not delivered again and its worker cannot settle it. Has no effect on a finished job. */
   cancelJob: handleUnaryCall<CancelJobRequest, CancelJobResponse>;
+  /** Runs a failed job again under its id, and resolves its dead letter. The jobs that failed only because of it resume. */
+  retryJob: handleUnaryCall<RerunJobRequest, RerunJobResponse>;
+  /** Ends the delay or the backoff of a job. Ending a delay also needs `write` on the topic, because other groups get the record early too. */
+  runJobNow: handleUnaryCall<RerunJobRequest, RerunJobResponse>;
   /** Checks the dependencies of jobs before their records are written, and keeps the results of the dependencies for them. */
   prepareJobs: handleUnaryCall<PrepareJobsRequest, PrepareJobsResponse>;
 }

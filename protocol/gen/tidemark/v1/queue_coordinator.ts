@@ -4,6 +4,17 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
+import {
+  DelayedJobRequest,
+  DelayedJobResponse,
+  EndBackoffRequest,
+  FailedJobs,
+  FreeIdsRequest,
+  FreeIdsResponse,
+  JobsChanged,
+  RedrivenJobs,
+  RetryRefusals,
+} from "./job_retries.ts";
 import { QueueHold, QueueTotals } from "./queue_records.ts";
 import { JobOrder, QueueFilter, QueueWarning, Retirement, Settlement } from "./queues.ts";
 
@@ -333,7 +344,11 @@ export interface PeekQueueStateResponse {
     | number
     | undefined;
   /** How many partitions the topic had when the queue was created. Absent: unknown. */
-  initialPartitionCount?: number | undefined;
+  initialPartitionCount?:
+    | number
+    | undefined;
+  /** See QueueProgressValue. */
+  retryCount?: number | undefined;
 }
 
 /** An unfinished job. */
@@ -3125,7 +3140,7 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
 };
 
 function createBasePeekQueueStateResponse(): PeekQueueStateResponse {
-  return { jobs: [], nextOffset: undefined, initialPartitionCount: undefined };
+  return { jobs: [], nextOffset: undefined, initialPartitionCount: undefined, retryCount: undefined };
 }
 
 export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
@@ -3138,6 +3153,9 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
     }
     if (message.initialPartitionCount !== undefined) {
       writer.uint32(24).uint32(message.initialPartitionCount);
+    }
+    if (message.retryCount !== undefined) {
+      writer.uint32(32).uint64(message.retryCount);
     }
     return writer;
   },
@@ -3179,6 +3197,14 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
             message.initialPartitionCount = reader.uint32();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.retryCount = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3199,6 +3225,7 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
     message.jobs = object.jobs?.map((e) => KeptJob.fromPartial(e)) || [];
     message.nextOffset = object.nextOffset ?? undefined;
     message.initialPartitionCount = object.initialPartitionCount ?? undefined;
+    message.retryCount = object.retryCount ?? undefined;
     return message;
   },
 };
@@ -4838,6 +4865,56 @@ export const QueueCoordinatorService = {
     responseSerialize: (value: HoldResultsResponse): Buffer => Buffer.from(HoldResultsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): HoldResultsResponse => HoldResultsResponse.decode(value),
   },
+  /** Frees the deduplication values of cancelled or purged jobs. */
+  freeIds: {
+    path: "/tidemark.v1.QueueCoordinator/FreeIds" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: FreeIdsRequest): Buffer => Buffer.from(FreeIdsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FreeIdsRequest => FreeIdsRequest.decode(value),
+    responseSerialize: (value: FreeIdsResponse): Buffer => Buffer.from(FreeIdsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): FreeIdsResponse => FreeIdsResponse.decode(value),
+  },
+  /** Makes failed jobs wait for a worker again. */
+  reviveJobs: {
+    path: "/tidemark.v1.QueueCoordinator/ReviveJobs" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: FailedJobs): Buffer => Buffer.from(FailedJobs.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FailedJobs => FailedJobs.decode(value),
+    responseSerialize: (value: RetryRefusals): Buffer => Buffer.from(RetryRefusals.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RetryRefusals => RetryRefusals.decode(value),
+  },
+  /** Makes the ids of failed jobs stand for their redriven copies. */
+  linkCopies: {
+    path: "/tidemark.v1.QueueCoordinator/LinkCopies" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RedrivenJobs): Buffer => Buffer.from(RedrivenJobs.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RedrivenJobs => RedrivenJobs.decode(value),
+    responseSerialize: (value: JobsChanged): Buffer => Buffer.from(JobsChanged.encode(value).finish()),
+    responseDeserialize: (value: Buffer): JobsChanged => JobsChanged.decode(value),
+  },
+  /** Ends the backoff of one job. */
+  endBackoff: {
+    path: "/tidemark.v1.QueueCoordinator/EndBackoff" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: EndBackoffRequest): Buffer => Buffer.from(EndBackoffRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): EndBackoffRequest => EndBackoffRequest.decode(value),
+    responseSerialize: (value: JobsChanged): Buffer => Buffer.from(JobsChanged.encode(value).finish()),
+    responseDeserialize: (value: Buffer): JobsChanged => JobsChanged.decode(value),
+  },
+  /** Finds the delayed record of a job. It is sent to the coordinator of the topic's delayed records. */
+  findDelayedJob: {
+    path: "/tidemark.v1.QueueCoordinator/FindDelayedJob" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: DelayedJobRequest): Buffer => Buffer.from(DelayedJobRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): DelayedJobRequest => DelayedJobRequest.decode(value),
+    responseSerialize: (value: DelayedJobResponse): Buffer => Buffer.from(DelayedJobResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): DelayedJobResponse => DelayedJobResponse.decode(value),
+  },
 } as const;
 
 export interface QueueCoordinatorServer extends UntypedServiceImplementation {
@@ -4866,6 +4943,16 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
   claimIds: handleUnaryCall<ClaimIdsRequest, ClaimIdsResponse>;
   /** Returns the holds on the results of a queue, optionally after adding one. */
   holdResults: handleUnaryCall<HoldResultsRequest, HoldResultsResponse>;
+  /** Frees the deduplication values of cancelled or purged jobs. */
+  freeIds: handleUnaryCall<FreeIdsRequest, FreeIdsResponse>;
+  /** Makes failed jobs wait for a worker again. */
+  reviveJobs: handleUnaryCall<FailedJobs, RetryRefusals>;
+  /** Makes the ids of failed jobs stand for their redriven copies. */
+  linkCopies: handleUnaryCall<RedrivenJobs, JobsChanged>;
+  /** Ends the backoff of one job. */
+  endBackoff: handleUnaryCall<EndBackoffRequest, JobsChanged>;
+  /** Finds the delayed record of a job. It is sent to the coordinator of the topic's delayed records. */
+  findDelayedJob: handleUnaryCall<DelayedJobRequest, DelayedJobResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

@@ -87,6 +87,9 @@ export interface QueueRecordKey {
     | //
     /** Marks the record whose value is the QueueCancellationValue of the job with this token. */
     { $case: "cancelledToken"; value: string }
+    | //
+    /** Marks the record whose value is the QueueFailureCause of the job at this offset. Needs feature level 8. */
+    { $case: "cause"; value: number }
     | undefined;
 }
 
@@ -150,7 +153,22 @@ export interface QueueProgressValue {
     | QueueRecheck
     | undefined;
   /** Present only in partition -1, which has no jobs. */
-  shared: QueueSharedState | undefined;
+  shared:
+    | QueueSharedState
+    | undefined;
+  /** How many failed jobs have been retried. */
+  retryCount?:
+    | number
+    | undefined;
+  /** Present while redriven or retried jobs wait for a search for newer records of their keys. */
+  review?: QueueReview | undefined;
+}
+
+/** The offsets that remain to be searched. */
+export interface QueueReview {
+  offset: number;
+  /** Exclusive. */
+  upTo: number;
 }
 
 /** How a queue uses the keys of its jobs. */
@@ -290,11 +308,20 @@ export interface QueueBlockValue {
     | undefined;
   /** Omitted if no job has options. */
   options: QueueBlockOptions | undefined;
+  stacks: QueueBlockStack[];
 }
 
 export interface QueueBlockValue_ReasonsEntry {
   key: number;
   value: string;
+}
+
+/** A stack trace that dead jobs of a block share. */
+export interface QueueBlockStack {
+  /** A NUL character stands for the job's failure reason. */
+  text: string;
+  /** Relative to the start of the block. */
+  offsets: number[];
 }
 
 /** Parallel lists with one entry for each job of a block that has an id, an expiry time or dependencies. A list of zeros is omitted. */
@@ -307,6 +334,8 @@ export interface QueueBlockOptions {
   expiriesMs: number[];
   /** Since when the job has been waiting for its dependencies, in milliseconds since 1970. 0 if it is not waiting for any. */
   blockedSinceMs: number[];
+  /** For a job that was retried after it had failed, the number of its first new attempt. Otherwise 0. */
+  firstAttempts: number[];
 }
 
 /** Parallel lists with one entry for each job of a block that can supersede others or be superseded. */
@@ -373,6 +402,11 @@ export interface QueueOutcome {
   result?: Buffer | undefined;
   reason: string;
   token?: string | undefined;
+  stack?:
+    | string
+    | undefined;
+  /** FAILED: `KEY_HASH`, followed by `.TOPIC_ID.PARTITION.OFFSET` if the job has a dead letter. Earlier versions do not set it. */
+  retryInfo?: string | undefined;
 }
 
 /** The positions (offsets in the results topic) of the archived outcomes in a range of 4096 job offsets. */
@@ -431,6 +465,16 @@ export interface QueueCancellationValue {
   cancelledMs: number;
 }
 
+/** The job whose failure has made a dependent job fail, directly or through other dependencies. */
+export interface QueueFailureCause {
+  /** When the dependent job failed, in milliseconds since 1970. */
+  failedMs: number;
+  id: string;
+  /** The position of the job for which the id stood. */
+  partition: number;
+  offset: number;
+}
+
 function createBaseQueueRecordKey(): QueueRecordKey {
   return { group: "", topicId: "", partition: 0, subject: undefined };
 }
@@ -470,6 +514,9 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
         break;
       case "cancelledToken":
         writer.uint32(258).string(message.subject.value);
+        break;
+      case "cause":
+        writer.uint32(264).uint64(message.subject.value);
         break;
     }
     return writer;
@@ -576,6 +623,14 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
             message.subject = { $case: "cancelledToken", value: reader.string() };
             continue;
           }
+          case 33: {
+            if (tag !== 264) {
+              break;
+            }
+
+            message.subject = { $case: "cause", value: longToNumber(reader.uint64()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -645,6 +700,12 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
         }
         break;
       }
+      case "cause": {
+        if (object.subject?.value !== undefined && object.subject?.value !== null) {
+          message.subject = { $case: "cause", value: object.subject.value };
+        }
+        break;
+      }
     }
     return message;
   },
@@ -668,6 +729,8 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     keying: undefined,
     recheck: undefined,
     shared: undefined,
+    retryCount: undefined,
+    review: undefined,
   };
 }
 
@@ -720,6 +783,12 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.shared !== undefined) {
       QueueSharedState.encode(message.shared, writer.uint32(106).fork()).join();
+    }
+    if (message.retryCount !== undefined) {
+      writer.uint32(240).uint64(message.retryCount);
+    }
+    if (message.review !== undefined) {
+      QueueReview.encode(message.review, writer.uint32(250).fork()).join();
     }
     return writer;
   },
@@ -865,6 +934,22 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             message.shared = QueueSharedState.decode(reader, reader.uint32());
             continue;
           }
+          case 30: {
+            if (tag !== 240) {
+              break;
+            }
+
+            message.retryCount = longToNumber(reader.uint64());
+            continue;
+          }
+          case 31: {
+            if (tag !== 250) {
+              break;
+            }
+
+            message.review = QueueReview.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -908,6 +993,77 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     message.shared = (object.shared !== undefined && object.shared !== null)
       ? QueueSharedState.fromPartial(object.shared)
       : undefined;
+    message.retryCount = object.retryCount ?? undefined;
+    message.review = (object.review !== undefined && object.review !== null)
+      ? QueueReview.fromPartial(object.review)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseQueueReview(): QueueReview {
+  return { offset: 0, upTo: 0 };
+}
+
+export const QueueReview: MessageFns<QueueReview> = {
+  encode(message: QueueReview, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.offset !== 0) {
+      writer.uint32(8).uint64(message.offset);
+    }
+    if (message.upTo !== 0) {
+      writer.uint32(16).uint64(message.upTo);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueReview {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueReview();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.upTo = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueReview>, I>>(base?: I): QueueReview {
+    return QueueReview.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueReview>, I>>(object: I): QueueReview {
+    const message = createBaseQueueReview();
+    message.offset = object.offset ?? 0;
+    message.upTo = object.upTo ?? 0;
     return message;
   },
 };
@@ -1829,6 +1985,7 @@ function createBaseQueueBlockValue(): QueueBlockValue {
     extras: undefined,
     latest: undefined,
     options: undefined,
+    stacks: [],
   };
 }
 
@@ -1904,6 +2061,9 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
     }
     if (message.options !== undefined) {
       QueueBlockOptions.encode(message.options, writer.uint32(242).fork()).join();
+    }
+    for (const v of message.stacks) {
+      QueueBlockStack.encode(v!, writer.uint32(250).fork()).join();
     }
     return writer;
   },
@@ -2108,6 +2268,14 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
             message.options = QueueBlockOptions.decode(reader, reader.uint32());
             continue;
           }
+          case 31: {
+            if (tag !== 250) {
+              break;
+            }
+
+            message.stacks.push(QueueBlockStack.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2152,6 +2320,7 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
     message.options = (object.options !== undefined && object.options !== null)
       ? QueueBlockOptions.fromPartial(object.options)
       : undefined;
+    message.stacks = object.stacks?.map((e) => QueueBlockStack.fromPartial(e)) || [];
     return message;
   },
 };
@@ -2223,8 +2392,89 @@ export const QueueBlockValue_ReasonsEntry: MessageFns<QueueBlockValue_ReasonsEnt
   },
 };
 
+function createBaseQueueBlockStack(): QueueBlockStack {
+  return { text: "", offsets: [] };
+}
+
+export const QueueBlockStack: MessageFns<QueueBlockStack> = {
+  encode(message: QueueBlockStack, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.text !== "") {
+      writer.uint32(10).string(message.text);
+    }
+    if (message.offsets.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.offsets) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueBlockStack {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueBlockStack();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.text = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.offsets.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.offsets.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueBlockStack>, I>>(base?: I): QueueBlockStack {
+    return QueueBlockStack.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueBlockStack>, I>>(object: I): QueueBlockStack {
+    const message = createBaseQueueBlockStack();
+    message.text = object.text ?? "";
+    message.offsets = object.offsets?.map((e) => e) || [];
+    return message;
+  },
+};
+
 function createBaseQueueBlockOptions(): QueueBlockOptions {
-  return { offsets: [], tokens: "", expiriesMs: [], blockedSinceMs: [] };
+  return { offsets: [], tokens: "", expiriesMs: [], blockedSinceMs: [], firstAttempts: [] };
 }
 
 export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
@@ -2250,6 +2500,13 @@ export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
       writer.uint32(34).fork();
       for (const v of message.blockedSinceMs) {
         writer.double(v);
+      }
+      writer.join();
+    }
+    if (message.firstAttempts.length !== 0) {
+      writer.uint32(42).fork();
+      for (const v of message.firstAttempts) {
+        writer.uint32(v);
       }
       writer.join();
     }
@@ -2331,6 +2588,24 @@ export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
 
             break;
           }
+          case 5: {
+            if (tag === 40) {
+              message.firstAttempts.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 42) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.firstAttempts.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2352,6 +2627,7 @@ export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
     message.tokens = object.tokens ?? "";
     message.expiriesMs = object.expiriesMs?.map((e) => e) || [];
     message.blockedSinceMs = object.blockedSinceMs?.map((e) => e) || [];
+    message.firstAttempts = object.firstAttempts?.map((e) => e) || [];
     return message;
   },
 };
@@ -2876,7 +3152,17 @@ export const QueueOutcomesValue: MessageFns<QueueOutcomesValue> = {
 };
 
 function createBaseQueueOutcome(): QueueOutcome {
-  return { offset: 0, state: 0, attempts: 0, finishedMs: 0, result: undefined, reason: "", token: undefined };
+  return {
+    offset: 0,
+    state: 0,
+    attempts: 0,
+    finishedMs: 0,
+    result: undefined,
+    reason: "",
+    token: undefined,
+    stack: undefined,
+    retryInfo: undefined,
+  };
 }
 
 export const QueueOutcome: MessageFns<QueueOutcome> = {
@@ -2901,6 +3187,12 @@ export const QueueOutcome: MessageFns<QueueOutcome> = {
     }
     if (message.token !== undefined) {
       writer.uint32(58).string(message.token);
+    }
+    if (message.stack !== undefined) {
+      writer.uint32(66).string(message.stack);
+    }
+    if (message.retryInfo !== undefined) {
+      writer.uint32(74).string(message.retryInfo);
     }
     return writer;
   },
@@ -2974,6 +3266,22 @@ export const QueueOutcome: MessageFns<QueueOutcome> = {
             message.token = reader.string();
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.stack = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.retryInfo = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2998,6 +3306,8 @@ export const QueueOutcome: MessageFns<QueueOutcome> = {
     message.result = object.result ?? undefined;
     message.reason = object.reason ?? "";
     message.token = object.token ?? undefined;
+    message.stack = object.stack ?? undefined;
+    message.retryInfo = object.retryInfo ?? undefined;
     return message;
   },
 };
@@ -3490,6 +3800,97 @@ export const QueueCancellationValue: MessageFns<QueueCancellationValue> = {
   fromPartial<I extends Exact<DeepPartial<QueueCancellationValue>, I>>(object: I): QueueCancellationValue {
     const message = createBaseQueueCancellationValue();
     message.cancelledMs = object.cancelledMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseQueueFailureCause(): QueueFailureCause {
+  return { failedMs: 0, id: "", partition: 0, offset: 0 };
+}
+
+export const QueueFailureCause: MessageFns<QueueFailureCause> = {
+  encode(message: QueueFailureCause, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.failedMs !== 0) {
+      writer.uint32(8).uint64(message.failedMs);
+    }
+    if (message.id !== "") {
+      writer.uint32(18).string(message.id);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(24).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(32).uint64(message.offset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueFailureCause {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueFailureCause();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.failedMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueFailureCause>, I>>(base?: I): QueueFailureCause {
+    return QueueFailureCause.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueFailureCause>, I>>(object: I): QueueFailureCause {
+    const message = createBaseQueueFailureCause();
+    message.failedMs = object.failedMs ?? 0;
+    message.id = object.id ?? "";
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
     return message;
   },
 };

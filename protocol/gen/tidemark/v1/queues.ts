@@ -159,7 +159,10 @@ export interface Settlement {
   afterMs: number;
   /** RETRY, REJECT: a human-readable failure reason. */
   reason: string;
-  /** With EXTEND: reports that the worker is about to run this `suspect` job, and is running no other job. */
+  /**
+   * With EXTEND: reports that the worker is about to run this `suspect` job, and is running no other job. With RETURN: a shutdown has
+   * interrupted the job, which therefore cannot become overdue any more.
+   */
   start: boolean;
   /** With DONE: the job was not delivered because its record is no longer in the log. Used only between nodes. */
   recordGone: boolean;
@@ -172,7 +175,11 @@ export interface Settlement {
     | JobResult
     | undefined;
   /** With PROGRESS or EXTEND: the job's progress, as JSON text of at most 4 KiB. */
-  progress?: string | undefined;
+  progress?:
+    | string
+    | undefined;
+  /** RETRY, REJECT: the stack trace of the error. Its first 4 KiB are kept if this was the last attempt. It counts towards the results' limit. */
+  stack?: string | undefined;
 }
 
 /** The result of a completed job. */
@@ -364,7 +371,11 @@ export interface PurgeQueuesRequest {
   /** Empty means all partitions. */
   partitions: number[];
   /** Also discard leased jobs, and cancel the topic's delayed records unless it has other readers. Requires empty `partitions`. */
-  complete?: boolean | undefined;
+  complete?:
+    | boolean
+    | undefined;
+  /** Also free the deduplication values of purged jobs, so that the jobs can be added again. */
+  freeDedupe?: boolean | undefined;
 }
 
 /** One result per partition. */
@@ -375,7 +386,11 @@ export interface PurgeQueuesResponse {
     | number
     | undefined;
   /** The number of delayed records that a complete purge has kept for the topic's other readers. */
-  delayedKept?: number | undefined;
+  delayedKept?:
+    | number
+    | undefined;
+  /** Repeats the field of the request. Earlier versions ignore it. */
+  freeDedupe?: boolean | undefined;
 }
 
 /** The result for one partition. */
@@ -970,6 +985,7 @@ function createBaseSettlement(): Settlement {
     transaction: undefined,
     result: undefined,
     progress: undefined,
+    stack: undefined,
   };
 }
 
@@ -1004,6 +1020,9 @@ export const Settlement: MessageFns<Settlement> = {
     }
     if (message.progress !== undefined) {
       writer.uint32(82).string(message.progress);
+    }
+    if (message.stack !== undefined) {
+      writer.uint32(162).string(message.stack);
     }
     return writer;
   },
@@ -1101,6 +1120,14 @@ export const Settlement: MessageFns<Settlement> = {
             message.progress = reader.string();
             continue;
           }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.stack = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1132,6 +1159,7 @@ export const Settlement: MessageFns<Settlement> = {
       ? JobResult.fromPartial(object.result)
       : undefined;
     message.progress = object.progress ?? undefined;
+    message.stack = object.stack ?? undefined;
     return message;
   },
 };
@@ -2630,7 +2658,7 @@ export const PeekedJob: MessageFns<PeekedJob> = {
 };
 
 function createBasePurgeQueuesRequest(): PurgeQueuesRequest {
-  return { group: "", topic: "", partitions: [], complete: undefined };
+  return { group: "", topic: "", partitions: [], complete: undefined, freeDedupe: undefined };
 }
 
 export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
@@ -2650,6 +2678,9 @@ export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
     }
     if (message.complete !== undefined) {
       writer.uint32(32).bool(message.complete);
+    }
+    if (message.freeDedupe !== undefined) {
+      writer.uint32(40).bool(message.freeDedupe);
     }
     return writer;
   },
@@ -2709,6 +2740,14 @@ export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
             message.complete = reader.bool();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.freeDedupe = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2730,12 +2769,13 @@ export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
     message.topic = object.topic ?? "";
     message.partitions = object.partitions?.map((e) => e) || [];
     message.complete = object.complete ?? undefined;
+    message.freeDedupe = object.freeDedupe ?? undefined;
     return message;
   },
 };
 
 function createBasePurgeQueuesResponse(): PurgeQueuesResponse {
-  return { partitions: [], delayedCancelled: undefined, delayedKept: undefined };
+  return { partitions: [], delayedCancelled: undefined, delayedKept: undefined, freeDedupe: undefined };
 }
 
 export const PurgeQueuesResponse: MessageFns<PurgeQueuesResponse> = {
@@ -2748,6 +2788,9 @@ export const PurgeQueuesResponse: MessageFns<PurgeQueuesResponse> = {
     }
     if (message.delayedKept !== undefined) {
       writer.uint32(24).uint64(message.delayedKept);
+    }
+    if (message.freeDedupe !== undefined) {
+      writer.uint32(32).bool(message.freeDedupe);
     }
     return writer;
   },
@@ -2789,6 +2832,14 @@ export const PurgeQueuesResponse: MessageFns<PurgeQueuesResponse> = {
             message.delayedKept = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.freeDedupe = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2809,6 +2860,7 @@ export const PurgeQueuesResponse: MessageFns<PurgeQueuesResponse> = {
     message.partitions = object.partitions?.map((e) => PurgeResult.fromPartial(e)) || [];
     message.delayedCancelled = object.delayedCancelled ?? undefined;
     message.delayedKept = object.delayedKept ?? undefined;
+    message.freeDedupe = object.freeDedupe ?? undefined;
     return message;
   },
 };

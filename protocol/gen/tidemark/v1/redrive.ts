@@ -5,6 +5,7 @@
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
 import { ErrorDetail } from "./errors.ts";
+import { FailedJobs, RetryLettersRequest, RetryRefusals } from "./job_retries.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -65,6 +66,8 @@ export interface AppendRedrivenResponse {
     | undefined;
   /** With an error: this request has certainly written nothing. */
   notWritten: boolean;
+  /** The offset of the first record. Earlier versions do not set it. */
+  baseOffset?: number | undefined;
 }
 
 /** The progress of redrives from one dead-letter partition, kept for recovery after a failover. Stored in `QueueProgressValue.intent`. */
@@ -75,6 +78,8 @@ export interface RedriveJournal {
     | undefined;
   /** The most recent requests that redrove or dropped letters, oldest first. Used to respond to their retries. */
   receipts: RedriveReceipt[];
+  /** The jobs that are being retried. Their letters are resolved afterwards. */
+  retrying?: FailedJobs | undefined;
 }
 
 /** A batch of redriven records, stored before it is sent. */
@@ -531,7 +536,7 @@ export const AppendRedrivenRequest: MessageFns<AppendRedrivenRequest> = {
 };
 
 function createBaseAppendRedrivenResponse(): AppendRedrivenResponse {
-  return { error: undefined, notWritten: false };
+  return { error: undefined, notWritten: false, baseOffset: undefined };
 }
 
 export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
@@ -541,6 +546,9 @@ export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
     }
     if (message.notWritten !== false) {
       writer.uint32(16).bool(message.notWritten);
+    }
+    if (message.baseOffset !== undefined) {
+      writer.uint32(24).uint64(message.baseOffset);
     }
     return writer;
   },
@@ -574,6 +582,14 @@ export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
             message.notWritten = reader.bool();
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.baseOffset = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -595,12 +611,13 @@ export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
       ? ErrorDetail.fromPartial(object.error)
       : undefined;
     message.notWritten = object.notWritten ?? false;
+    message.baseOffset = object.baseOffset ?? undefined;
     return message;
   },
 };
 
 function createBaseRedriveJournal(): RedriveJournal {
-  return { pending: undefined, receipts: [] };
+  return { pending: undefined, receipts: [], retrying: undefined };
 }
 
 export const RedriveJournal: MessageFns<RedriveJournal> = {
@@ -610,6 +627,9 @@ export const RedriveJournal: MessageFns<RedriveJournal> = {
     }
     for (const v of message.receipts) {
       RedriveReceipt.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.retrying !== undefined) {
+      FailedJobs.encode(message.retrying, writer.uint32(162).fork()).join();
     }
     return writer;
   },
@@ -643,6 +663,14 @@ export const RedriveJournal: MessageFns<RedriveJournal> = {
             message.receipts.push(RedriveReceipt.decode(reader, reader.uint32()));
             continue;
           }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.retrying = FailedJobs.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -664,6 +692,9 @@ export const RedriveJournal: MessageFns<RedriveJournal> = {
       ? PendingRedrive.fromPartial(object.pending)
       : undefined;
     message.receipts = object.receipts?.map((e) => RedriveReceipt.fromPartial(e)) || [];
+    message.retrying = (object.retrying !== undefined && object.retrying !== null)
+      ? FailedJobs.fromPartial(object.retrying)
+      : undefined;
     return message;
   },
 };
@@ -906,6 +937,16 @@ export const RedriveService = {
       Buffer.from(AppendRedrivenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AppendRedrivenResponse => AppendRedrivenResponse.decode(value),
   },
+  /** Retries failed jobs and resolves their dead letters. It is sent to the coordinator of the dead-letter partition. */
+  retryLetters: {
+    path: "/tidemark.v1.Redrive/RetryLetters" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RetryLettersRequest): Buffer => Buffer.from(RetryLettersRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RetryLettersRequest => RetryLettersRequest.decode(value),
+    responseSerialize: (value: RetryRefusals): Buffer => Buffer.from(RetryRefusals.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RetryRefusals => RetryRefusals.decode(value),
+  },
 } as const;
 
 export interface RedriveServer extends UntypedServiceImplementation {
@@ -913,6 +954,8 @@ export interface RedriveServer extends UntypedServiceImplementation {
   inspectOriginals: handleUnaryCall<InspectOriginalsRequest, InspectOriginalsResponse>;
   /** Appends redriven records. In a compacted topic it rejects the batch unless every original is still the newest record of its key. */
   appendRedriven: handleUnaryCall<AppendRedrivenRequest, AppendRedrivenResponse>;
+  /** Retries failed jobs and resolves their dead letters. It is sent to the coordinator of the dead-letter partition. */
+  retryLetters: handleUnaryCall<RetryLettersRequest, RetryRefusals>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

@@ -1,0 +1,81 @@
+/** Retries a failed job, or ends the delay of one. Any node handles a request, and calls the coordinators. */
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { parseJobId } from '../../../protocol/job-ids.ts'
+import { missingResultError, nameOfJob } from '../../../protocol/job-states.ts'
+import { authorize } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import { type OneJobRequest, placeOf, type QueuePlace, selectionOf } from '../results/job-queries.ts'
+import type { JobStatus } from '../results/job-status.ts'
+import { checkIds, type JobStatusDeps } from './job-status.ts'
+import { workPermissions } from './queues.ts'
+
+/** See `jobs.proto`. */
+export interface RerunRequest extends OneJobRequest {
+  readonly failedMs?: number | undefined
+}
+
+export interface Rerun {
+  readonly job: JobStatus
+  readonly applied: boolean
+}
+
+export function retryJob(context: RequestContext, broker: JobStatusDeps, request: RerunRequest): Promise<Rerun> {
+  // Each attempt is about the same failure, so that a job that fails again at once is not retried twice.
+  let { failedMs } = request
+  const isDue = ({ state, finishedMs }: JobStatus): boolean => state === 'failed' && finishedMs === (failedMs ??= finishedMs)
+  return rerun(context, broker, request, isDue, async (place, job) => {
+    const [refusal] = await broker.queues.retries.retry(place, [job], false)
+    // A concurrent request may have retried the job, and resolved its dead letter.
+    if (refusal !== undefined && isDue(await describeOne(broker, request)))
+      throw invalidRequest(`the job ${nameOfJob(request.id ?? request)} cannot be retried: ${refusal.reason}`, 'JOB_FAILED')
+  })
+}
+
+export function runJobNow(context: RequestContext, broker: JobStatusDeps, request: RerunRequest): Promise<Rerun> {
+  let firstAttempts: number | undefined
+  const isDue = ({ state, attempts }: JobStatus): boolean => state === 'delayed' && attempts === (firstAttempts ??= attempts)
+  return rerun(context, broker, request, isDue, async ({ source, queueId }, { offset, attempts }) => {
+    if (attempts > 0) return broker.queues.retries.requestBackoffEnd({ ...queueId, offset, attempts })
+    context.access.check('write', 'topic', source.name)
+    const schedules = await broker.lazySchedules.load()
+    await schedules.findJob({ topic: source.name, topicId: source.topicId, token: parseJobId(request.id).token, delivers: true })
+  })
+}
+
+/** Calls `change` for the job for which the request's id stands, if `isDue`. */
+async function rerun(
+  context: RequestContext,
+  broker: JobStatusDeps,
+  request: RerunRequest,
+  isDue: (job: JobStatus) => boolean,
+  change: (place: QueuePlace, job: JobStatus) => Promise<void>,
+): Promise<Rerun> {
+  const { router } = broker
+  let applied = false
+  const attempt = async (): Promise<Rerun> => {
+    broker.checkServing()
+    authorize(context.access, workPermissions(request))
+    checkIds(broker, request, request.id === undefined ? [] : [request.id])
+    checkAllNodesSupport(broker.view.image, 'job-retries')
+    const job = await describeOne(broker, request)
+    if (!isDue(job)) return { job, applied }
+    const { partition, offset } = job.duplicateOf ?? { ...request, offset: job.offset }
+    await enableFeature(broker, 'job-retries', context.signal)
+    applied = true
+    await change(await placeOf(broker, { ...request, partition }), { ...job, offset })
+    return { job: await describeOne(broker, request), applied }
+  }
+  return router.retry(context, router.failoverMs, attempt).catch((caught: unknown) => {
+    const error = TidemarkError.from(caught)
+    throw applied && error.retriable ? withOutcome(error, 'indeterminate') : error
+  })
+}
+
+async function describeOne({ queues }: JobStatusDeps, request: RerunRequest): Promise<JobStatus> {
+  const [job] = (await queues.jobs.describeNow(request, selectionOf(request))) as [JobStatus]
+  if (job.state === 'unknown') throw withOutcome(missingResultError(request.id ?? request, job) as TidemarkError, 'failed')
+  return job
+}

@@ -1,0 +1,52 @@
+/**
+ * `ordering: 'latest'`: keeps a redriven or retried job from undoing a newer job of its key that has already finished. Pure.
+ *
+ * The state has no trace of finished jobs, so the leader scans the log again from the job's original record. That is called a *review*. The
+ * redriven and retried jobs of the partition wait for its end, and other jobs continue.
+ */
+import type { Draft } from '../draft.ts'
+import { type ScannedJob, type ScannedRange } from '../intake.ts'
+import { mayBeOutdated, type QueueState } from '../queue-state.ts'
+import type { JobStatus } from '../results/job-status.ts'
+import { originalOffset, SUPERSEDING_BLOCKS_MAX } from './latest.ts'
+
+/** Starts or extends the review if the job at `offset` needs one. */
+export function reviewIfOutdated(draft: Draft, offset: number): void {
+  if (!mayBeOutdated(draft.job(offset))) return
+  const from = originalOffset(draft, offset) + 1
+  draft.review = { offset: Math.min(from, draft.review?.offset ?? from), upTo: draft.nextOffset }
+}
+
+/** Continues the review with rescanned records. `ignored` has the offsets of those that never were jobs that could run. */
+export function review(draft: Draft, range: ScannedRange, logStartOffset: number, ignored: ReadonlySet<number> | undefined): void {
+  if (draft.review === undefined || range.from > Math.max(draft.review.offset, logStartOffset)) return
+  const upTo = Math.min(draft.review.upTo, draft.nextOffset)
+  const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
+  let next = Math.max(draft.review.offset, range.upTo)
+  for (const { offset, digest, redriveDistance = 0 } of range.jobs) {
+    // A tracked job supersedes the others itself.
+    if (digest === undefined || offset >= upTo || ignored?.has(offset) === true || draft.job(offset) !== undefined) continue
+    if (draft.changedBlockCount >= blocksMax) {
+      next = offset
+      break
+    }
+    for (const other of draft.offsetsOfDigest(digest)) {
+      const job = draft.job(other)
+      if (job?.state === 'ready' && mayBeOutdated(job) && originalOffset(draft, other) < offset - redriveDistance)
+        draft.finish(other, 'superseded')
+    }
+  }
+  draft.review = next < upTo ? { offset: next, upTo } : undefined
+}
+
+/** The offsets of the rescanned records whose outcomes decide whether a review ignores them. */
+export function doubtfulOffsets(state: QueueState, { jobs }: ScannedRange): number[] {
+  const concerns = ({ digest = '', options }: ScannedJob): boolean =>
+    options !== undefined && state.offsetsOfDigest(digest).some((offset) => mayBeOutdated(state.job(offset)))
+  return jobs.filter(concerns).map(({ offset }) => offset)
+}
+
+/** Whether the job was a duplicate, or was cancelled or failed before its first attempt. */
+export function hasNeverRun({ state, attempts, duplicateOf }: JobStatus): boolean {
+  return attempts === 0 && (duplicateOf !== undefined || state === 'failed' || state === 'cancelled')
+}

@@ -1,0 +1,199 @@
+/**
+ * Retries failed jobs under their ids, and links the ids of redriven jobs to their copies. Each call makes one attempt, and is idempotent.
+ *
+ * A job with a dead letter can also be redriven or dropped, so its retry goes through the coordinator of that letter
+ * (`../dead-letters/letter-retries.ts`), which lets only one of them happen. That coordinator calls `revive`.
+ */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { targetGroupOf } from '../../../protocol/dead-letter-targets.ts'
+import { deadLetterTopics } from '../../../protocol/dead-letters.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type {
+  EndBackoffRequest,
+  FailedJob,
+  FailedJobs,
+  RedrivenJobs,
+  RetryLettersRequest,
+  RetryRefusal,
+} from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import { type RoutedCall, type Router, THIS_NODE } from '../../records/router.ts'
+import { withDigest } from '../job-reader.ts'
+import type { OptionDeps } from '../options/option-services.ts'
+import { optionsOf } from '../options/record-options.ts'
+import { recordsAt } from '../options/token-search.ts'
+import { JOB } from '../queue-memory.ts'
+import { type QueueId, type QueueRecord, type QueueState } from '../queue-state.ts'
+import { placeById, type QueuePlace } from '../results/job-queries.ts'
+import type { JobRequests } from '../results/job-requests.ts'
+import type { JobStatus } from '../results/job-status.ts'
+import { endBackoff, linkCopies, type Revival, revive } from './retry-decisions.ts'
+import { parseRetryInfo } from './retry-info.ts'
+
+const TIMEOUT_MS = 15_000
+
+export interface RemoteJobRetries {
+  retryLetters(request: RetryLettersRequest): Promise<RetryRefusal[]>
+  reviveJobs(request: FailedJobs): Promise<RetryRefusal[]>
+  linkCopies(request: RedrivenJobs): Promise<void>
+  endBackoff(request: EndBackoffRequest): Promise<void>
+}
+
+export type JobRetriesDeps = { readonly router: Router<RemoteJobRetries> } & OptionDeps & Pick<NodeServices, 'stateMemory'>
+
+export interface JobRetriesParts {
+  readonly jobs: JobRequests
+  readonly retryLetters: RemoteJobRetries['retryLetters']
+  readonly wakeLeader: (queueId: QueueId) => void
+}
+
+export class JobRetries {
+  readonly #broker: JobRetriesDeps
+  readonly #parts: JobRetriesParts
+
+  constructor(broker: JobRetriesDeps, parts: JobRetriesParts) {
+    this.#broker = broker
+    this.#parts = parts
+  }
+
+  /** Retries the failures that these statuses describe, from any node. Resolves with the jobs that stay failed. */
+  async retry({ source, queueId }: QueuePlace, failures: readonly JobStatus[], isResumption: boolean): Promise<RetryRefusal[]> {
+    checkDeadLettered(failures)
+    const refusals: RetryRefusal[] = []
+    const known = failures.flatMap(({ offset, finishedMs, retryInfo }) => {
+      if (retryInfo !== undefined) return { offset, failedMs: finishedMs, ...parseRetryInfo(retryInfo) }
+      refusals.push({ offset, reason: 'it failed before the cluster was upgraded; redrive its dead letter instead' })
+      return []
+    })
+    for (const some of Map.groupBy(known, ({ letter }) => `${letter?.topicId} ${letter?.partition}`).values()) {
+      const jobs = some.map(({ offset, failedMs, letter }) => ({ offset, failedMs, letterOffset: letter?.offset ?? 0 }))
+      const [failed, letter] = [{ ...queueId, jobs, isResumption }, some[0]?.letter]
+      const dead = letter && (await placeById(this.#broker, { ...queueId, ...letter }))
+      refusals.push(...(await (dead === undefined ? this.requestRevival(failed) : this.#retryLetters(source.name, dead, failed))))
+    }
+    return refusals
+  }
+
+  requestRevival(failed: FailedJobs): Promise<RetryRefusal[]> {
+    return this.#atCoordinator(failed, { local: () => this.revive(failed), remote: (node) => node.reviveJobs(failed) })
+  }
+
+  requestLinks(redriven: RedrivenJobs): Promise<void> {
+    return this.#atCoordinator(redriven, { local: () => this.link(redriven), remote: (node) => node.linkCopies(redriven) })
+  }
+
+  requestBackoffEnd(request: EndBackoffRequest): Promise<void> {
+    return this.#atCoordinator(request, { local: () => this.endBackoff(request), remote: (node) => node.endBackoff(request) })
+  }
+
+  /** Runs on the coordinator of the jobs, like the following methods. A failure that is no longer the job's last one is not refused. */
+  async revive({ jobs, isResumption, ...queueId }: FailedJobs): Promise<RetryRefusal[]> {
+    const place = await placeById(this.#broker, queueId)
+    if (place === undefined) return jobs.map(({ offset }) => ({ offset, reason: 'its topic was deleted' }))
+    const records = await this.#readRecords(place, jobs)
+    const refusals: RetryRefusal[] = []
+    await this.#changeFinished(place, jobs, (state, statuses, nowMs) => {
+      const revivals: Revival[] = []
+      for (const { offset, failedMs } of jobs) {
+        const { state: current, finishedMs, attempts, token = '', retryInfo = '' } = statuses.get(offset) as JobStatus
+        const found = records.get(offset)
+        const refuse = (reason: string): void => void refusals.push({ offset, reason })
+        if (current === 'expired' || current === 'unknown') refuse('its outcome has been removed; redrive its dead letter instead')
+        else if (current !== 'failed' || finishedMs !== failedMs) continue
+        else if (isResumption && state.options.causes.get(offset)?.failedMs !== failedMs) refuse('it was cancelled')
+        else if (found?.token !== token) refuse('retention or compaction has removed its record; redrive its dead letter instead')
+        else if (found.problem !== undefined) refuse(found.problem)
+        else revivals.push({ ...found, attempts, wasOrdered: parseRetryInfo(retryInfo).key !== 0 })
+      }
+      if (revivals.length > 0) this.#broker.stateMemory.checkNeeded('retry jobs', revivals.length * JOB.bytes)
+      return revive(state, revivals, nowMs)
+    })
+    this.#parts.wakeLeader(place.queueId)
+    return refusals
+  }
+
+  /** A job that has run again by other means keeps its outcome. */
+  async link({ jobs, ...queueId }: RedrivenJobs): Promise<void> {
+    const place = await placeById(this.#broker, queueId)
+    if (place === undefined) return
+    await this.#changeFinished(place, jobs, (state, statuses, nowMs) => {
+      const failed = jobs.filter(({ offset, token }) => {
+        const status = statuses.get(offset)
+        return status?.state === 'expired' || (status?.state === 'failed' && status.token === token)
+      })
+      checkDeadLettered([...statuses.values()])
+      return linkCopies(state, failed, nowMs)
+    })
+  }
+
+  async endBackoff({ offset, attempts, ...queueId }: EndBackoffRequest): Promise<void> {
+    const place = await placeById(this.#broker, queueId)
+    if (place === undefined) return
+    await this.#broker.queues.coordinator.change(place.source.name, place.queueId, (state) => ({
+      records: endBackoff(state, offset, attempts),
+      respond: () => undefined,
+    }))
+    this.#parts.wakeLeader(place.queueId)
+  }
+
+  /** Omits the records that are deleted, or older than `jobs.retention.ms`. */
+  async #readRecords(place: QueuePlace, jobs: readonly FailedJob[]) {
+    const { name: topic, config } = place.source
+    const oldestMs = this.#broker.time.atMost() - config.jobRetentionMs
+    const found = new Map<number, Pick<Revival, 'record' | 'token' | 'hasDependencies'> & { readonly problem: string | undefined }>()
+    const offsets = jobs.map(({ offset }) => offset)
+    for await (const records of recordsAt(this.#broker, place, offsets))
+      for (const record of records) {
+        const { token = '', hasDependencies = false, problem } = optionsOf(record, { topic, config }) ?? {}
+        if (record.timestampMs >= oldestMs) found.set(record.offset, { record: withDigest(record), token, hasDependencies, problem })
+      }
+    return found
+  }
+
+  /** Calls `decide` once, with statuses that are still valid. Reading an archived outcome takes time, in which the job can change. */
+  async #changeFinished(
+    place: QueuePlace,
+    jobs: readonly { readonly offset: number }[],
+    decide: (state: QueueState, statuses: ReadonlyMap<number, JobStatus>, nowMs: number) => readonly QueueRecord[],
+  ): Promise<void> {
+    const { coordinator } = this.#broker.queues
+    const offsets = jobs.map(({ offset }) => offset)
+    const versionOf = (state: QueueState): string => offsets.map((offset) => versionOfJob(state, offset)).join()
+    for (let isDecided = false; !isDecided; ) {
+      const version = await coordinator.inspect(place.queueId, ({ state }) => versionOf(state))
+      const statuses = new Map((await this.#parts.jobs.stored(place, offsets)).map((status) => [status.offset, status]))
+      isDecided = await coordinator.change(place.source.name, place.queueId, (state, nowMs) => {
+        const isValid = versionOf(state) === version
+        return { records: isValid ? decide(state, statuses, nowMs) : [], respond: () => isValid }
+      })
+    }
+  }
+
+  #retryLetters(topic: string, dead: QueuePlace, failed: FailedJobs): Promise<RetryRefusal[]> {
+    const request = { deadTopicId: dead.source.topicId, deadPartition: dead.queueId.partition, failed }
+    const queueId = { ...dead.queueId, group: letterGroupOf(topic, failed.group, dead.source) ?? failed.group }
+    return this.#atCoordinator(queueId, { local: () => this.#parts.retryLetters(request), remote: (node) => node.retryLetters(request) })
+  }
+
+  async #atCoordinator<Result>(queueId: QueueId, call: Pick<RoutedCall<Result, RemoteJobRetries>, 'local' | 'remote'>): Promise<Result> {
+    const { router, queues } = this.#broker
+    return router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), { ...call, kind: 'idempotent', timeoutMs: TIMEOUT_MS })
+  }
+}
+
+/** The group that resolves a queue's letters in a dead-letter target. Undefined for the queue's companion topic. */
+export function letterGroupOf(topic: string, group: string, deadTopic: TopicMetadata): string | undefined {
+  return deadLetterTopics(topic, group).includes(deadTopic.name) ? undefined : targetGroupOf(deadTopic)
+}
+
+/** Changes whenever the job finishes, is revived, or gets another outcome. */
+function versionOfJob(state: QueueState, offset: number): string {
+  return [state.isUnfinished(offset), state.results.positionOf(offset), state.results.unarchived(offset)?.finishedMs].join(' ')
+}
+
+function checkDeadLettered(statuses: readonly JobStatus[]): void {
+  const dead = statuses.find(({ retryInfo }) => retryInfo === '')
+  if (dead === undefined) return
+  const message = `the dead letter of the job at offset ${dead.offset} is not written yet; if that lasts, \`tidemark queue stats\` shows why`
+  throw new TidemarkError('BUSY', message, { retryAfterMs: 50 })
+}

@@ -1,0 +1,66 @@
+/** The state changes that make a job run again or earlier. Pure. */
+import type { RedrivenJob } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import { Draft } from '../draft.ts'
+import type { ScannedJob } from '../intake.ts'
+import { hashOfToken } from '../options/claim-table.ts'
+import { copyTokenOf } from '../options/record-options.ts'
+import { latestKeyOf, supersedeReturned } from '../policies/latest.ts'
+import { reviewIfOutdated } from '../policies/review.ts'
+import { NEW_JOB, type QueueRecord, type QueueState } from '../queue-state.ts'
+
+export interface Revival {
+  /** The job's record, with its key hash and digest. */
+  readonly record: ScannedJob
+  readonly token: string
+  readonly attempts: number
+  readonly wasOrdered: boolean
+  readonly hasDependencies: boolean
+}
+
+/**
+ * Tracks failed jobs again at their offsets. Their attempt numbers continue, so that a delayed settlement cannot end a new lease. They no
+ * longer expire, and those that never ran wait for their dependencies again.
+ */
+export function revive(state: QueueState, revivals: readonly Revival[], nowMs: number): QueueRecord[] {
+  if (revivals.length === 0) return []
+  const draft = new Draft(state)
+  for (const { record, token, attempts, wasOrdered, hasDependencies } of revivals) {
+    const { offset, digest } = record
+    const blockedSinceMs = hasDependencies && attempts === 0 ? nowMs : 0
+    const options = { token, expiresMs: 0, dropsOverdue: false, blockedSinceMs, firstAttempt: attempts + 1 }
+    const isKeyed = wasOrdered || draft.keying !== undefined || state.trackedCountOf(record.key) > 0
+    const latest = draft.keying?.isLatest === true && digest !== undefined ? latestKeyOf(digest, offset, record.redriveDistance) : undefined
+    draft.revive(offset, { ...NEW_JOB, attempts, key: isKeyed ? record.key : 0, latest, options })
+    reviewIfOutdated(draft, offset)
+  }
+  supersedeReturned(draft)
+  return withoutCauses(
+    state,
+    draft,
+    revivals.map(({ record }) => record),
+  )
+}
+
+/** Replaces the failures of redriven jobs with references to their copies. Lookups follow these like those of duplicates. */
+export function linkCopies(state: QueueState, jobs: readonly RedrivenJob[], nowMs: number): QueueRecord[] {
+  if (jobs.length === 0) return []
+  const draft = new Draft(state)
+  for (const { offset, token, attempts, copyOffset } of jobs) {
+    const reason = `${state.queueId.partition}-${copyOffset}-${hashOfToken(copyTokenOf(token))}`
+    draft.addOutcome({ offset, state: 'duplicate', attempts, finishedMs: nowMs, result: null, reason, token })
+  }
+  return withoutCauses(state, draft, jobs)
+}
+
+export function endBackoff(state: QueueState, offset: number, attempts: number): QueueRecord[] {
+  const job = state.job(offset)
+  if (job?.state !== 'ready' || job.timeMs === 0 || job.attempts !== attempts) return []
+  const draft = new Draft(state)
+  draft.set(offset, { ...job, timeMs: 0 })
+  return draft.records()
+}
+
+function withoutCauses({ options, queueId }: QueueState, draft: Draft, jobs: readonly { readonly offset: number }[]): QueueRecord[] {
+  const offsets = jobs.map(({ offset }) => offset)
+  return [...draft.records(), ...options.causes.tombstones(queueId, offsets)]
+}
