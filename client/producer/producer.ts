@@ -17,7 +17,7 @@ import { withinSizeLimit } from '../tracing/record-headers.ts'
 import type { OutgoingRecord, ProducerOptions, Receipt } from '../types.ts'
 import { Pipeline } from './pipeline.ts'
 import { type EncodedRecord, encodeRecord, encodeRecords, isEncoded, isMany, prepareRecord } from './record-encoding.ts'
-import { SendGroup } from './send-group.ts'
+import { ignoreIfCancelled, SendGroup } from './send-group.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 import { checkRecords, checkSendOptions } from './record-checks.ts'
@@ -244,11 +244,12 @@ export class Producer implements AsyncDisposable {
       if (operation === undefined) tracing.failSend(ref.name, given.length, error)
       group.failRest(error)
     }
+    if (operation === undefined) return group.promise
     // Return the derived promise, so that a failure that the application ignores is still an unhandled rejection.
-    const result = operation?.follow(group.promise) ?? group.promise
+    const result = operation.follow(group.promise)
     if (signal !== undefined) {
       group.listenTo(signal)
-      result.catch(() => {})
+      group.promise.catch((error: TidemarkError) => ignoreIfCancelled(result, error))
     }
     return result
   }
