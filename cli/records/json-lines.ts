@@ -42,3 +42,14 @@ export function isJsonStructure(line: Buffer): boolean {
     return false
   }
 }
+
+/** Whether the bytes are the beginning of a JSON object or array. Text such as `[info] started` has a syntax error before its end. */
+export function isTruncatedJson(bytes: Buffer): boolean {
+  const text = bytes.toString()
+  try {
+    if (/^\s*[[{]/.test(text)) JSON.parse(text)
+    return false
+  } catch (error) {
+    return new RegExp(`^Unexpected end| at position ${text.length}\\b`).test((error as Error).message)
+  }
+}

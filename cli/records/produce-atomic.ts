@@ -4,7 +4,7 @@ import type { OutgoingRecord, Tidemark, TransactionOptions } from '../../client/
 import { TidemarkError } from '../../protocol/errors.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import { note } from '../terminal/output.ts'
-import { isJsonStructure } from './json-lines.ts'
+import { isJsonStructure, isTruncatedJson } from './json-lines.ts'
 
 /** Yields the input as lists of records, and stops reading when `signal` aborts. */
 type RecordSource = (signal: AbortSignal) => AsyncIterable<readonly OutgoingRecord<Buffer, Buffer>[]>
@@ -38,12 +38,13 @@ export async function produceAtomically(tm: Tidemark, topic: string, read: Recor
 }
 
 /**
- * Checks a last line without a line ending, which a failed writer may have left. Throws `USAGE` if `firstLine` shows that the input is
- * NDJSON, and the last object or array is incomplete. Other input only causes a warning, because complete text can end that way too.
+ * Checks the value of a last line without a line ending, which a failed writer may have left. Throws `USAGE` if it is incomplete JSON. Other
+ * input only causes a warning, because complete text can end that way too. A null value is a tombstone.
  */
-export function checkUnterminated(name: string, line: Buffer, firstLine: Buffer | undefined): void {
-  if (isJsonStructure(line)) return
-  if (firstLine !== undefined && isJsonStructure(firstLine) && /^\s*[[{]/.test(line.toString()))
+export function checkUnterminated(name: string, value: Buffer | null, firstValue: Buffer | null): void {
+  if (value !== null && isJsonStructure(value)) return
+  const isNdjson = firstValue !== null && isJsonStructure(firstValue)
+  if (value !== null && (isTruncatedJson(value) || (isNdjson && /^(\s*[[{]|$)/.test(value.toString()))))
     throw new TidemarkError('USAGE', `${name} is truncated: its last line is incomplete JSON and has no line ending`)
   note(`warning: ${name} may be truncated: its last line has no line ending, and is sent unchanged`)
 }

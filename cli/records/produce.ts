@@ -6,7 +6,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { ACKS, asUsage, collect, COMPRESSIONS, durationOf, headersOf, plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseTime } from '../../protocol/times.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
-import { isBlank, withoutBlankJsonLines } from './json-lines.ts'
+import { isBlank, isTruncatedJson, withoutBlankJsonLines } from './json-lines.ts'
 import { hasReturn, RECORD_BYTES_MAX, splitLines } from './lines.ts'
 import { checkUnterminated, produceAtomically } from './produce-atomic.ts'
 import { note } from '../terminal/output.ts'
@@ -66,7 +66,8 @@ function produce(topic: string, files: readonly string[], flags: ProduceFlags, o
   const pace = createRateLimiter(flags.rate)
   const { acks, compression } = flags
   const deliveryTimeout = durationOf(flags.deliveryTimeout, '--delivery-timeout')
-  const read = (signal: AbortSignal): AsyncIterable<Buffer[]> => (files.length > 0 ? wholeFiles(files, signal) : linesOf(flags, signal))
+  const read = (signal: AbortSignal): AsyncIterable<Buffer[]> =>
+    files.length > 0 ? wholeFiles(files, flags, signal) : linesOf(flags, signal)
   let number = 0
   async function* readRecords(signal: AbortSignal): AsyncGenerator<OutgoingRecord<Buffer, Buffer>[], void, undefined> {
     for await (const texts of read(signal)) yield texts.flatMap((text) => toRecord(text, ++number) ?? [])
@@ -136,8 +137,10 @@ async function* linesOf(flags: ProduceFlags, signal: AbortSignal): AsyncGenerato
   const name = file ?? 'standard input'
   const isBinary = encoding === BYTES
   const mayBeJson = !isBinary && !tombstone && keySeparator === undefined
+  const splitLine = lineSplitter(flags)
   let firstLine: Buffer | undefined
-  const onUnterminated = flags.atomic ? (line: Buffer) => checkUnterminated(name, line, mayBeJson ? firstLine : undefined) : undefined
+  const valueOf = (line: Buffer | undefined): Buffer | null => (line === undefined ? null : (splitLine(line)?.value ?? null))
+  const onUnterminated = flags.atomic ? (line: Buffer) => checkUnterminated(name, valueOf(line), valueOf(firstLine)) : undefined
   const all = splitLines(decodeLines(readInput(file, signal), name, encoding), { isBinary, onUnterminated })
   let skippedCount = 0
   let checksReturns = !isBinary
@@ -153,7 +156,11 @@ async function* linesOf(flags: ProduceFlags, signal: AbortSignal): AsyncGenerato
 }
 
 /** Yields the content of each file, unchanged. */
-async function* wholeFiles(files: readonly string[], signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {
+async function* wholeFiles(
+  files: readonly string[],
+  { atomic }: ProduceFlags,
+  signal: AbortSignal,
+): AsyncGenerator<Buffer[], void, undefined> {
   for (const file of files) {
     const pieces: Buffer[] = []
     let bytes = 0
@@ -162,7 +169,10 @@ async function* wholeFiles(files: readonly string[], signal: AbortSignal): Async
       bytes += piece.length
       if (bytes > RECORD_BYTES_MAX) throw new TidemarkError('USAGE', `${file} exceeds the maximum record size of ${RECORD_BYTES_MAX} bytes`)
     }
-    yield [Buffer.concat(pieces)]
+    const content = Buffer.concat(pieces)
+    if (atomic && isTruncatedJson(content))
+      note(`warning: ${file === '-' ? 'standard input' : file} may be truncated: it is incomplete JSON, and is sent unchanged`)
+    yield [content]
   }
 }
 
@@ -209,19 +219,29 @@ export function recordMaker(
     ...(flags.delay !== undefined && { delay: durationOf(flags.delay, '--delay') }),
     ...(flags.deliverAt !== undefined && { deliverAt: asUsage(() => parseTime(flags.deliverAt as string, Date.now()), '--deliver-at: ') }),
   }
-  const valueOf = (bytes: Buffer): Buffer | null => (flags.tombstone && bytes.length === 0 ? null : bytes)
-  if (flags.keySeparator === undefined) return (text) => ({ ...common, value: valueOf(text) })
-  // Shells pass `\t` as a backslash and a `t`, not as a tab.
-  const separator = Buffer.from(flags.keySeparator === '\\t' ? '\t' : flags.keySeparator)
+  const splitLine = lineSplitter(flags)
   return (line, number) => {
-    const at = line.indexOf(separator)
-    if (at < 0 && isBlank(line)) return undefined
-    if (at < 0)
+    const fields = splitLine(line)
+    if (fields === undefined && !isBlank(line))
       throw new TidemarkError(
         'USAGE',
         `line ${number} has no key separator ${JSON.stringify(flags.keySeparator)}: ${JSON.stringify(line.toString('utf8', 0, 80))}`,
       )
-    return { ...common, key: line.subarray(0, at), value: valueOf(line.subarray(at + separator.length)) }
+    return fields && { ...common, ...fields }
+  }
+}
+
+/** Returns a function that finds the key and the value of a line. Its result is undefined if the line lacks the key separator. */
+function lineSplitter(
+  flags: Pick<ProduceFlags, 'keySeparator' | 'tombstone'>,
+): (line: Buffer) => { readonly key?: Buffer; readonly value: Buffer | null } | undefined {
+  const valueOf = (bytes: Buffer): Buffer | null => (flags.tombstone && bytes.length === 0 ? null : bytes)
+  if (flags.keySeparator === undefined) return (line) => ({ value: valueOf(line) })
+  // Shells pass `\t` as a backslash and a `t`, not as a tab.
+  const separator = Buffer.from(flags.keySeparator === '\\t' ? '\t' : flags.keySeparator)
+  return (line) => {
+    const at = line.indexOf(separator)
+    return at < 0 ? undefined : { key: line.subarray(0, at), value: valueOf(line.subarray(at + separator.length)) }
   }
 }
 

@@ -54,6 +54,25 @@ describe('produce --atomic', () => {
     expect(await keys(true)).toEqual([])
   })
 
+  it('commits nothing if a first, keyed or undecoded JSON value is truncated', async () => {
+    const { name, keys } = await newTopic('cut')
+    const produce = (text: string, ...flags: string[]) => cli(['produce', name, '--atomic', '-q', ...flags], text)
+    for (const [text, ...flags] of [
+      ['{"a":[{"b":'],
+      ['c1:{"a":1}\nc2:{"a', '--key-separator', ':'],
+      ['c1:{"a":1}\nc2:', '--key-separator', ':'],
+      ['c1\t\nc2\t[1,tr', '--key-separator', '\\t', '--tombstone'],
+      ['{"a":"ü', '--encoding', 'bytes'],
+    ])
+      expect(await produce(text as string, ...flags), text).toMatchObject({ code: 2, stderr: expect.stringContaining('is truncated') })
+    expect(await keys(true)).toEqual([])
+    expect(await produce('c1:{"a":1}', '--key-separator', ':')).toMatchObject({ code: 0, stderr: '' })
+    const warned = { code: 0, stderr: expect.stringContaining('may be truncated') }
+    expect(await produce('[2027-01-31] started')).toMatchObject(warned)
+    expect(await produce('c1:{}\nc2:', '--key-separator', ':', '--tombstone')).toMatchObject(warned)
+    expect(await produce('{"a":', '-')).toMatchObject(warned)
+  })
+
   it('commits other input without a final line ending, and warns unless it ends with complete JSON', async () => {
     const { name, keys } = await newTopic('unterminated')
     const produce = (text: string) => cli(['produce', name, '--atomic', '-q'], text)
