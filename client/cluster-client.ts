@@ -8,7 +8,7 @@ import { ChangeQueue } from './admin/change-queue.ts'
 import { KnownNodes } from './known-nodes.ts'
 import { LeaderWatch, type WatchedRequests, type Witness } from './leader-watch.ts'
 import { backoffMs, sleep, type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
-import { type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata.ts'
+import { type AutoCreate, type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata.ts'
 import { Tracing } from './tracing/tracing.ts'
 import type { Connection, Transport, UnaryCalls } from './transport/transport.ts'
 import { linkAbort } from '../runtime/abort.ts'
@@ -111,7 +111,7 @@ export class ClusterClient {
     this.watch = new LeaderWatch(parts.runtime, parts.transport, this.#nodes)
     this.#metadata = new TopicMetadata(
       this.runtime.clock,
-      (names, create) => this.#describe(names, create),
+      (...request) => this.#describe(...request),
       () => this.#listTopics(),
     )
   }
@@ -242,7 +242,7 @@ export class ClusterClient {
    * Fetches the metadata of a topic. Concurrent calls share a request. `allowAutoCreate` lets the cluster auto-create a missing topic;
    * callers pass it when they first use a topic.
    */
-  refresh(name: string, allowAutoCreate = false): Promise<TopicInfo> {
+  refresh(name: string, allowAutoCreate: AutoCreate = false): Promise<TopicInfo> {
     return this.#metadata.refresh(name, allowAutoCreate)
   }
 
@@ -309,11 +309,11 @@ export class ClusterClient {
     return isRepeatable === true ? this.watch.whenSilent(address, this.#metadataVersion) : undefined
   }
 
-  async #describe(names: readonly string[], create: readonly string[]): Promise<DescribeTopicsResponse> {
+  async #describe(names: readonly string[], create: readonly string[], forQueue: boolean): Promise<DescribeTopicsResponse> {
     const asOfVersion = this.#metadataVersion
     const response = await this.call(
       'describeTopics',
-      { ...metadataRequest(names, create), asOfVersion },
+      { ...metadataRequest(names, create), asOfVersion, ...(forQueue && { forQueue }) },
       { isLookup: true },
       (candidate) => this.#checkFreshness(candidate),
     )
@@ -323,7 +323,7 @@ export class ClusterClient {
     // A node refuses to auto-create a topic that was deleted after `asOfVersion`, in case the request was delayed and predates the
     // deletion. This request was not delayed, so repeat it with the newer version.
     const isMissing = response.topics.some(({ name, error }) => error?.code === 'UNKNOWN_TOPIC' && create.includes(name))
-    return isMissing && asOfVersion < this.#metadataVersion ? this.#describe(names, create) : response
+    return isMissing && asOfVersion < this.#metadataVersion ? this.#describe(names, create, forQueue) : response
   }
 
   async #listTopics(): Promise<ReadonlySet<string>> {

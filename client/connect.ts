@@ -122,6 +122,8 @@ export class Tidemark implements AsyncDisposable {
     }
     return new Queue<K, V, unknown>(this.#client, topic, options, {
       opened,
+      // The constructor reports missing options.
+      deliveryTimeout: options?.deliveryTimeout,
       keepOpen: (ended) => opened({ ended, close: () => ended }),
       send: (name, record, signal) => this.#queueProducer(options.deliveryTimeout).send(name, record, signal && { signal }),
     })

@@ -73,9 +73,14 @@ const NAMES_MAX = 500
 /** The minimum number of topics that must be added to the cache before deleted topics are evicted again. */
 const EVICTION_GROWTH_MIN = 100
 
+/** Whether a lookup may auto-create its topic. With `queue`, the new topic holds unfinished jobs against retention. */
+export type AutoCreate = boolean | 'queue'
+
+type Describe = (names: readonly string[], create: readonly string[], forQueue: boolean) => Promise<DescribeTopicsResponse>
+
 export class TopicMetadata {
   readonly #clock: Clock
-  readonly #describe: (names: readonly string[], create: readonly string[]) => Promise<DescribeTopicsResponse>
+  readonly #describe: Describe
   readonly #list: () => Promise<ReadonlySet<string>>
   readonly #topics = new Map<string, TopicInfo>()
   /** The cache size that triggers the next eviction of deleted topics. */
@@ -85,15 +90,11 @@ export class TopicMetadata {
   /** Topics to request at the end of this event loop turn. */
   #queued = new Map<string, Deferred<TopicInfo>>()
   /** The topics that their queued or in-flight request may auto-create. */
-  readonly #autoCreate = new Set<string>()
+  readonly #autoCreate = new Map<string, AutoCreate>()
   readonly #refreshes = new Map<string, Promise<TopicInfo>>()
 
   /** `describe` fetches the metadata of the given topics; `list` fetches the names of all topics. */
-  constructor(
-    clock: Clock,
-    describe: (names: readonly string[], create: readonly string[]) => Promise<DescribeTopicsResponse>,
-    list: () => Promise<ReadonlySet<string>>,
-  ) {
+  constructor(clock: Clock, describe: Describe, list: () => Promise<ReadonlySet<string>>) {
     this.#clock = clock
     this.#describe = describe
     this.#list = list
@@ -113,15 +114,16 @@ export class TopicMetadata {
    * later refreshes it would recreate a deleted topic. Throws `UNKNOWN_TOPIC` if the topic does not exist, or `UNAVAILABLE` if there is no
    * valid response.
    */
-  refresh(name: string, allowAutoCreate = false): Promise<TopicInfo> {
+  refresh(name: string, allowAutoCreate: AutoCreate = false): Promise<TopicInfo> {
     const running = this.#refreshes.get(name)
-    if (allowAutoCreate && (running === undefined || this.#queued.has(name))) this.#autoCreate.add(name)
+    if (allowAutoCreate && (running === undefined || this.#queued.has(name)) && !this.#isForQueue(name))
+      this.#autoCreate.set(name, allowAutoCreate)
     if (running !== undefined) {
       if (!allowAutoCreate || this.#autoCreate.has(name)) return running
       // The request in flight cannot create the topic.
       return running.catch((error: unknown) => {
         if (TidemarkError.from(error).code !== 'UNKNOWN_TOPIC') throw error
-        return this.refresh(name, true)
+        return this.refresh(name, allowAutoCreate)
       })
     }
     const queued = createDeferred<TopicInfo>()
@@ -187,15 +189,24 @@ export class TopicMetadata {
     this.#topics.set(topic, { ...info, partitions: info.partitions.with(partition, leader) })
   }
 
+  #isForQueue(name: string): boolean {
+    return this.#autoCreate.get(name) === 'queue'
+  }
+
   #sendQueued(): void {
-    const queued = [...this.#queued]
+    const byKind = Map.groupBy(this.#queued, ([name]) => this.#isForQueue(name))
     this.#queued = new Map()
+    for (const [forQueue, queued] of byKind) this.#send(queued, forQueue)
+  }
+
+  #send(queued: readonly [string, Deferred<TopicInfo>][], forQueue: boolean): void {
     const requestedAtMs = this.#clock.monotonic()
     for (const part of inRequests(queued, NAMES_MAX)) {
       const names = part.map(([name]) => name)
       this.#describe(
         names,
         names.filter((name) => this.#autoCreate.has(name)),
+        forQueue,
       ).then(
         (response) => {
           for (const [index, [name, { resolve, reject }]] of part.entries()) {

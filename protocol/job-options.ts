@@ -127,3 +127,6 @@ function checkExpiry(expiresMs: number | undefined, startMs: number): void {
 function invalid(message: string): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
 }
+
+/** How long a client, and then a node, assumes that the hold on a dependency's results is still in place. */
+export const HOLD_CACHE_MS = 500

@@ -24,10 +24,10 @@ export function memoryOfClassicMember({ protocols, assignment }: Pick<JoinedMemb
 }
 
 /** The change of the group's memory that applying the record causes. */
-export function growthBy({ members, offsets, pending }: GroupState, record: GroupRecord): number {
+export function growthBy({ members, offsets, pending, former }: GroupState, record: GroupRecord): number {
   switch (record.kind) {
     case 'group':
-      return 0
+      return ofFormer(record.value?.former) - ofFormer(former)
     case 'member':
       return ofMember(record.value) - ofMember(members.get(record.memberId))
     case 'offset':
@@ -38,6 +38,10 @@ export function growthBy({ members, offsets, pending }: GroupState, record: Grou
 }
 
 type Offset = { readonly metadata: string; readonly topic: string }
+
+function ofFormer(former: GroupState['former'] = []): number {
+  return former.reduce((sum, { name }) => sum + ENTRY_BYTES + name.length, 0)
+}
 
 function ofMember(member: Member | null | undefined): number {
   return member ? memoryOfMember(member.topics, member.target.size + member.held.size) + member.topicPattern.length : 0

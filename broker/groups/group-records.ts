@@ -62,7 +62,7 @@ function valueOf(record: GroupRecord): Buffer | null {
 function decode({ group, subject }: GroupRecordKey, value: Buffer | null): GroupRecord {
   switch (subject?.$case) {
     case 'whole':
-      return { kind: 'group', group, value: value && GroupRecordValue.decode(value) }
+      return { kind: 'group', group, value: value && groupOf(GroupRecordValue.decode(value)) }
     case 'memberId': {
       const memberId = subject.value
       return { kind: 'member', group, memberId, value: value && memberOf(memberId, MemberRecordValue.decode(value)) }
@@ -79,8 +79,12 @@ function decode({ group, subject }: GroupRecordKey, value: Buffer | null): Group
   }
 }
 
-function groupValue({ classic, ...value }: GroupValue): GroupRecordValue {
-  return { ...value, classic: classic && { ...classic, members: [...classic.members] } }
+function groupValue({ classic, former = [], ...value }: GroupValue): GroupRecordValue {
+  return { ...value, former: [...former], classic: classic && { ...classic, members: [...classic.members] } }
+}
+
+function groupOf({ former, ...value }: GroupRecordValue): GroupValue {
+  return former.length === 0 ? value : { ...value, former }
 }
 
 function memberValue({ target, held, ...member }: Member): MemberRecordValue {

@@ -124,6 +124,15 @@ export interface ClassicGeneration {
   readonly members: readonly ClassicMember[]
 }
 
+/** A topic name or pattern whose last subscriber has left the group. See `former-subscriptions.ts`. */
+export interface FormerSubscription {
+  readonly name: string
+  readonly isPattern: boolean
+  /** The group has not been assigned the topics that were created after this metadata version. */
+  readonly metadataVersion: number
+  readonly sinceMs: number
+}
+
 export interface GroupValue {
   readonly epoch: number
   /**
@@ -134,6 +143,8 @@ export interface GroupValue {
   readonly classic?: ClassicGeneration | undefined
   /** True if the group is empty and its last members used the consumer protocol rather than the classic protocol. */
   readonly hadConsumerProtocol?: boolean | undefined
+  /** Oldest first. */
+  readonly former?: readonly FormerSubscription[] | undefined
 }
 
 /** A change to a group, a member, or committed or pending offsets, as stored in `__consumer_offsets`. A null value is a tombstone. */
@@ -160,6 +171,7 @@ export class GroupState {
   #emptySinceMs = 0
   #classic: ClassicGeneration | undefined
   #hadConsumerProtocol = false
+  #former: GroupValue['former']
 
   constructor(group: string) {
     this.group = group
@@ -189,6 +201,10 @@ export class GroupState {
     return this.#members.size > 0 || this.#hadConsumerProtocol
   }
 
+  get former(): GroupValue['former'] {
+    return this.#former
+  }
+
   get offsets(): ReadonlyMap<PartitionKey, StoredOffset> {
     return this.#offsets
   }
@@ -215,6 +231,7 @@ export class GroupState {
         this.#emptySinceMs = record.value?.emptySinceMs ?? 0
         this.#classic = record.value?.classic
         this.#hadConsumerProtocol = record.value?.hadConsumerProtocol ?? false
+        this.#former = record.value?.former
         return
       case 'member':
         if (record.value === null) this.#members.delete(record.memberId)

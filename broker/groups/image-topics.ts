@@ -71,6 +71,6 @@ export class ImageTopics implements TopicView {
   }
 }
 
-function knownTopicOf({ name, topicId, partitions }: TopicMetadata): KnownTopic {
-  return { name, topicId, partitionCount: partitions.length }
+function knownTopicOf({ name, topicId, partitions, createdVersion, restoreId }: TopicMetadata): KnownTopic {
+  return { name, topicId, partitionCount: partitions.length, createdVersion: restoreId === undefined ? createdVersion : undefined }
 }

@@ -15,6 +15,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AssignorName } from './assignor.ts'
+import { formerSubscriptions } from './former-subscriptions.ts'
 import type { GroupRecord, GroupState, Held, Member, MemberIdentity } from './group-state.ts'
 import { MembersDraft } from './members-draft.ts'
 import { initialOffsetRecords } from './new-partitions.ts'
@@ -125,7 +126,8 @@ type TopicsAndTime = Pick<MemberContext, 'nowMs' | 'topics'>
 function rebalance(state: GroupState, draft: MembersDraft, { nowMs, topics }: TopicsAndTime): GroupRecord[] {
   computeTargets(draft, topics)
   reconcile(draft)
-  return [...draft.records(nowMs), ...initialOffsetRecords(state, draft.members.values(), nowMs, topics)]
+  draft.former = formerSubscriptions(state, draft.members, nowMs, topics)
+  return [...draft.records(nowMs), ...initialOffsetRecords(state, [...draft.members.values()], nowMs, topics)]
 }
 
 function leave(state: GroupState, { memberId, target, held }: Member, context: MemberContext): GroupRecord[] {
@@ -135,6 +137,7 @@ function leave(state: GroupState, { memberId, target, held }: Member, context: M
   if (context.defer === undefined || !mayDefer) return rebalance(state, draft, context)
   context.defer()
   handOver(draft, state.members.values(), memberId, [...held.keys()])
+  draft.former = formerSubscriptions(state, draft.members, context.nowMs, context.topics)
   return draft.records(context.nowMs)
 }
 

@@ -4,6 +4,8 @@ import { type GroupRecord, type GroupState, type Member } from './group-state.ts
 export class MembersDraft {
   /** The new group epoch. Members whose assignment changes get it as their member epoch. */
   readonly epoch: number
+  /** Stored only if a member has changed. */
+  former: GroupState['former']
   readonly #before: GroupState
   /** The members that were set or, if undefined, removed. */
   readonly #changes = new Map<string, Member | undefined>()
@@ -13,6 +15,7 @@ export class MembersDraft {
   constructor(before: GroupState) {
     this.epoch = before.epoch + 1
     this.#before = before
+    this.former = before.former
   }
 
   get members(): ReadonlyMap<string, Member> {
@@ -40,7 +43,7 @@ export class MembersDraft {
     const isEmpty = set.length === 0 && removed.length === before.size
     const occupancy = isEmpty ? { emptySinceMs: nowMs, hadConsumerProtocol: true } : { emptySinceMs: 0 }
     return [
-      { kind: 'group', group, value: { epoch: this.epoch, ...occupancy } },
+      { kind: 'group', group, value: { epoch: this.epoch, ...occupancy, former: this.former } },
       ...[...removed, ...set].map(([memberId, member]): GroupRecord => ({ kind: 'member', group, memberId, value: member ?? null })),
     ]
   }

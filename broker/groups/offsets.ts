@@ -12,6 +12,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { type GroupRecord, type GroupState, type Member, NEVER, offsetRecord, type StoredOffset } from './group-state.ts'
 import { fencedInstanceError, unknownMember } from './member-changes.ts'
 import { MembersDraft } from './members-draft.ts'
+import { expireFormerSubscriptions } from './former-subscriptions.ts'
 import { committedPartitionCounts } from './new-partitions.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 import { checkStable, dropPendingOffsets, hasPendingOffset, isSuperseded } from './pending-offsets.ts'
@@ -178,6 +179,7 @@ export function expireOffsets(
     return nowMs - Math.max(stored.commitTimeMs, state.emptySinceMs) >= retentionMs
   })
   const records = expired.map(([key]) => tombstone(state.group, key))
+  records.push(...expireFormerSubscriptions(state, nowMs - retentionMs))
   const isUnused = readers.length === 0 && expired.length === state.offsets.size && state.pending.size === 0
   const isGroupExpired = isUnused && nowMs - state.emptySinceMs >= retentionMs
   return isGroupExpired ? [...records, { kind: 'group', group: state.group, value: null }] : records

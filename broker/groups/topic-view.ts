@@ -6,6 +6,8 @@ export interface KnownTopic {
   readonly name: string
   readonly topicId: string
   readonly partitionCount: number
+  /** The metadata version that has created the topic. Undefined if it is unknown, or if the topic was restored with its records. */
+  readonly createdVersion?: number | undefined
 }
 
 export interface TopicView {

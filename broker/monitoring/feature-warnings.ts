@@ -29,6 +29,8 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
     const { transactionWarnings } = await import('./transaction-warnings.ts')
     warnings.push(...transactionWarnings(access, broker))
   }
+  const groups = broker.lazyGroups.present
+  if (groups !== undefined) warnings.push(...(await import('./group-warnings.ts')).groupWarnings(access, groups))
   const backlogs = broker.lazyBacklogs.present
   if (backlogs !== undefined) warnings.push(...(await import('./backlog-warnings.ts')).backlogWarnings(access, backlogs))
   if (lazyRoutes.present !== undefined) {

@@ -42,8 +42,10 @@ export interface ScanDemand {
 }
 
 export interface Scan extends ScannedRange {
-  /** See `FilteredRange.blocked`. */
+  /** See `FilteredRange.blocked` and `LeaderOptions.authorize`. */
   readonly blocked?: TidemarkError
+  /** Explains `blocked` to the workers, if their permissions are the cause. */
+  readonly warning?: string
 }
 
 export interface LeasedRecords {

@@ -73,7 +73,7 @@ const RETRIED_CODES: ReadonlySet<string> = new Set([
 /** How long a request that does not long-poll stays pending while a queue with a policy looks for its next job. */
 const SEARCH_MS = 1000
 
-/** Backoff of a scan that the filter has blocked. Settlements and redeliveries continue meanwhile. */
+/** Backoff of a blocked scan. Settlements and redeliveries continue meanwhile. */
 const BLOCKED_BACKOFF_MS = 1000
 
 const EMPTY_RESPONSE: JobResponse = { jobs: [], bytes: 0, lost: [], waitedMs: 0 }
@@ -96,7 +96,7 @@ export interface PartitionQueueParts {
   readonly shared: SharedQueue
   readonly options: LeaderOptionsParts
   readonly createFilter: (conditions: readonly string[]) => DecodingFilter
-  /** Called after a scan, with an error if the filter has stopped at a record that it cannot decode yet. */
+  /** Called after a scan, with an error if it has stopped at a record that the filter cannot decode or a worker may not run yet. */
   readonly onScanned: (blocked: TidemarkError | undefined) => void
   /** The warning for workers that disagree on ordering. */
   readonly mixedOrdering: string
@@ -342,6 +342,8 @@ export class PartitionQueue {
       let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, partition.stableOffset)
       const rescanned = await this.#rescan(requests, policy)
       let scanned = await this.#scan(requests, policy)
+      if (this.#options.concerns(scanned)) scanned = await this.#options.authorize(scanned, requests)
+      const warning = rescanned?.warning ?? scanned.warning
       const blockedUntilMs = this.#reviewScans(requests, scanned, rescanned)
       if (this.#options.concerns(scanned)) scanned = await this.#options.prepare(scanned, requests)
       const { stalledUntilMs = blockedUntilMs, isDedupeFull } = this.#options
@@ -353,7 +355,7 @@ export class PartitionQueue {
       const { response, sentMs } = await this.#callCoordinator(calls, {
         calls: requests.map((request) => ({ ...request, wanted: this.#withRestOfBatch(request, calls.length, scanned) })),
         scanned,
-        rescanned: rescanned && this.#options.authorize(rescanned, requests),
+        rescanned,
         isDedupeFull,
         fromEnd: requests.some(({ fromEnd }) => fromEnd),
         hasMixedOrdering: this.#ordering.isMixed,
@@ -371,7 +373,7 @@ export class PartitionQueue {
       // not count as a try.
       if (isLeaderAccepted) for (const call of calls) call.isTried = !response.hasSkippedJobs && !this.#keepsSearching(call, policy)
       const isInTime = this.#policies.complete(policy, requests, response)
-      await this.#deliver(calls, isInTime ? response.answers : this.#releaseAll(requests, response.answers), sentMs)
+      await this.#deliver(calls, isInTime ? response.answers : this.#releaseAll(requests, response.answers), sentMs, warning)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       for (const call of calls) call.complete(error)
@@ -380,7 +382,7 @@ export class PartitionQueue {
     this.#sweep()
   }
 
-  /** Reports whether the filter is blocked. If it is, returns when to scan again (monotonic). */
+  /** Reports whether a scan is blocked. If it is, returns when to scan again (monotonic). */
   #reviewScans(requests: readonly JobRequest[], scanned: Scan, rescanned: Scan | undefined): number | undefined {
     const blocked = rescanned?.blocked ?? scanned.blocked
     // A round that only settles or redelivers jobs does not scan.
@@ -445,7 +447,12 @@ export class PartitionQueue {
     const { status, isLeaderAccepted } = this.#view
     // The filter and the ordering are known only in a round that requests jobs.
     if (status?.rescanOffset === undefined || !isLeaderAccepted || requests.every(({ wanted }) => wanted.max === 0)) return undefined
-    return this.#reader.rescan(status.rescanOffset, this.#policies.filter, status.isRechecking === true || policy?.ordering === 'latest')
+    const range = await this.#reader.rescan(
+      status.rescanOffset,
+      this.#policies.filter,
+      status.isRechecking === true || policy?.ordering === 'latest',
+    )
+    return this.#options.authorize(range, requests)
   }
 
   #scan(requests: readonly JobRequest[], policy: RoundPolicy | undefined): Promise<Scan> {
@@ -541,7 +548,12 @@ export class PartitionQueue {
    * Sends the leased jobs to their workers, and releases the jobs of calls that have ended in the meantime. The leases in `responses`
    * started no earlier than `sentMs`.
    */
-  async #deliver(calls: readonly PendingCall[], responses: readonly WorkerResponse[], sentMs: number): Promise<void> {
+  async #deliver(
+    calls: readonly PendingCall[],
+    responses: readonly WorkerResponse[],
+    sentMs: number,
+    scanWarning: string | undefined,
+  ): Promise<void> {
     const requests = calls.map(({ request }) => request)
     let records: LeasedRecords
     try {
@@ -551,7 +563,7 @@ export class PartitionQueue {
       throw error
     }
     const nowMs = this.#parts.clock.monotonic()
-    const warning = this.#ordering.isMixed ? this.#parts.mixedOrdering : undefined
+    const warning = scanWarning ?? (this.#ordering.isMixed ? this.#parts.mixedOrdering : undefined)
     calls.forEach((call, at) => {
       const { leased, lost, blocked, cancelled } = responses[at] as WorkerResponse
       const { worker, settlements, wanted, maxBytes, takesBatches } = call.request
@@ -566,7 +578,7 @@ export class PartitionQueue {
       this.release(worker, excess)
       if (gone.length > 0) this.#settle(worker, gone)
       if (count > 0) this.#recordBytes = packed.bytes / count
-      if (count === 0 && settlements.length === 0 && wanted.max > 0) return
+      if (count === 0 && settlements.length === 0 && wanted.max > 0 && scanWarning === undefined) return
       const settlementAt = (index: number): Settlement => settlements[index] as Settlement
       const refused = { lost: lost.map(settlementAt), blocked: blocked?.map(settlementAt), cancelled: cancelled?.map(settlementAt) }
       call.complete({ ...packed, ...refused, waitedMs: nowMs - call.arrivedMs, warning })

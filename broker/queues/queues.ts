@@ -173,11 +173,16 @@ export class Queues {
         isEnabled: () => view.image.featureLevel >= levelOf('job-options'),
         enable: () => enableFeature(this.#broker, 'job-options'),
         claim: (call) => this.#claim(queueId, partition, call),
+        finishedAmong: (offsets) => this.jobs.finishedAmong({ group, topic: partition.topic, partition: partition.partition }, offsets),
       },
       // A queue has no owner, and its filter must give the same result for all workers.
       createFilter: (conditions) => new DecodingFilter(this.#broker, conditions, { access: THIS_NODE.access, onUndecodable }),
-      onScanned: (blocked) =>
-        blocked === undefined ? failingTasks.succeeded('queue-filter', key) : failingTasks.failed('queue-filter', subject, blocked),
+      onScanned: (blocked) => {
+        const failing = blocked && (blocked.code === 'TOPIC_AUTHORIZATION_FAILED' ? 'queue-dependencies' : 'queue-filter')
+        for (const task of ['queue-dependencies', 'queue-filter'] as const)
+          if (task === failing) failingTasks.failed(task, subject, blocked)
+          else failingTasks.succeeded(task, key)
+      },
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
       log: runtime.log,
     })

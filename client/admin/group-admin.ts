@@ -299,6 +299,7 @@ function descriptionOf({
   emptySinceMs,
   coordinatorId,
   paused,
+  filterMismatchTopics,
 }: WireDescription): GroupDescription {
   return {
     group,
@@ -310,6 +311,7 @@ function descriptionOf({
     members: members.map(memberOf),
     partitions: partitions.map(partitionOf),
     paused,
+    ...(filterMismatchTopics.length > 0 && { filterMismatchTopics }),
   }
 }
 

@@ -104,6 +104,8 @@ export interface GroupDescription {
   readonly partitions: readonly GroupPartition[]
   /** Whether the group is paused. */
   readonly paused: boolean
+  /** Present if members read these topics with different filters, so that each skips records that another would process. */
+  readonly filterMismatchTopics?: readonly string[]
 }
 
 /** A committed offset with its metadata and commit time. */

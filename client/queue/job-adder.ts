@@ -4,8 +4,9 @@ import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { DEPENDENCIES_MAX } from '../../protocol/job-headers.ts'
 import { formatJobId, queueOfId } from '../../protocol/job-ids.ts'
-import { type CheckedJob, checkJobOptions, type PreparedJobs, partitionOfJob, planJob } from '../../protocol/job-options.ts'
+import { type CheckedJob, checkJobOptions, HOLD_CACHE_MS, type PreparedJobs, partitionOfJob, planJob } from '../../protocol/job-options.ts'
 import { untilAborted } from '../../protocol/retry.ts'
+import type { Duration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { type EncodedRecord, EXACT_DUE, encodeRecord, withOwnBytes } from '../producer/record-encoding.ts'
@@ -14,9 +15,6 @@ import type { TopicRef } from '../topic.ts'
 import type { TopicInfo } from '../topic-metadata.ts'
 import type { OutgoingRecord, Receipt } from '../types.ts'
 import type { AddOptions } from './add-types.ts'
-
-/** How long the cluster is not told again that jobs of a transaction depend on the same queue. */
-const ANNOUNCED_MS = 60_000
 
 const CLOCK_SKEW_MAX_MS = 60_000
 
@@ -43,6 +41,8 @@ const ALTERNATIVES: Readonly<Record<string, string>> = {
 }
 
 export interface AdderHost {
+  /** The queue's `deliveryTimeout`, if it has one. */
+  readonly deliveryTimeout?: Duration | undefined
   readonly send: (topic: string, record: OutgoingRecord<Buffer, Buffer>, signal: AbortSignal | undefined) => Promise<Receipt>
   /** Makes the client wait for `work` before it closes its producer. */
   readonly keepOpen: (work: Promise<void>) => void
@@ -105,7 +105,7 @@ export class JobAdder {
       id: formatJobId({ topic, group: this.#group, partition: record.partition as number, token }),
       record,
     }))
-    return { topic, built }
+    return { topic, built, deliveryTimeout: this.#host.deliveryTimeout }
   }
 
   #entryOf(value: unknown, options: AddOptions<unknown>, extra: readonly unknown[], unwritten: Entry['unwritten']): Entry {
@@ -141,7 +141,7 @@ export class JobAdder {
   #needsCall({ job, unwritten }: Entry): boolean {
     if (!this.#isSupported || job.due !== undefined) return true
     const isAnnounced = (id: string): boolean =>
-      this.#client.runtime.clock.monotonic() - (this.#announcedMs.get(queueOfId(id)) ?? Number.NEGATIVE_INFINITY) < ANNOUNCED_MS
+      this.#client.runtime.clock.monotonic() - (this.#announcedMs.get(queueOfId(id)) ?? Number.NEGATIVE_INFINITY) < HOLD_CACHE_MS
     return job.after.some((id) => unwritten?.has(id) !== true || !isAnnounced(id))
   }
 
@@ -169,7 +169,7 @@ export class JobAdder {
     const client = this.#client
     const { clock } = client.runtime
     const topic = this.#ref.name
-    const known = client.lastKnownTopic(topic) ?? (await client.refresh(topic, true))
+    const known = client.lastKnownTopic(topic) ?? (await client.refresh(topic, 'queue'))
     if (!entries.some((entry) => this.#needsCall(entry))) return { info: known, prepared: undefined }
     const [dependencies, queues] = [new Set<string>(), new Map<string, string>()]
     let delayMs = 0

@@ -52,7 +52,7 @@ class TransactionSend extends SendGroup {
 
 export class Attempt {
   readonly #parts: AttemptParts
-  readonly #settings: ProducerSettings
+  readonly #settings: () => ProducerSettings
   readonly #participants = new Participants()
   /** Aborted with the first failure as its reason. */
   readonly #failed = new AbortController()
@@ -64,7 +64,8 @@ export class Attempt {
   #pipeline: Pipeline | undefined
   #coordinator: CoordinatorCalls | undefined
 
-  constructor(parts: AttemptParts, settings: ProducerSettings) {
+  /** `settings` is called when the attempt starts to write. */
+  constructor(parts: AttemptParts, settings: () => ProducerSettings) {
     this.#parts = parts
     this.#settings = settings
   }
@@ -180,7 +181,7 @@ export class Attempt {
     const { client, pool, streams } = this.#parts
     return (this.#opening ??= pool.acquire(this.failed).then((producer) => {
       this.#coordinator = new CoordinatorCalls(client, producer, this.fail)
-      this.#pipeline = new Pipeline(client, this.#settings, this.fail, {
+      this.#pipeline = new Pipeline(client, this.#settings(), this.fail, {
         streams,
         identityOf: ({ topic, partition }) => this.#participants.sequenceOf(topic, partition, producer),
         onBacklogFull: (error) => {

@@ -1,5 +1,6 @@
 /** Implements `Transaction`: keeps encoded records and acknowledgements in memory until they are committed. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { parseDuration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import { type EncodedRecord, encodeRecord, isEncoded, isMany, withOwnBytes } from '../producer/record-encoding.ts'
@@ -38,6 +39,7 @@ export class TransactionBuffer implements Transaction {
   #failure: TidemarkError | undefined
   #isClosed = false
   #jobIds: Set<string> | undefined
+  #deliveryTimeoutMs: number | undefined
 
   /** Without `sendAhead`, exceeding `limitBytes` fails the transaction. */
   constructor(client: ClusterClient, limitBytes: number, sendAhead?: SendAhead) {
@@ -57,6 +59,11 @@ export class TransactionBuffer implements Transaction {
   /** The approximate memory use of the records. */
   get sizeBytes(): number {
     return this.#sizeBytes
+  }
+
+  /** The shortest `deliveryTimeout` of the queues to which jobs were added. */
+  get deliveryTimeoutMs(): number | undefined {
+    return this.#deliveryTimeoutMs
   }
 
   get isEmpty(): boolean {
@@ -119,7 +126,12 @@ export class TransactionBuffer implements Transaction {
       const adder = ADDERS.get(queue)
       if (adder === undefined) throw new TidemarkError('USAGE', 'the first argument of tx.add must be a queue from tm.queue()')
       this.#jobIds ??= new Set()
-      const { topic, built } = adder.forTransaction(value, options, extra, this.#jobIds)
+      const { topic, built, deliveryTimeout } = adder.forTransaction(value, options, extra, this.#jobIds)
+      if (deliveryTimeout !== undefined)
+        this.#deliveryTimeoutMs = Math.min(
+          parseDuration(deliveryTimeout, 'deliveryTimeout'),
+          this.#deliveryTimeoutMs ?? Number.POSITIVE_INFINITY,
+        )
       await this.#submitTraced(topic, [built.then(({ record }) => record)])
       const { id } = await built
       this.#jobIds.add(id)

@@ -68,7 +68,7 @@ export class TransactionRunner {
   /** See `Tidemark.transaction`. */
   async run<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>, options: TransactionOptions = {}): Promise<Result> {
     const { settings, bufferBytes, control } = parseArguments(work, options)
-    return this.#start(settings, control, (transaction) => transaction.run(work, bufferBytes))
+    return this.#start(settings, control, (transaction) => transaction.run(work, bufferBytes, options.deliveryTimeout !== undefined))
   }
 
   /** Rejects new transactions, waits for the running ones, and aborts those that take too long. The caller then closes the client. */

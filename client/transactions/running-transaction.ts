@@ -32,7 +32,9 @@ export type BufferFilter = (buffer: TransactionBuffer) => boolean
 
 export class RunningTransaction {
   readonly #parts: TransactionParts
-  readonly #settings: ProducerSettings
+  readonly #settings: () => ProducerSettings
+  /** The buffer whose queues determine the delivery timeout. */
+  #timeoutSource: TransactionBuffer | undefined
   readonly #signal: AbortSignal | undefined
   readonly #timer: Timer | undefined
   readonly #onAbort = (): void => this.cancel(cancelled(this.#signal, 'failed'))
@@ -46,9 +48,12 @@ export class RunningTransaction {
   /** The caller must call `dispose`. */
   constructor(parts: TransactionParts, settings: ProducerSettings, { signal, timeoutMs }: TransactionControl) {
     this.#parts = parts
-    this.#settings = settings
+    this.#settings = () => {
+      const deliveryTimeoutMs = this.#timeoutSource?.deliveryTimeoutMs
+      return deliveryTimeoutMs === undefined ? settings : { ...settings, deliveryTimeoutMs }
+    }
     this.#signal = signal
-    this.#attempt = new Attempt(parts, settings)
+    this.#attempt = new Attempt(parts, this.#settings)
     if (timeoutMs !== undefined)
       this.#timer = parts.client.runtime.timers.after(timeoutMs, () =>
         this.cancel(this.#attempt.backlogError ?? this.#backlogError ?? timedOut(timeoutMs)),
@@ -68,7 +73,11 @@ export class RunningTransaction {
   }
 
   /** Calls `work` and commits its buffer. If the transaction fails first, this rejects without waiting for `work`. */
-  async run<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>, bufferBytes: number): Promise<Result> {
+  async run<Result>(
+    work: (tx: Transaction) => Result | PromiseLike<Result>,
+    bufferBytes: number,
+    hasDeliveryTimeout: boolean,
+  ): Promise<Result> {
     if (this.#cancellation !== undefined) {
       this.#reportEarlyFailure()
       throw this.#cancellation
@@ -78,6 +87,7 @@ export class RunningTransaction {
       this.#isSentAhead = true
       return attempt.sendAhead(records)
     })
+    if (!hasDeliveryTimeout) this.#timeoutSource = buffer
     let result: Result
     try {
       result = await new Promise<Result>((resolve, reject) => {
@@ -150,7 +160,7 @@ export class RunningTransaction {
   /** Commits the attempt, and repeats it after `BACKLOG_FULL` until the delivery timeout. */
   async #commitWhenRoom(...contents: Parameters<Attempt['commit']>): Promise<AttemptFailure | undefined> {
     const { clock, random, timers } = this.#parts.client.runtime
-    const deadlineMs = clock.monotonic() + this.#settings.deliveryTimeoutMs
+    const deadlineMs = clock.monotonic() + this.#settings().deliveryTimeoutMs
     for (let count = 1; ; count++) {
       const failure = await this.#attempt.commit(...contents)
       if (failure?.error.code !== 'BACKLOG_FULL' || this.#isSentAhead || this.#cancellation !== undefined) return failure
@@ -167,7 +177,7 @@ export class RunningTransaction {
   /** Returns false if the records, which are for at most one topic, need a coordinator. */
   async #writeSingleBatch([only]: TopicRecords): Promise<boolean> {
     try {
-      return only === undefined || (await this.#parts.singleBatch.write(...only, this.#settings, this.#attempt.failed))
+      return only === undefined || (await this.#parts.singleBatch.write(...only, this.#settings(), this.#attempt.failed))
     } catch (caught) {
       const { code, outcome = 'failed' } = TidemarkError.from(caught)
       if (code !== 'CANCELLED' || this.#cancellation === undefined) throw caught

@@ -51,6 +51,9 @@ export interface TransactionOptions {
   readonly bufferBytes?: Size
   /** The compression codec for batches. Default `none`. */
   readonly compression?: CompressionName
-  /** The time allowed for each batch to be acknowledged, including retries. After that, the transaction fails. Default 2 min. */
+  /**
+   * The time allowed for each batch to be acknowledged, including retries. After that, the transaction fails. Default: the shortest
+   * `deliveryTimeout` of the queues passed to `tx.add` before the first write, or else 2 min.
+   */
   readonly deliveryTimeout?: Duration
 }

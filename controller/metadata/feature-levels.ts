@@ -55,6 +55,7 @@ const FEATURES = {
   machines: { level: 7, title: 'the additional nodes of --cores' },
   sqs: { level: 7, title: 'the SQS API and its queue settings' },
   schemas: { level: 7, title: 'the schema registry' },
+  'hold-release': { level: 8, title: 'the release of results that a deleted queue has held' },
   'degraded-nodes': { level: 8, title: 'the demotion of degraded nodes' },
   'point-handover': { level: 8, title: 'restore points that outlast new topics and leaders' },
 } as const satisfies Record<string, FeatureRow>

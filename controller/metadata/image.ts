@@ -89,6 +89,8 @@ export interface TopicMetadata {
   readonly name: string
   readonly topicId: string
   readonly internal: boolean
+  /** The metadata version that has created the topic. Absent if that happened before a snapshot of an earlier version. */
+  readonly createdVersion?: number | undefined
   /** The metadata version of the last change to a setting or the partition count. */
   readonly changedVersion: number
   /** The settings that were set explicitly on this topic, as unparsed strings. */

@@ -118,10 +118,11 @@ function topicRecords({
   archives,
   restoreId,
   hasGrown,
+  createdVersion,
   deadLetters,
 }: TopicMetadata): MetadataRecord[] {
   return [
-    { record: { $case: 'topic', value: { name, topicId, internal, changedVersion, restoreId, hasGrown } } },
+    { record: { $case: 'topic', value: { name, topicId, internal, changedVersion, restoreId, hasGrown, createdVersion } } },
     ...Object.entries(configs)
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([key, value]) => configRecord(topicId, key, value)),

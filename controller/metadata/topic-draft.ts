@@ -29,8 +29,11 @@ export class TopicDraft {
     return new TopicDraft(topic)
   }
 
-  static create({ name, topicId, internal, changedVersion, restoreId, hasGrown }: TopicRecord, version: number): TopicDraft {
-    const identity = { name, topicId, internal, ...(restoreId && { restoreId }), ...(hasGrown && { hasGrown }) }
+  static create(record: TopicRecord, version: number): TopicDraft {
+    const { name, topicId, internal, changedVersion, restoreId, hasGrown } = record
+    // Only the record of a snapshot has a `changedVersion`.
+    const createdVersion = changedVersion === 0 ? version : record.createdVersion
+    const identity = { name, topicId, internal, createdVersion, ...(restoreId && { restoreId }), ...(hasGrown && { hasGrown }) }
     const settings = { configs: {}, hasImplicitMinIsr: false, config: DEFAULT_TOPIC_CONFIG }
     return new TopicDraft({ ...identity, changedVersion: Math.max(changedVersion, version), ...settings, partitions: [] }, version)
   }
@@ -106,6 +109,7 @@ export class TopicDraft {
       name: base.name,
       topicId: base.topicId,
       internal: base.internal,
+      createdVersion: base.createdVersion,
       restoreId: base.restoreId,
       archives: archives?.size === 0 ? undefined : archives,
       hasGrown: this.#hasGrown || base.hasGrown,

@@ -416,6 +416,15 @@ groups:
           summary: "A filter skipped records whose values are not JSON."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#filter-that-cannot-decode-values"
 
+      - alert: TidemarkGroupFilterMismatch
+        expr: max by (cluster) (tidemark_node_warning{code="GROUP_FILTER_MISMATCH"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The members of a consumer group read a topic with different filters."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#group-with-different-filters"
+
       # The number of due records would not do: with a steady flow, some are being delivered at every scrape.
       - alert: TidemarkDelayedRecordsOverdue
         expr: max by (cluster) (tidemark_delayed_overdue_seconds) > 60

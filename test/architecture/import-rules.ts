@@ -82,6 +82,7 @@ export const PURE: readonly string[] = [
   'broker/groups/classic-membership.ts',
   'broker/groups/classic-state.ts',
   'broker/groups/consumer-protocol.ts',
+  'broker/groups/former-subscriptions.ts',
   'broker/groups/group-records.ts',
   'broker/groups/group-state.ts',
   'broker/groups/lag.ts',

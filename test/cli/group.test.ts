@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { roughly } from '../../cli/groups/group.ts'
 import { parseTarget, undoOf } from '../../cli/groups/group-reset.ts'
+import { connect } from '../../client/index.ts'
 import { useNode } from './node.ts'
 import { finished, startCli, untilPrinted } from './support.ts'
 
@@ -271,4 +272,11 @@ describe('a reset target', () => {
     expect(undoOf('g', [{ ...result, previous: 4n }])).toEqual([])
     expect(undoOf("it's", [{ ...result, previous: 3n }])).toEqual(["reset 'it'\\''s' --to t:0=3"])
   })
+})
+
+it('group describe warns about members with different filters', async () => {
+  const topic = await filled('mixed', 2)
+  await using tm = await connect(node().address)
+  for (const filter of ['key=a', 'key=b']) void tm.consumer(topic, { group: 'mixed', start: 'latest', filter }).run(() => {})
+  await expect.poll(async () => (await cli(['group', 'describe', 'mixed'])).stderr).toContain('read mixed with different filters')
 })

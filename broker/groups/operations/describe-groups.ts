@@ -7,6 +7,7 @@ import { checkCount } from '../../limits/request-checks.ts'
 import { type AssignedPartitions, assignmentOf, bundlesOf } from '../assigned-partitions.ts'
 import { type JoinedMember, metadataOf } from '../classic-state.ts'
 import { CONSUMER_PROTOCOL, readAssignment, readSubscription } from '../consumer-protocol.ts'
+import { filterMismatchTopics } from '../filter-mismatch.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type Member, nameOf, pendingOf, type StoredOffset } from '../group-state.ts'
 import type { GroupLag, PartitionLag } from '../lag.ts'
@@ -86,6 +87,8 @@ export interface GroupDescription {
   readonly coordinatorId: number
   /** Whether delivery to the group is paused. Kafka consumers keep consuming regardless. */
   readonly isPaused: boolean
+  /** The topics that members read with different filters. */
+  readonly filterMismatchTopics: string[]
 }
 
 /**
@@ -142,6 +145,7 @@ function failedDescription(group: string, error: TidemarkError, coordinatorId: n
     emptySinceMs: undefined,
     coordinatorId,
     isPaused: false,
+    filterMismatchTopics: [],
   }
 }
 
@@ -164,6 +168,7 @@ function descriptionOf(broker: GroupLagDeps, live: LiveGroup): GroupDescription 
     emptySinceMs: state.emptySinceMs || undefined,
     coordinatorId: broker.config.nodeId,
     isPaused: groupConfigOf(broker.view.image, state.group).paused,
+    filterMismatchTopics: filterMismatchTopics(live, broker.groups.topics),
   }
 }
 
@@ -186,7 +191,12 @@ function redacted(description: GroupDescription, { state }: LiveGroup, { groups 
       ...(classic !== undefined && isAllVisible && { classic }),
     }
   })
-  return { ...description, members, partitions: description.partitions.filter(isShown) }
+  return {
+    ...description,
+    members,
+    partitions: description.partitions.filter(isShown),
+    filterMismatchTopics: description.filterMismatchTopics.filter(isVisible),
+  }
 }
 
 function byName(a: Named, b: Named): number {

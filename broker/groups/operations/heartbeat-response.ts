@@ -3,6 +3,7 @@ import type { MetadataView } from '../../../controller/metadata-view.ts'
 import type { GroupSettings, NodeConfig } from '../../config/node-config.ts'
 import { type AssignedPartitions, assignmentOf } from '../assigned-partitions.ts'
 import type { GroupCoordinator } from '../coordinator.ts'
+import { filterMismatchTopics } from '../filter-mismatch.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type Member, pendingOf } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
@@ -64,14 +65,10 @@ export function heartbeatResponse(
   }
 }
 
-function hasFilterMismatch({ state, sessions }: LiveGroup, member: Member, topics: TopicView): boolean {
-  const hash = sessions.filterHash(member.memberId)
-  if (hash === undefined) return false
-  const names = new Set(subscribedTopics(member, topics).map(({ name }) => name))
-  return state.members.values().some((other) => {
-    const otherHash = other.kafka ? 0 : (sessions.filterHash(other.memberId) ?? hash)
-    return otherHash !== hash && subscribedTopics(other, topics).some(({ name }) => names.has(name))
-  })
+function hasFilterMismatch(group: LiveGroup, member: Member, topics: TopicView): boolean {
+  if (group.sessions.filterHash(member.memberId) === undefined) return false
+  const names = new Set(filterMismatchTopics(group, topics))
+  return names.size > 0 && subscribedTopics(member, topics).some(({ name }) => names.has(name))
 }
 
 function emptyResponse(

@@ -171,6 +171,7 @@ export async function removeQueue(context: RequestContext, broker: ResetQueuesDe
   // Delete the shared state first. Without partitions, the queue would not be found when a failed request is repeated.
   if (hasPolicies(broker)) await change(context, broker, found, SHARED_PARTITION, undefined)
   if (broker.view.image.featureLevel >= levelOf('job-options')) await change(context, broker, found, OPTIONS_PARTITION, undefined)
+  await broker.queues.holds.release(found)
   if (found.queues.some(({ filter = [] }) => filter.length > 0)) await refreshAll(broker, found)
   await changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
 }

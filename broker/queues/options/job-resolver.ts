@@ -15,6 +15,7 @@ import {
   checkNotDeleted,
   type DescribeJobsRequest,
   placeOf,
+  type QueuePartition,
   type QueuePlace,
   type RemoteJobStatus,
 } from '../results/job-queries.ts'
@@ -99,6 +100,12 @@ export class JobResolver {
       { topic, group, partition, offsets: [], byId: { ids }, maxWaitMs, finishedOnly: maxWaitMs > 0, omitsResults: true },
       signal,
     )
+  }
+
+  /** Makes one attempt to find those of the offsets whose jobs have finished, without checking permissions. */
+  async finishedAmong(queue: QueuePartition, offsets: readonly number[]): Promise<number[]> {
+    const statuses = await this.#route({ ...queue, offsets, maxWaitMs: 0, finishedOnly: false, omitsResults: true }, NEVER_ABORTED)
+    return statuses.filter((status) => hasEnded(status) && status.state !== 'unknown').map(({ offset }) => offset)
   }
 
   /** Resolves with the job's status once its cancellation is committed. */

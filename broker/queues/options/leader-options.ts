@@ -3,11 +3,12 @@
  * duplicates among them. If that is not possible yet, it cuts the scan short, so that settlements and earlier jobs are not delayed.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { formatJobId } from '../../../protocol/job-ids.ts'
+import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
 import type { Clock, Log } from '../../../runtime/runtime.ts'
 import type { ClusterTime } from '../../membership/cluster-time.ts'
 import type { Access } from '../../access/access.ts'
 import type { ScannedJob, ScannedRange } from '../intake.ts'
+import type { Scan } from '../job-reader.ts'
 import type { JobRequest } from '../job-request.ts'
 import type { QueueStatus } from '../round.ts'
 import type { ClaimResult } from './claim-table.ts'
@@ -17,6 +18,8 @@ const STALL_MS = 250
 
 /** The maximum number of records that a scan reads ahead because the last one found jobs that cannot run. */
 const AHEAD_RECORDS_MAX = 1000
+
+const DENIED = 'a worker may not read one of its dependencies'
 
 export interface ClaimCall {
   readonly leaderEpoch: number
@@ -31,6 +34,8 @@ export interface LeaderOptionsParts {
   /** Raises the feature level, because an earlier coordinator would ignore the options. */
   readonly enable: () => Promise<void>
   readonly claim: (call: ClaimCall) => Promise<ClaimResult>
+  /** Returns those of the offsets whose jobs have finished. */
+  readonly finishedAmong: (offsets: readonly number[]) => Promise<readonly number[]>
 }
 
 interface Epoch {
@@ -85,8 +90,7 @@ export class LeaderOptions {
   }
 
   /** Returns the part of the scan that can be admitted, with its duplicates marked. */
-  async prepare(scanned: ScannedRange, requests: readonly JobRequest[]): Promise<ScannedRange> {
-    const range = this.authorize(scanned, requests)
+  async prepare(range: ScannedRange, requests: readonly JobRequest[]): Promise<ScannedRange> {
     const jobs = [...range.jobs]
     const firstIndex = jobs.findIndex(({ options }) => options !== undefined)
     // The position of the queue can still change until the coordinator has accepted this leader.
@@ -115,20 +119,31 @@ export class LeaderOptions {
   }
 
   /**
-   * Fails the jobs that depend on a queue which one of the workers may not read, because their start would reveal how its jobs have ended.
-   * Throws if a worker may not make the cluster store outcomes.
+   * Stops the scan at the first unfinished job that depends on a queue which one of the workers may not read, because its start would reveal
+   * how that queue's jobs have ended. Throws if a worker may not make the cluster store outcomes.
    */
-  authorize(range: ScannedRange, requests: readonly JobRequest[]): ScannedRange {
+  async authorize(range: Scan, requests: readonly JobRequest[]): Promise<Scan> {
     const workers = [...new Set(requests.map(({ access }) => access))].filter((access) => access !== undefined)
     if (range.jobs.some(({ options }) => options?.token || options?.claim))
       for (const access of workers) access.checkCompanion('results', this.#parts.name)
-    const jobs = range.jobs.map((job) => {
-      const hidden = job.options?.dependencyQueues?.find((queue) => !workers.every((access) => mayReadQueue(access, queue)))
-      if (hidden === undefined || job.options === undefined) return job
-      const problem = `a worker may not read the dependency ${formatJobId(hidden)}: it needs read on that topic and describe on that group`
-      return { ...job, options: { ...job.options, problem } }
-    })
-    return { ...range, jobs }
+    const denied = range.jobs.filter((job) => missingPermission(job, workers) !== undefined).map(({ offset }) => offset)
+    if (denied.length === 0) return range
+    // If the lookup fails, the next scan repeats it.
+    const finished = new Set(await this.#parts.finishedAmong(denied.slice(0, DESCRIBED_JOBS_MAX)).catch(() => []))
+    // A reset may have revived such a job since the lookup, and it must not run then.
+    const jobs = range.jobs.map((job) =>
+      finished.has(job.offset) && job.options ? { ...job, options: { ...job.options, problem: DENIED } } : job,
+    )
+    const offset = denied.find((one) => !finished.has(one))
+    if (offset === undefined) return { ...range, jobs }
+    const index = jobs.findIndex((job) => job.offset === offset)
+    const problem = `the job at offset ${offset} is waiting and delays the rest of its partition, because ${DENIED}`
+    return {
+      ...cut(range, jobs, index),
+      // The health warning does not name the other queue, because its readers may not be allowed to describe it.
+      blocked: new TidemarkError('TOPIC_AUTHORIZATION_FAILED', `${problem}; grant the permissions or cancel the job`),
+      warning: `${problem}: ${missingPermission(jobs[index] as ScannedJob, workers)}`,
+    }
   }
 
   async #claim(claims: readonly Buffer[]): Promise<ClaimResult> {
@@ -141,6 +156,14 @@ export class LeaderOptions {
 
 export function mayReadQueue(access: Access, { topic, group }: LeaderOptionsParts['name']): boolean {
   return access.allows('read', 'topic', topic) && access.allows('describe', 'group', group)
+}
+
+function missingPermission({ options }: ScannedJob, workers: readonly Access[]): string | undefined {
+  for (const queue of options?.dependencyQueues ?? []) {
+    const worker = workers.find((access) => !mayReadQueue(access, queue))
+    if (worker !== undefined) return `${worker.principal} needs read on topic ${queue.topic} and describe on group ${queue.group}`
+  }
+  return undefined
 }
 
 function isRunnable({ options }: ScannedJob, nowMs: number): boolean {

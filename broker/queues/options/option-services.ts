@@ -13,15 +13,17 @@ import type { ClaimResult } from './claim-table.ts'
 import type { ClaimCall } from './leader-options.ts'
 import { OPTIONS_PARTITION, type ResultHold } from './option-state.ts'
 
-const TIMEOUT_MS = 5000
+export const TIMEOUT_MS = 5000
 
 export type ClaimRequest = SharedId & ClaimCall & { readonly partition: number }
 export type HoldRequest = SharedId & { readonly hold: ResultHold | undefined }
+export type ReleaseRequest = Omit<QueueId, 'partition'> & { readonly shard: number }
 
 /** The operations of another node that coordinates `OPTIONS_PARTITION`. */
 export interface RemoteJobOptions {
   claimIds(request: ClaimRequest): Promise<ClaimResult>
   holdResults(request: HoldRequest): Promise<{ readonly holds: ResultHold[] }>
+  releaseHolds(request: ReleaseRequest): Promise<{ readonly count: number }>
 }
 
 export type OptionDeps = {

@@ -3,24 +3,32 @@
  *
  * A *hold* is stored with the queue of the dependencies, and names the dependent queue. The retention of the results topic is then applied
  * as of the time at which that queue's oldest unfinished job was added. This needs no state for each job, and covers jobs that are delayed
- * or that no worker has reached.
+ * or that no worker has reached. A deleted queue looks like one that no worker has started, so its deletion releases its holds.
  */
-import { levelOf } from '../../../controller/metadata/feature-levels.ts'
+import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { JobRef } from '../../../protocol/job-ids.ts'
+import { HOLD_CACHE_MS } from '../../../protocol/job-options.ts'
 import { resultsTopics } from '../../../protocol/job-results.ts'
+import { sleep } from '../../../protocol/retry.ts'
 import type { Partition } from '../../partitions/partition.ts'
+import { THIS_NODE } from '../../records/router.ts'
 import type { SharedId } from '../policies/shared-state.ts'
 import type { QueueId } from '../queue-state.ts'
 import type { QueueSummary } from '../queue-summary.ts'
-import { atOptionsCoordinator, type HoldRequest, type OptionDeps, oldestTimestamp, optionsQueueOf } from './option-services.ts'
+import {
+  atOptionsCoordinator,
+  type HoldRequest,
+  type OptionDeps,
+  oldestTimestamp,
+  optionsQueueOf,
+  type ReleaseRequest,
+  TIMEOUT_MS,
+} from './option-services.ts'
 import type { ResultHold } from './option-state.ts'
 
 const DAY_MS = 86_400_000
 const HOLDS_MAX = 2000
-
-/** How long this node does not place the same hold again. */
-const PLACED_MS = 60_000
 
 export class ResultHolds {
   readonly #broker: OptionDeps
@@ -42,10 +50,50 @@ export class ResultHolds {
     const hold = { topicId: dependent.topicId, group: dependent.group, delayMs, untilMs }
     const key = JSON.stringify([topicId, group, hold])
     if (runtime.clock.monotonic() >= this.#placed.untilMs)
-      this.#placed = { untilMs: runtime.clock.monotonic() + PLACED_MS, keys: new Set() }
-    if (topicId === undefined || this.#placed.keys.has(key)) return
+      this.#placed = { untilMs: runtime.clock.monotonic() + HOLD_CACHE_MS, keys: new Set() }
+    const { keys } = this.#placed
+    if (topicId === undefined || keys.has(key)) return
     await this.#send({ topic, topicId, group, hold })
-    this.#placed.keys.add(key)
+    keys.add(key)
+  }
+
+  /** Removes the holds of a queue that is being deleted. A job that is added after this resolves places its holds again. */
+  async release({ topicId, group }: Omit<QueueId, 'partition'>): Promise<void> {
+    const { view, router, queues, runtime } = this.#broker
+    if (!this.#isEnabled || !allNodesSupport(view.image, 'hold-release')) return
+    const { name: topic, metadata } = queues.coordinator.topic
+    const releases = (metadata?.partitions ?? []).map((_, shard) =>
+      router.toLeader(
+        THIS_NODE,
+        { topic, partition: shard },
+        {
+          kind: 'idempotent',
+          timeoutMs: TIMEOUT_MS,
+          retryMs: router.failoverMs,
+          local: () => this.releaseInShard({ topicId, group, shard }),
+          remote: (node) => node.releaseHolds({ topicId, group, shard }),
+        },
+      ),
+    )
+    if ((await Promise.all(releases)).some(({ count }) => count > 0)) await sleep(2 * HOLD_CACHE_MS, runtime.timers)
+  }
+
+  /** Runs on the shard's coordinator. */
+  async releaseInShard({ topicId, group, shard: number }: ReleaseRequest): Promise<{ readonly count: number }> {
+    const { queues, view } = this.#broker
+    const shard = queues.coordinator.shards().find(({ partition }) => partition === number)
+    if (shard === undefined) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')
+    const isOther = (hold: ResultHold): boolean => hold.topicId !== topicId || hold.group !== group
+    const held = [...shard.entities.values()].filter(({ state }) => !state.options.holds.every(isOther))
+    for (const { queueId } of held.map(({ state }) => state)) {
+      const topic = view.image.topicNamesById.get(queueId.topicId)
+      if (topic === undefined) continue
+      await queues.coordinator.change(topic, queueId, ({ options }) => {
+        const others = options.holds.filter(isOther)
+        return { records: [{ kind: 'holds', ...queueId, value: others.length === 0 ? null : others }], respond: () => undefined }
+      })
+    }
+    return { count: held.length }
   }
 
   /** The holds on a queue's results. */
@@ -57,14 +105,17 @@ export class ResultHolds {
   async change({ hold, ...id }: HoldRequest): Promise<{ readonly holds: ResultHold[] }> {
     const { queues, view, catchUp } = this.#broker
     const queueId = optionsQueueOf(id)
+    const isSame = (one: ResultHold): boolean => one.topicId === hold?.topicId && one.group === hold.group && one.delayMs === hold.delayMs
+    const isPlaced = (holds: readonly ResultHold[]): boolean => (hold?.untilMs ?? 0) <= (holds.find(isSame)?.untilMs ?? 0)
+    const holds = await queues.coordinator.change(id.topic, queueId, ({ options }) => ({ records: [], respond: () => [...options.holds] }))
+    if (hold === undefined || isPlaced(holds)) return { holds }
     // The holds of deleted topics are dropped below, which needs current metadata.
-    if (hold !== undefined) await catchUp.requireSync()
+    await catchUp.requireSync()
     return queues.coordinator.change(id.topic, queueId, ({ options }) => {
       const respond = () => ({ holds: [...options.holds] })
-      const same = options.holds.find((one) => one.topicId === hold?.topicId && one.group === hold.group && one.delayMs === hold.delayMs)
-      if (hold === undefined || hold.untilMs <= (same?.untilMs ?? 0)) return { records: [], respond }
+      if (isPlaced(options.holds)) return { records: [], respond }
       const { topicNamesById, restorableTopics } = view.image
-      const others = options.holds.filter((one) => one !== same && (topicNamesById.has(one.topicId) || restorableTopics.has(one.topicId)))
+      const others = options.holds.filter((one) => !isSame(one) && (topicNamesById.has(one.topicId) || restorableTopics.has(one.topicId)))
       if (others.length >= HOLDS_MAX)
         throw new TidemarkError('LIMIT_EXCEEDED', `${HOLDS_MAX} queues already depend on group ${id.group} of topic ${id.topic}`, {
           outcome: 'failed',

@@ -8,6 +8,7 @@ import type {
   PurgeQueueStateRequest,
   QueueCoordinatorServer,
   RefreshQueueRequest,
+  ReleaseHoldsRequest,
   ReportRetentionRequest,
   ResetQueueStateRequest,
   VerifyPermitsRequest,
@@ -70,6 +71,7 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     claimIds: handle(same, (_, { queues }, request: ClaimIdsRequest) => queues.deduplicator.claim(request), same),
     holdResults: handle(same, (_, { queues }, request: HoldResultsRequest) => queues.holds.change(request), same),
+    releaseHolds: handle(same, (_, { queues }, request: ReleaseHoldsRequest) => queues.holds.releaseInShard(request), same),
     refresh: handle(
       same,
       async (_, { queues }, { topic, keepsPosition, ...place }: RefreshQueueRequest) => {

@@ -131,6 +131,7 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
     verifyPermits: async (queueId, token) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token })),
     claimIds: (request) => call('QueueCoordinator', 'claimIds', request),
     holdResults: (request) => call('QueueCoordinator', 'holdResults', request),
+    releaseHolds: (request) => call('QueueCoordinator', 'releaseHolds', request),
     async peekQueue(queueId, maxJobs) {
       const { jobs, nextOffset, initialPartitionCount } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
       return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }

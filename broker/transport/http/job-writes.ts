@@ -79,7 +79,7 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
   for (const job of list) checkDeliverAt(job, broker.time)
   const nowMs = broker.time.atMost()
   const jobs = eachJob(list, (job) => parseJob(job, nowMs))
-  const writer = await openWriter(context, broker, topic)
+  const writer = await openWriter(context, broker, topic, { forQueue: true })
   await broker.lazyQueues.load()
   await broker.catchUp.ensurePartitions(
     topic,

@@ -297,7 +297,10 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
       object(
         {
           jobs: list(ref('ReceivedJob')),
-          warning: described({ type: 'string' }, 'Present if the workers of the group disagree on ordering.'),
+          warning: described(
+            { type: 'string' },
+            'Present if the workers of the group disagree on ordering, or if one may not read a dependency.',
+          ),
         },
         ['jobs'],
       ),

@@ -47,12 +47,23 @@ export async function writeRecords(exchange: BodyExchange, broker: Broker, conte
     )
 }
 
-export async function openWriter(context: RequestContext, broker: Broker, topic: string): Promise<TopicWriter> {
+export async function openWriter(
+  context: RequestContext,
+  broker: Broker,
+  topic: string,
+  options?: { readonly forQueue: boolean },
+): Promise<TopicWriter> {
   await broker.time.whenKnown()
-  return TopicWriter.open(context, broker, topic, async (metadata, records) => {
-    const { writeDelayed } = await import('../../schedules/operations/delayed-writes.ts')
-    return writeDelayed(context, broker, metadata, records)
-  })
+  return TopicWriter.open(
+    context,
+    broker,
+    topic,
+    async (metadata, records) => {
+      const { writeDelayed } = await import('../../schedules/operations/delayed-writes.ts')
+      return writeDelayed(context, broker, metadata, records)
+    },
+    options,
+  )
 }
 
 /** Writes the records of a JSON body and responds. All records are validated before any is written. */

@@ -19,7 +19,7 @@ export class TestTopics implements TopicView {
   }
 
   create(name: string, partitionCount: number): KnownTopic {
-    const topic = { name, topicId: idOf(++this.#created), partitionCount }
+    const topic = { name, topicId: idOf(++this.#created), partitionCount, createdVersion: this.version + 1 }
     this.#topics.set(name, topic)
     this.version++
     return topic

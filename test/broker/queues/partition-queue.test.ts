@@ -61,6 +61,7 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
       isEnabled: () => false,
       enable: () => Promise.resolve(),
       claim: () => Promise.resolve({ count: 0, duplicates: [] }),
+      finishedAmong: () => Promise.resolve([]),
     },
     mixedOrdering: '',
     log: silentLog,

@@ -36,6 +36,19 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((await topic.values()).slice(0, 2)).toEqual(['0', 'first'])
   })
 
+  it("applies a queue's deliveryTimeout to a transaction that has none", async () => {
+    const topic = await limited('flow', 2)
+    const { tm } = topic.cluster
+    const queue = tm.queue(topic.name, { group: 'g', deliveryTimeout: '1s' })
+    const add = (options: object) => tm.transaction((tx) => tx.add(queue, 'job', { partition: 0 }), options)
+    await tm.transaction((tx) => tx.send(topic.name, records(1, 1)))
+    const patient = add({ deliveryTimeout: '1h' })
+    for (const options of [{}, { bufferBytes: 1 }]) await expect(add(options)).rejects.toMatchObject(FULL)
+    await topic.set({ 'backlog.max.records': 'unlimited' })
+    await patient
+    await expect.poll(() => topic.values()).toEqual(['0', '1', 'job'])
+  })
+
   it('delivers a delayed job to a partition that is full of its blocked dependents', async () => {
     const topic = await limited('blocked', 2, 1)
     const { tm } = topic.cluster

@@ -4,7 +4,7 @@ import { MetadataCatchUp } from '../../../broker/membership/metadata-catch-up.ts
 import { Reject } from '../../../client/index.ts'
 import { formatJobId, parseJobId } from '../../../protocol/job-ids.ts'
 import { SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
-import { endOffsetOf, failureOf, newQueue, queueSettings, startWorker, textQueue, times } from './job-support.ts'
+import { endOffsetOf, failureOf, fromAllNodes, newQueue, queueSettings, startWorker, textQueue, times } from './job-support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   const shared = shareCluster(deploy)
@@ -129,6 +129,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(() => parts.status(part)).toMatchObject({ state: 'expired' })
     expect(await failureOf(joins.add('late', { after: [part] }))).toMatch(/^RESULT_EXPIRED/)
   })
+
+  it('releases the results that a deleted queue has held, and holds them for its next jobs', async () => {
+    const cluster = await deploy({ settings: { retentionCheckMs: 100 } })
+    const { tm } = cluster
+    const [kept, freed, joins] = [await newQueue(cluster, 'kept'), await newQueue(cluster, 'freed'), await newQueue(cluster, 'joins')]
+    const [needed, unneeded] = [await kept.add('needed'), await freed.add('unneeded')]
+    await joins.cancel(await joins.add('old', { after: [needed, unneeded] }), { onWarning() {} })
+    await tm.admin.queues.delete({ topic: 'joins', group: 'g' })
+    await joins.add('new', { after: [needed] })
+    for (const [name, queue] of Object.entries({ kept, freed })) {
+      startWorker(queue)
+      await expect.poll(() => endOffsetOf(tm, `${name}.g.results`)).toBe(1)
+      await tm.admin.alterConfigs(`${name}.g.results`, { set: { 'retention.ms': name === 'kept' ? '1s' : '2s' } })
+    }
+    await expect.poll(() => freed.status(unneeded)).toMatchObject({ state: 'expired' })
+    expect(await kept.result(needed)).toBe('NEEDED')
+  })
 })
 
 it('reveals nothing about a queue that the submitter or the worker may not read', async () => {
@@ -148,9 +165,24 @@ it('reveals nothing about a queue that the submitter or the worker may not read'
   const id = await joins.add('join', { after: [secret] })
   expect((await joins.status(id)).waitingFor).toBeUndefined()
   expect((await guest.status(id)).waitingFor).toEqual([secret])
-  const worker = startWorker(guest)
-  expect(await failureOf(guest.result(id))).toContain('a worker may not read the dependency')
+  const warnings: string[] = []
+  const worker = startWorker(guest, { onWarning: (message) => warnings.push(message) })
+  await expect.poll(() => warnings).toEqual([expect.stringMatching(/User:guest needs read on topic hidden and describe on group g/)])
+  expect(await guest.status(id)).toMatchObject({ state: 'waiting', attempts: 0, waitingFor: [secret] })
   expect(worker.started).toEqual([])
+  const health = await fromAllNodes(cluster, '/healthz')
+  expect(health).toMatch(/queue-dependencies for queue g of joins-0.*offset 0/)
+  expect(health).not.toContain('hidden')
+
+  // A cancellation or a grant lets the partition continue.
+  const [plain, later] = [await joins.add('plain'), await joins.add('later', { after: [secret] })]
+  await joins.cancel(id)
+  await joins.result(plain)
+  expect(await joins.status(id)).toMatchObject({ state: 'cancelled' })
+  expect(worker.started).toEqual(['plain'])
+  await cluster.admin.admin.rules.add([{ user: 'guest', operation: 'read', topic: 'hidden' }])
+  expect(await guest.result(later)).toBe('LATER')
+  expect(await fromAllNodes(cluster, '/healthz')).not.toContain('queue-dependencies')
 })
 
 it('stores no outcomes for a worker that is denied the results topic', async () => {

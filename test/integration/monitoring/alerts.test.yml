@@ -686,6 +686,21 @@ tests:
               summary: A filter skipped records whose values are not JSON.
               runbook_url: docs/troubleshooting.md#filter-that-cannot-decode-values
 
+  - name: the members of a group have different filters for longer than a deployment
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="GROUP_FILTER_MISMATCH"}'
+        values: 1x9
+    alert_rule_test:
+      - { alertname: TidemarkGroupFilterMismatch, eval_time: 4m, exp_alerts: [] }
+      - alertname: TidemarkGroupFilterMismatch
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: The members of a consumer group read a topic with different filters.
+              runbook_url: docs/troubleshooting.md#group-with-different-filters
+
   - name: a webhook is blocked on one node
     interval: 1m
     input_series:

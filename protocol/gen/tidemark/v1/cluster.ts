@@ -163,7 +163,11 @@ export interface DescribeTopicsRequest {
    */
   current: boolean;
   /** Guards `create` against a delayed request: a topic that was deleted after this metadata version is not recreated. */
-  asOfVersion?: number | undefined;
+  asOfVersion?:
+    | number
+    | undefined;
+  /** The topics in `create` are for a queue, so they are created with `retention.hold.unfinished=true`. */
+  forQueue?: boolean | undefined;
 }
 
 /** Topics, and the nodes a client needs to reach their leaders. */
@@ -1018,7 +1022,16 @@ export const NodeDescription: MessageFns<NodeDescription> = {
 };
 
 function createBaseDescribeTopicsRequest(): DescribeTopicsRequest {
-  return { topics: [], all: false, afterVersion: 0, maxWaitMs: 0, create: [], current: false, asOfVersion: undefined };
+  return {
+    topics: [],
+    all: false,
+    afterVersion: 0,
+    maxWaitMs: 0,
+    create: [],
+    current: false,
+    asOfVersion: undefined,
+    forQueue: undefined,
+  };
 }
 
 export const DescribeTopicsRequest: MessageFns<DescribeTopicsRequest> = {
@@ -1043,6 +1056,9 @@ export const DescribeTopicsRequest: MessageFns<DescribeTopicsRequest> = {
     }
     if (message.asOfVersion !== undefined) {
       writer.uint32(56).uint64(message.asOfVersion);
+    }
+    if (message.forQueue !== undefined) {
+      writer.uint32(64).bool(message.forQueue);
     }
     return writer;
   },
@@ -1116,6 +1132,14 @@ export const DescribeTopicsRequest: MessageFns<DescribeTopicsRequest> = {
             message.asOfVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.forQueue = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1140,6 +1164,7 @@ export const DescribeTopicsRequest: MessageFns<DescribeTopicsRequest> = {
     message.create = object.create?.map((e) => e) || [];
     message.current = object.current ?? false;
     message.asOfVersion = object.asOfVersion ?? undefined;
+    message.forQueue = object.forQueue ?? undefined;
     return message;
   },
 };

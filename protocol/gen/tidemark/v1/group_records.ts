@@ -48,7 +48,22 @@ export interface GroupRecordValue {
     | ClassicGeneration
     | undefined;
   /** True if the group is empty and its last members used the consumer protocol (tidemark's own or KIP-848). Older versions ignore it. */
-  hadConsumerProtocol?: boolean | undefined;
+  hadConsumerProtocol?:
+    | boolean
+    | undefined;
+  /** Oldest first. Nodes below feature level 8 ignore this field, and drop it when they overwrite the record. */
+  former: FormerSubscription[];
+}
+
+/** A topic name or pattern whose last subscriber has left the group. */
+export interface FormerSubscription {
+  /** The topic name or the pattern. */
+  name: string;
+  isPattern: boolean;
+  /** The group has not been assigned the topics that were created after this metadata version. */
+  metadataVersion: number;
+  /** When the subscriber left, in milliseconds since the Unix epoch. */
+  sinceMs: number;
 }
 
 /** One generation of a classic group: the members of a completed rebalance and their assignments. */
@@ -362,7 +377,7 @@ export const OffsetKey: MessageFns<OffsetKey> = {
 };
 
 function createBaseGroupRecordValue(): GroupRecordValue {
-  return { epoch: 0, emptySinceMs: 0, classic: undefined, hadConsumerProtocol: undefined };
+  return { epoch: 0, emptySinceMs: 0, classic: undefined, hadConsumerProtocol: undefined, former: [] };
 }
 
 export const GroupRecordValue: MessageFns<GroupRecordValue> = {
@@ -378,6 +393,9 @@ export const GroupRecordValue: MessageFns<GroupRecordValue> = {
     }
     if (message.hadConsumerProtocol !== undefined) {
       writer.uint32(32).bool(message.hadConsumerProtocol);
+    }
+    for (const v of message.former) {
+      FormerSubscription.encode(v!, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -427,6 +445,14 @@ export const GroupRecordValue: MessageFns<GroupRecordValue> = {
             message.hadConsumerProtocol = reader.bool();
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.former.push(FormerSubscription.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -450,6 +476,98 @@ export const GroupRecordValue: MessageFns<GroupRecordValue> = {
       ? ClassicGeneration.fromPartial(object.classic)
       : undefined;
     message.hadConsumerProtocol = object.hadConsumerProtocol ?? undefined;
+    message.former = object.former?.map((e) => FormerSubscription.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseFormerSubscription(): FormerSubscription {
+  return { name: "", isPattern: false, metadataVersion: 0, sinceMs: 0 };
+}
+
+export const FormerSubscription: MessageFns<FormerSubscription> = {
+  encode(message: FormerSubscription, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.isPattern !== false) {
+      writer.uint32(16).bool(message.isPattern);
+    }
+    if (message.metadataVersion !== 0) {
+      writer.uint32(24).uint64(message.metadataVersion);
+    }
+    if (message.sinceMs !== 0) {
+      writer.uint32(32).uint64(message.sinceMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FormerSubscription {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFormerSubscription();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isPattern = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.metadataVersion = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.sinceMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<FormerSubscription>, I>>(base?: I): FormerSubscription {
+    return FormerSubscription.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<FormerSubscription>, I>>(object: I): FormerSubscription {
+    const message = createBaseFormerSubscription();
+    message.name = object.name ?? "";
+    message.isPattern = object.isPattern ?? false;
+    message.metadataVersion = object.metadataVersion ?? 0;
+    message.sinceMs = object.sinceMs ?? 0;
     return message;
   },
 };

@@ -402,6 +402,8 @@ export interface GroupDescription {
   coordinatorId: number;
   /** True if the group is paused. Members that are Kafka consumers keep reading regardless. */
   paused: boolean;
+  /** The topics that members read with different filters, so that each skips records that another would process. */
+  filterMismatchTopics: string[];
 }
 
 /** One member of a group. */
@@ -2723,6 +2725,7 @@ function createBaseGroupDescription(): GroupDescription {
     emptySinceMs: 0,
     coordinatorId: 0,
     paused: false,
+    filterMismatchTopics: [],
   };
 }
 
@@ -2757,6 +2760,9 @@ export const GroupDescription: MessageFns<GroupDescription> = {
     }
     if (message.paused !== false) {
       writer.uint32(80).bool(message.paused);
+    }
+    for (const v of message.filterMismatchTopics) {
+      writer.uint32(90).string(v!);
     }
     return writer;
   },
@@ -2854,6 +2860,14 @@ export const GroupDescription: MessageFns<GroupDescription> = {
             message.paused = reader.bool();
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.filterMismatchTopics.push(reader.string());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2883,6 +2897,7 @@ export const GroupDescription: MessageFns<GroupDescription> = {
     message.emptySinceMs = object.emptySinceMs ?? 0;
     message.coordinatorId = object.coordinatorId ?? 0;
     message.paused = object.paused ?? false;
+    message.filterMismatchTopics = object.filterMismatchTopics?.map((e) => e) || [];
     return message;
   },
 };

@@ -172,7 +172,11 @@ export interface TopicRecord {
     | string
     | undefined;
   /** True if partitions were added after the topic was created. Set only in snapshots and by restores. */
-  hasGrown?: boolean | undefined;
+  hasGrown?:
+    | boolean
+    | undefined;
+  /** The metadata version that has created the topic. Set only in snapshots, and not by nodes below feature level 8. */
+  createdVersion?: number | undefined;
 }
 
 /** The complete state of a created or changed partition. */
@@ -1767,7 +1771,15 @@ export const RemoveNodeRecord: MessageFns<RemoveNodeRecord> = {
 };
 
 function createBaseTopicRecord(): TopicRecord {
-  return { name: "", topicId: "", internal: false, changedVersion: 0, restoreId: undefined, hasGrown: undefined };
+  return {
+    name: "",
+    topicId: "",
+    internal: false,
+    changedVersion: 0,
+    restoreId: undefined,
+    hasGrown: undefined,
+    createdVersion: undefined,
+  };
 }
 
 export const TopicRecord: MessageFns<TopicRecord> = {
@@ -1789,6 +1801,9 @@ export const TopicRecord: MessageFns<TopicRecord> = {
     }
     if (message.hasGrown !== undefined) {
       writer.uint32(48).bool(message.hasGrown);
+    }
+    if (message.createdVersion !== undefined) {
+      writer.uint32(56).uint64(message.createdVersion);
     }
     return writer;
   },
@@ -1854,6 +1869,14 @@ export const TopicRecord: MessageFns<TopicRecord> = {
             message.hasGrown = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.createdVersion = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1877,6 +1900,7 @@ export const TopicRecord: MessageFns<TopicRecord> = {
     message.changedVersion = object.changedVersion ?? 0;
     message.restoreId = object.restoreId ?? undefined;
     message.hasGrown = object.hasGrown ?? undefined;
+    message.createdVersion = object.createdVersion ?? undefined;
     return message;
   },
 };

@@ -122,6 +122,20 @@ export interface ClaimedId {
   tokenHash: number;
 }
 
+/** The dependent queue that is being deleted. */
+export interface ReleaseHoldsRequest {
+  group: string;
+  topicId: string;
+  /** The partition of `__queue_state`. */
+  shard: number;
+}
+
+/** The result of ReleaseHolds. */
+export interface ReleaseHoldsResponse {
+  /** The number of queues whose results were held. */
+  count: number;
+}
+
 /** The queue whose results are held. */
 export interface HoldResultsRequest {
   group: string;
@@ -1424,6 +1438,140 @@ export const ClaimedId: MessageFns<ClaimedId> = {
     message.partition = object.partition ?? 0;
     message.offset = object.offset ?? 0;
     message.tokenHash = object.tokenHash ?? 0;
+    return message;
+  },
+};
+
+function createBaseReleaseHoldsRequest(): ReleaseHoldsRequest {
+  return { group: "", topicId: "", shard: 0 };
+}
+
+export const ReleaseHoldsRequest: MessageFns<ReleaseHoldsRequest> = {
+  encode(message: ReleaseHoldsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.shard !== 0) {
+      writer.uint32(24).int32(message.shard);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReleaseHoldsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReleaseHoldsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.shard = reader.int32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ReleaseHoldsRequest>, I>>(base?: I): ReleaseHoldsRequest {
+    return ReleaseHoldsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ReleaseHoldsRequest>, I>>(object: I): ReleaseHoldsRequest {
+    const message = createBaseReleaseHoldsRequest();
+    message.group = object.group ?? "";
+    message.topicId = object.topicId ?? "";
+    message.shard = object.shard ?? 0;
+    return message;
+  },
+};
+
+function createBaseReleaseHoldsResponse(): ReleaseHoldsResponse {
+  return { count: 0 };
+}
+
+export const ReleaseHoldsResponse: MessageFns<ReleaseHoldsResponse> = {
+  encode(message: ReleaseHoldsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.count !== 0) {
+      writer.uint32(8).uint32(message.count);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReleaseHoldsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReleaseHoldsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.count = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ReleaseHoldsResponse>, I>>(base?: I): ReleaseHoldsResponse {
+    return ReleaseHoldsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ReleaseHoldsResponse>, I>>(object: I): ReleaseHoldsResponse {
+    const message = createBaseReleaseHoldsResponse();
+    message.count = object.count ?? 0;
     return message;
   },
 };
@@ -4838,6 +4986,17 @@ export const QueueCoordinatorService = {
     responseSerialize: (value: HoldResultsResponse): Buffer => Buffer.from(HoldResultsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): HoldResultsResponse => HoldResultsResponse.decode(value),
   },
+  /** Removes the holds of a dependent queue from all queues in one partition of `__queue_state`. Requires feature level 8. */
+  releaseHolds: {
+    path: "/tidemark.v1.QueueCoordinator/ReleaseHolds" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ReleaseHoldsRequest): Buffer => Buffer.from(ReleaseHoldsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ReleaseHoldsRequest => ReleaseHoldsRequest.decode(value),
+    responseSerialize: (value: ReleaseHoldsResponse): Buffer =>
+      Buffer.from(ReleaseHoldsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ReleaseHoldsResponse => ReleaseHoldsResponse.decode(value),
+  },
 } as const;
 
 export interface QueueCoordinatorServer extends UntypedServiceImplementation {
@@ -4866,6 +5025,8 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
   claimIds: handleUnaryCall<ClaimIdsRequest, ClaimIdsResponse>;
   /** Returns the holds on the results of a queue, optionally after adding one. */
   holdResults: handleUnaryCall<HoldResultsRequest, HoldResultsResponse>;
+  /** Removes the holds of a dependent queue from all queues in one partition of `__queue_state`. Requires feature level 8. */
+  releaseHolds: handleUnaryCall<ReleaseHoldsRequest, ReleaseHoldsResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
