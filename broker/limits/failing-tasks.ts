@@ -9,6 +9,7 @@ const TASKS = [
   'queue-timeouts',
   'queue-filter',
   'job-resumption',
+  'queue-dependencies',
   'deduplication',
   'audit',
   'retention',

@@ -107,6 +107,12 @@ export class JobResolver {
     return this.#route({ ...queue, ...selection, maxWaitMs: 0, finishedOnly: false, omitsResults: true, omitsCauses: true }, NEVER_ABORTED)
   }
 
+  /** Makes one attempt to find those of the offsets whose jobs have finished, without checking permissions. */
+  async finishedAmong(queue: QueuePartition, offsets: readonly number[]): Promise<number[]> {
+    const statuses = await this.describeNow(queue, { offsets })
+    return statuses.filter((status) => hasEnded(status) && status.state !== 'unknown').map(({ offset }) => offset)
+  }
+
   /** Resolves with the job's status once its cancellation is committed. */
   async cancel(place: QueuePlace, request: CancelJobRequest): Promise<JobStatus> {
     const { id } = request

@@ -134,6 +134,7 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
     claimIds: (request) => call('QueueCoordinator', 'claimIds', request),
     freeIds: (request) => call('QueueCoordinator', 'freeIds', request),
     holdResults: (request) => call('QueueCoordinator', 'holdResults', request),
+    releaseHolds: (request) => call('QueueCoordinator', 'releaseHolds', request),
     async peekQueue(queueId, maxJobs) {
       const { jobs, ...progress } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
       return { jobs: jobs as readonly TrackedJob[], ...progress, nextOffset: progress.nextOffset }
