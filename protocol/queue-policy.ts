@@ -14,6 +14,8 @@ export interface JobLimits {
   readonly startIntervalMs: number
   /** Maximum number of leased jobs across all partitions. 0: no limit. */
   readonly concurrency: number
+  /** The queues that share the rate limit, the concurrency limit and pauses, in order of priority. A weight of 0 means strict order. */
+  readonly sharedBy?: readonly { readonly group: string; readonly topic: string; readonly weight: number }[] | undefined
 }
 
 export interface WorkerPolicy extends JobLimits {
@@ -25,6 +27,7 @@ export interface WorkerPolicy extends JobLimits {
 
 export const PER_KEY_MAX = 10_000
 export const CONCURRENCY_MAX = 1_000_000
+export const WEIGHT_MAX = 1_000_000
 /** The longest pause that a rate-limited job can request. */
 export const PAUSE_MAX_MS = 86_400_000
 export const START_INTERVAL_MIN_MS = 0.001
@@ -35,7 +38,7 @@ type ErrorCode = 'USAGE' | 'INVALID_REQUEST'
 /** Returns the policy of a worker, or undefined if the worker uses none of its features. */
 export function policyOf(filter: readonly string[], ordering: Ordering, limits: JobLimits): WorkerPolicy | undefined {
   const isLatest = ordering === 'latest'
-  const hasLimits = limits.perKey > 0 || limits.startIntervalMs !== 0 || limits.concurrency > 0
+  const hasLimits = limits.perKey > 0 || limits.startIntervalMs !== 0 || limits.concurrency > 0 || limits.sharedBy !== undefined
   return filter.length > 0 || isLatest || hasLimits ? { filter, isLatest, ...limits } : undefined
 }
 

@@ -10,6 +10,7 @@ import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { RankedQueue } from '../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { Gaps } from '../../protocol/offset-gaps.ts'
 import { type LeaseRules, leaseRulesOf } from '../../protocol/queue-rules.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
@@ -204,7 +205,8 @@ export class QueueCoordinator {
       // A new partition leader does not know yet that the workers disagree, so it could request to supersede jobs.
       const isMixed = request.policy?.ordering === 'latest' && nowMs < queue.mixedOrderingUntilMs
       const policy = isMixed ? { ...request.policy, ordering: 'key' as const } : request.policy
-      const permitCount = request.concurrency === undefined ? limits.leasesMax : this.#permits.open(shard, queueId).usableCount
+      const permitCount =
+        request.concurrency === undefined ? limits.leasesMax : this.#permits.open(shard, queueId, request.pool).usableCount
       const leasesMax = isArchiveBehind(queue.state) ? 0 : Math.min(limits.leasesMax, permitCount)
       const { jobCutoff } = queue
       const cutoffOffset =
@@ -216,7 +218,7 @@ export class QueueCoordinator {
       }
       return { records: result.records, respond }
     })
-    const permits = request.concurrency === undefined ? this.#permits.find(shard, key) : this.#permits.open(shard, queueId)
+    const permits = this.#permits.ofRound(shard, key, queueId, request)
     const permitWaitMs = permits && (await permits.afterRound(live.state, request, results))
     const nowMs = this.#nowMs(shard)
     const isShortOfMemory = limits.unfinishedMax < settings.unfinished && live.state.trackedCount >= limits.unfinishedMax
@@ -242,8 +244,8 @@ export class QueueCoordinator {
   }
 
   /** Returns the unused permits of a holding that an earlier coordinator or a failed request has left in the pool. */
-  async verifyPermits(queueId: QueueId, token: number): Promise<void> {
-    this.#permits.open(await this.#shards.shardOf(queueKey(queueId)), queueId).verify(token)
+  async verifyPermits(queueId: QueueId, token: number, pool: RankedQueue | undefined): Promise<void> {
+    this.#permits.open(await this.#shards.shardOf(queueKey(queueId)), queueId, pool).verify(token)
   }
 
   /** Applies the outcome of a transaction to the jobs that it has acknowledged, and resolves when that is committed. */

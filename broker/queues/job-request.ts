@@ -1,5 +1,6 @@
 /** A worker's request to the queue of one partition, and the response to it. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { RankedQueue } from '../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { WorkerPolicy } from '../../protocol/queue-policy.ts'
 import type { Access } from '../access/access.ts'
 import type { DecidedLease, Settlement, WorkerCall } from './round.ts'
@@ -11,6 +12,8 @@ export interface JobRequest extends WorkerCall {
   readonly deadlineMs: number
   readonly isOrdered: boolean
   readonly policy?: WorkerPolicy | undefined
+  /** Set with `sharedLimits`: see `policies/shared-limits.ts`. */
+  readonly pool?: RankedQueue | undefined
   /** If true and this request creates the queue, the queue starts at the end of the log and skips the existing records. */
   readonly fromEnd: boolean
   /**

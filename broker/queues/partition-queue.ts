@@ -359,6 +359,7 @@ export class PartitionQueue {
         hasMixedOrdering: this.#ordering.isMixed,
         policy,
         concurrency: this.#policies.concurrency,
+        pool: this.#policies.pool,
         logStartOffset: partition.records.logStartOffset,
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
@@ -370,6 +371,7 @@ export class PartitionQueue {
       // Until the coordinator has accepted this leader's epoch, it leases no jobs and only reports the queue's position. Such a round does
       // not count as a try.
       if (isLeaderAccepted) for (const call of calls) call.isTried = !response.hasSkippedJobs && !this.#keepsSearching(call, policy)
+      if (this.#policies.hasDemand && !this.#view.mayHaveJobs(this.#leasesNothing)) this.#policies.endDemand()
       const isInTime = this.#policies.complete(policy, requests, response)
       await this.#deliver(calls, isInTime ? response.answers : this.#releaseAll(requests, response.answers), sentMs)
     } catch (caught) {
@@ -551,7 +553,7 @@ export class PartitionQueue {
       throw error
     }
     const nowMs = this.#parts.clock.monotonic()
-    const warning = this.#ordering.isMixed ? this.#parts.mixedOrdering : undefined
+    const warning = this.#ordering.isMixed ? this.#parts.mixedOrdering : this.#policies.poolWarning
     calls.forEach((call, at) => {
       const { leased, lost, blocked, cancelled } = responses[at] as WorkerResponse
       const { worker, settlements, wanted, maxBytes, takesBatches } = call.request

@@ -10,6 +10,7 @@
  * Offsets are grouped into blocks. Each block is one record of the state log, and is rewritten whenever one of its jobs changes. A block
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
+import type { RankedQueue } from '../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { ProducerEpoch } from '../transactions/markers.ts'
 import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './options/option-state.ts'
 import { KeyLimits } from './policies/key-limits.ts'
@@ -119,6 +120,8 @@ export interface SharedState {
 
 /** The permits of one partition: see `policies/concurrency/permit-pool.ts`. */
 export interface PermitHolding {
+  /** The partition's queue, if it shares its limits. */
+  readonly member?: RankedQueue | undefined
   readonly partition: number
   readonly count: number
   readonly token: number

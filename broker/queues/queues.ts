@@ -33,6 +33,7 @@ import { TokenSearch, type TokenSearchDeps } from './options/token-search.ts'
 import { PartitionQueue } from './partition-queue.ts'
 import { pauseQueue } from './policies/pause.ts'
 import { callShared, refreshLeader, requestPermits, type SharedCallDeps, sharedQueue } from './policies/shared-calls.ts'
+import type { SharedId } from './policies/shared-state.ts'
 import { queueKey } from './queue-records.ts'
 import type { QueueId } from './queue-state.ts'
 import type { QueueSummary } from './queue-summary.ts'
@@ -100,7 +101,7 @@ export class Queues {
       stateMemory: broker.stateMemory,
       retentionCheckMs: config.retentionCheckMs,
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
-      requestPermits: (queueId, request) => requestPermits(this.#sharedDeps, queueId, request),
+      requestPermits: (queueId, pool, request) => requestPermits(this.#sharedDeps, queueId, pool, request),
       wakeLeader,
       serveOptions: (queue) => {
         const { blocked, claimCount, cancelled } = queue.state.options
@@ -213,9 +214,9 @@ export class Queues {
     return queue?.waitingCount ?? 0
   }
 
-  /** Pauses the group's queue in all partitions of the topic, because a job was rate-limited. */
-  pause(group: string, { topic, topicId }: Partition, pauseMs: number): Promise<void> {
-    return pauseQueue(this.#sharedDeps, { group, topic, topicId }, pauseMs)
+  /** Pauses the queues in all their partitions, because a job was rate-limited. */
+  async pause(ids: readonly SharedId[], pauseMs: number): Promise<void> {
+    await Promise.all(ids.map((id) => pauseQueue(this.#sharedDeps, id, pauseMs)))
   }
 
   /** Ends such a pause. Call it on the leader of each partition. */

@@ -1,4 +1,5 @@
 /** The queue coordinator operations of another node. */
+import type { RankedQueue } from '../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { PeekResult, RetentionReport } from './coordinator.ts'
 import type { PurgedRange } from './finish-jobs.ts'
 import type { SharedId, SharedRequest, SharedResponse } from './policies/shared-state.ts'
@@ -17,7 +18,7 @@ export interface RemoteQueues {
    */
   refreshQueue(topic: string, queueId: QueueId, keepsPosition?: boolean): Promise<number>
   changeSharedQueue(id: SharedId, request: SharedRequest): Promise<SharedResponse>
-  verifyPermits(queueId: QueueId, token: number): Promise<void>
+  verifyPermits(queueId: QueueId, token: number, pool: RankedQueue | undefined): Promise<void>
   reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
   peekQueue(queueId: QueueId, max: number): Promise<PeekResult>
   purgeQueue(topic: string, queueId: QueueId, range: PurgedRange): Promise<number>

@@ -1,4 +1,5 @@
 /** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
+import type { RankedQueue } from '../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { Retirement } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { Ordering } from '../../protocol/queue-policy.ts'
 import type { ProducerEpoch } from '../transactions/markers.ts'
@@ -97,6 +98,8 @@ export interface RoundRequest {
   readonly policy?: RoundPolicy | undefined
   /** Maximum number of leased jobs across all partitions. Undefined: no limit. */
   readonly concurrency?: number | undefined
+  /** Set with `sharedLimits`: see `policies/shared-limits.ts`. */
+  readonly pool?: RankedQueue | undefined
   /** True if a worker asked to start at the latest offset. The value is stored if this request creates the queue. */
   readonly fromEnd?: boolean | undefined
   readonly logStartOffset: number

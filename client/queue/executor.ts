@@ -1,9 +1,11 @@
 /** How a work session calls the application's handler: directly, in batches (`batches.ts`), or in threads (`threads/`). */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Runtime } from '../../runtime/runtime.ts'
 import type { Transaction } from '../transactions/types.ts'
 import type { WorkSettings } from './settings.ts'
 import type { HandlerThreads } from './threads/handler-threads.ts'
 import type { JobHandler, RunningJob, TransactionalJobHandler } from './types.ts'
+import type { Worker } from './worker.ts'
 
 export interface JobContext {
   readonly signal: AbortSignal
@@ -12,11 +14,12 @@ export interface JobContext {
 
 export interface Executor<K, V> {
   /** Called before the first job is leased. */
-  open?(): Promise<unknown>
+  open?(worker: Worker): Promise<unknown>
   /** Returns the job's result or throws its error. Calls `onStart`, from which the timeout counts, when the handler starts. */
-  run(job: RunningJob<K, V>, context: JobContext, onStart: (() => void) | undefined): unknown
+  run(job: RunningJob<K, V>, context: JobContext, onStart: (() => void) | undefined, worker: Worker): unknown
   /** Called after `run` has been called for all jobs that start together. */
   flush?(): void
+  /** Only for threads, in which `run` settles soon after the signal aborts, whatever the handler does. */
   close?(): Promise<void>
 }
 
@@ -24,7 +27,7 @@ export interface Executor<K, V> {
 export function executorOf<K, V>(
   handler: TransactionalJobHandler<K, V> | URL,
   settings: WorkSettings,
-  hasResults: boolean,
+  runtime: Pick<Runtime, 'clock' | 'timers'>,
 ): Executor<K, V> {
   if (typeof handler === 'function')
     return {
@@ -40,12 +43,12 @@ export function executorOf<K, V>(
   let opened: Promise<unknown> | undefined
   let isClosed = false
   return {
-    open: () =>
+    open: (worker) =>
       (opened ??= import('./threads/handler-threads.ts').then(({ HandlerThreads }) => {
-        if (!isClosed) threads = new HandlerThreads(handler.href, hasResults)
-        return threads?.load()
+        if (!isClosed) threads = new HandlerThreads(handler.href, settings.leaseMs, runtime)
+        return threads?.load(worker)
       })),
-    run: (job, { signal }, onStart) => (threads as HandlerThreads).run(job, signal, onStart),
+    run: (job, { signal }, onStart, worker) => (threads as HandlerThreads).run(job, signal, onStart, worker),
     async close() {
       isClosed = true
       await threads?.close()

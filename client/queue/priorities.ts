@@ -4,8 +4,14 @@
  * The queue is chosen when a slot is free, not when a job is leased, so prefetched jobs have no advantage. A queue whose node probably has
  * jobs takes part in the choice, and the slot then stays free until the node has responded.
  */
+import type { Timer, Timers } from '../../runtime/runtime.ts'
 import type { DispatchedSession, Dispatcher } from './dispatcher.ts'
 import type { Lease } from './lease.ts'
+import type { WorkSettings } from './settings.ts'
+import type { Worker } from './worker.ts'
+
+/** After this long without a free slot, the queues stop prefetching, so that their jobs go to other workers. */
+const SATURATED_MS = 300
 
 interface Lane extends DispatchedSession {
   /** What each start adds to `pass`: the inverse of the weight, or 0 in strict order. */
@@ -18,6 +24,11 @@ interface Lane extends DispatchedSession {
 
 export class PrioritySlots {
   readonly #lanes: Lane[] = []
+  readonly #timers: Timers
+  /** The workers of all lanes, if they share their limits. */
+  readonly #sharing: Worker[] | undefined
+  /** Set while no job can start. */
+  #saturation: Timer | undefined
   #freeCount: number
   /** The pass of the last start. An idle lane does not fall behind it, and therefore saves up no turns. */
   #pass = 0
@@ -27,7 +38,9 @@ export class PrioritySlots {
   #aloneCount = 0
   #lastAlone: Promise<void> = Promise.resolve()
 
-  constructor(concurrency: number) {
+  constructor({ concurrency, limits }: WorkSettings, timers: Timers) {
+    this.#timers = timers
+    this.#sharing = limits.sharedBy && []
     this.#freeCount = concurrency
   }
 
@@ -35,6 +48,8 @@ export class PrioritySlots {
   addLane(session: DispatchedSession, weight: number | undefined): Dispatcher {
     const lane: Lane = { ...session, stride: weight === undefined ? 0 : 1 / weight, pass: 0, waiting: [], running: new Set() }
     this.#lanes.push(lane)
+    this.#sharing?.push(lane.worker)
+    lane.worker.pausesWith = this.#sharing
     return {
       capacity: () => this.#capacityOf(lane),
       add: (lease) => {
@@ -68,6 +83,7 @@ export class PrioritySlots {
     const before = this.#awaited
     this.#awaited = undefined
     while (this.#freeCount > 0 && this.#aloneCount === 0) {
+      this.#setSaturated(false)
       const lane = this.#nextLane()
       const lease = lane?.waiting.shift()
       if (lane === undefined || lease === undefined) {
@@ -76,7 +92,15 @@ export class PrioritySlots {
       }
       if (lease.state === 'waiting') this.#start(lane, lease)
     }
+    if (this.#freeCount === 0 || this.#aloneCount > 0) this.#saturation ??= this.#timers.after(SATURATED_MS, () => this.#setSaturated(true))
     if (this.#awaited !== before) this.#scheduleAll()
+  }
+
+  #setSaturated(isSaturated: boolean): void {
+    for (const { worker } of this.#lanes) worker.setSaturated(isSaturated)
+    if (isSaturated) return
+    this.#saturation?.cancel()
+    this.#saturation = undefined
   }
 
   #nextLane(): Lane | undefined {

@@ -35,6 +35,8 @@ export class QueuePartition {
   parked: InFlightRequest | undefined
   /** The last response had jobs, so there may be more. */
   hasMore: boolean
+  /** The last request for jobs returned none. */
+  wasEmpty = false
   /** No requests are sent, because of a leader lookup or a backoff. */
   isSuspended = false
   /** True if the worker is stopping and must still send the request that ends its long poll on this partition. */

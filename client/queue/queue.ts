@@ -88,12 +88,12 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
    * Calls `handler` for each job until `signal` aborts or the connection closes. Resolves once running handlers have finished and unstarted
    * jobs are released. Rejects only with non-retriable errors; an error that the handler throws does not stop the worker.
    *
-   * If `handler` is the URL of a module, its default export runs in threads, which `timeout` and cancellation terminate.
+   * If `handler` is the URL of a module, its default export runs in threads, which are terminated if they ignore their signal.
    */
   work(handler: JobHandler<K, V, Returned> | URL, options?: WorkOptions<K, V>): Promise<void>
   async work(handler: TransactionalJobHandler<K, V> | URL, options: WorkOptions<K, V> = {}): Promise<void> {
     const settings = workSettings(options)
-    const executor = executorOf(handler, settings, this.#results !== undefined)
+    const executor = executorOf(handler, settings, this.#client.runtime)
     await this.#run([this.#open(options, settings, executor, (session) => inOrder(session, settings.concurrency))], executor, options)
   }
 
@@ -124,10 +124,10 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     const [first] = Array.isArray(queues as unknown) && queues.every(isOwn) ? queues : []
     if (first === undefined)
       throw new TidemarkError('USAGE', 'work requires an array of one or more queues of this connection as its first argument')
-    const settings = { ...prioritySettings(options, queues.length), hasPriority: true }
-    const hasResults = queues.some((queue) => queue.#results !== undefined)
-    const executor = executorOf(handler, settings, hasResults)
-    const slots = new PrioritySlots(settings.concurrency)
+    const names = queues.map((queue) => ({ topic: queue.#ref.name, group: queue.group }))
+    const settings = { ...prioritySettings(options, names), hasPriority: true }
+    const executor = executorOf(handler, settings, client.runtime)
+    const slots = new PrioritySlots(settings, client.runtime.timers)
     const sessions = queues.map((queue, at) =>
       queue.#open(options, settings, executor, (lane) => slots.addLane(lane, options.weights?.[at])),
     )

@@ -48,8 +48,8 @@ export interface SchedulerEvents {
 }
 
 export class RequestScheduler {
-  /** False under a rate limit, where prefetched jobs would start in a burst, and under a concurrency limit, which they would use up. */
-  readonly mayPrefetch: boolean
+  /** See `Worker.setSaturated`. */
+  isSaturated = false
   readonly #id: string
   readonly #client: ClusterClient
   readonly #settings: WorkerSettings
@@ -72,7 +72,6 @@ export class RequestScheduler {
     this.#settings = settings
     this.#warnings = warnings
     this.#events = events
-    this.mayPrefetch = settings.limits.startIntervalMs === 0 && settings.limits.concurrency === 0
     this.#ordering = encodeOrdering(settings.ordering !== 'none', policyOf(settings.filter, settings.ordering, settings.limits))
     this.#id = client.runtime.random.bytes(16).toString('base64url')
     this.#streams = new WorkStreams(client, settings.topic, {
@@ -83,6 +82,12 @@ export class RequestScheduler {
 
   get state(): WorkerState {
     return this.#state
+  }
+
+  /** False under a rate limit, where prefetched jobs would start in a burst, and under a concurrency limit, which they would use up. */
+  get mayPrefetch(): boolean {
+    const { startIntervalMs, concurrency } = this.#settings.limits
+    return startIntervalMs === 0 && concurrency === 0 && !this.isSaturated
   }
 
   /** The settlements that the nodes have not confirmed yet. */
@@ -155,6 +160,13 @@ export class RequestScheduler {
     }
   }
 
+  /** Marks the long polls to be ended if the worker has no capacity. Returns whether it has none. */
+  endPollsIfBusy(): boolean {
+    if (this.#state !== 'running' || this.#events.capacity() > 0) return false
+    for (const partition of this.#partitions) partition.mustLeave = partition.parked !== undefined && partition.immediate === undefined
+    return true
+  }
+
   /** Stops leasing jobs. Settlements are still sent. */
   stop(): void {
     this.#state = 'stopping'
@@ -183,8 +195,7 @@ export class RequestScheduler {
     // A busy worker ends its long polls under a low rate limit or a concurrency limit. It would release their jobs, and other workers would
     // lose those starts.
     const { startIntervalMs, concurrency } = this.#settings.limits
-    if (isRunning && (startIntervalMs >= MIN_POLL_MS || concurrency > 0) && this.#events.capacity() <= 0)
-      for (const partition of this.#partitions) partition.mustLeave = partition.parked !== undefined && partition.immediate === undefined
+    if (startIntervalMs >= MIN_POLL_MS || concurrency > 0 || this.isSaturated) this.endPollsIfBusy()
     // Requests under a retired id lease no jobs.
     for (const one of this.#partitions)
       if (one.isFree && one.nextHolder !== one.holder && (isRunning || !one.isSettled)) this.#send(one, 0, false)
@@ -195,7 +206,10 @@ export class RequestScheduler {
     let requesterCount = eager.filter(({ parked }) => parked === undefined).length
     const mayPark = capacity > 0
     for (const partition of eager) {
-      const maxJobs = partition.parked === undefined ? Math.min(JOBS_PER_REQUEST, Math.ceil(capacity / requesterCount--)) : 0
+      // The empty partitions that a saturated worker has not watched are checked in parallel.
+      const minJobs = mayPark && partition.hasMore && partition.wasEmpty && this.mayPrefetch ? 1 : 0
+      const maxJobs =
+        partition.parked === undefined ? Math.min(JOBS_PER_REQUEST, Math.max(minJobs, Math.ceil(capacity / requesterCount--))) : 0
       if (maxJobs === 0 && partition.isSettled) continue
       if (this.#send(partition, maxJobs, false)) capacity -= maxJobs
     }
@@ -313,7 +327,10 @@ export class RequestScheduler {
     const isCutShort =
       this.#settings.limits.concurrency > 0 &&
       (request === partition.left || request.settlements.length > 0 || this.#events.capacity() <= 0)
-    if (request.maxJobs > 0) partition.hasMore = response.jobs.length > 0 || isCutShort
+    if (request.maxJobs > 0) {
+      partition.wasEmpty = response.jobs.length === 0
+      partition.hasMore = !partition.wasEmpty || isCutShort
+    }
     if (response.jobs.length > 0) this.#partitions = [...this.#partitions.filter((one) => one !== partition), partition]
   }
 

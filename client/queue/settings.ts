@@ -2,12 +2,12 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { validateGroupId } from '../../protocol/names.ts'
-import { type JobLimits, ORDERINGS, type Ordering, PAUSE_MAX_MS, parseLimits } from '../../protocol/queue-policy.ts'
+import { type JobLimits, ORDERINGS, type Ordering, PAUSE_MAX_MS, parseLimits, WEIGHT_MAX } from '../../protocol/queue-policy.ts'
 import { type Duration, formatDuration, parseDuration } from '../../protocol/units.ts'
 import { showNumber } from '../arguments.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Codec } from '../topic.ts'
-import type { BatchOptions, PriorityOptions, QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
+import type { BatchOptions, PriorityOptions, QueueName, QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
 
 /** The settings that a worker sends with each request. */
 export interface LeaseSettings {
@@ -56,7 +56,6 @@ const LEASE_MAX_MS = 12 * 3_600_000
 const DELAY_MAX_MS = 366 * 86_400_000
 const JOBS_MAX = 10_000
 const BATCH_WAIT_MAX_MS = 3_600_000
-const WEIGHT_MAX = 1_000_000
 const ATTEMPTS_MAX = 1_000_000
 
 const KNOWN_QUEUE: KnownOptions<QueueOptions> = { group: true, start: true, filter: true, results: true, deliveryTimeout: true }
@@ -125,13 +124,17 @@ export function batchSettings<K, V>(options: BatchOptions<K, V>): BatchSettings 
 }
 
 /** Like `workSettings`, for a worker of several queues. */
-export function prioritySettings<K, V>(options: PriorityOptions<K, V>, queueCount: number): WorkSettings {
-  checkKnown(options, { ...KNOWN_WORK, weights: true }, 'work')
-  const { weights, ...others } = options
-  if (weights !== undefined && (!Array.isArray(weights) || weights.length !== queueCount))
-    throw new TidemarkError('USAGE', `weights must be an array with one number for each of the ${queueCount} queues`)
+export function prioritySettings<K, V>(options: PriorityOptions<K, V>, queues: readonly QueueName[]): WorkSettings {
+  checkKnown(options, { ...KNOWN_WORK, weights: true, sharedLimits: true }, 'work')
+  const { weights, sharedLimits = false, ...others } = options
+  if (weights !== undefined && (!Array.isArray(weights) || weights.length !== queues.length))
+    throw new TidemarkError('USAGE', `weights must be an array with one number for each of the ${queues.length} queues`)
   for (const weight of options.weights ?? []) count(weight, 'a weight', WEIGHT_MAX)
-  return workSettings(others)
+  if (typeof sharedLimits !== 'boolean') throw new TidemarkError('USAGE', 'sharedLimits must be true or false')
+  const settings = workSettings(others)
+  if (!sharedLimits) return settings
+  const sharedBy = queues.map((queue, at) => ({ ...queue, weight: options.weights?.[at] ?? 0 }))
+  return { ...settings, limits: { ...settings.limits, sharedBy } }
 }
 
 /** Validates the options of `Queue.receive` and applies defaults. Throws `USAGE` or `INVALID_CONFIG` for an invalid option. */

@@ -154,6 +154,11 @@ export interface BatchOptions<K = unknown, V = unknown> extends WorkOptions<K, V
 export interface PriorityOptions<K = unknown, V = unknown> extends WorkOptions<K, V> {
   /** Each queue's share of the job starts, such as `[3, 1]`: whole numbers from 1 to 1,000,000. Default: strict priority. */
   readonly weights?: readonly number[]
+  /**
+   * Makes `limits.rate`, `limits.concurrency` and a `RateLimited` pause apply to the queues together, across all workers that list the same
+   * queues. Default false: each queue has its own.
+   */
+  readonly sharedLimits?: boolean
 }
 
 /** The options of `receive`. */

@@ -13,6 +13,7 @@ import type { TransactionBuffer } from '../transactions/buffer.ts'
 import { transactionRunner } from '../transactions/lazy-runner.ts'
 import type { DispatchedSession, Dispatcher } from './dispatcher.ts'
 import type { Executor } from './executor.ts'
+import { HandlerUnavailable } from './handler-unavailable.ts'
 import { DeliveredJob } from './job.ts'
 import type { JobCommitter } from './job-committer.ts'
 import { encodeResult } from './job-output.ts'
@@ -127,7 +128,7 @@ export class WorkSession<K, V> {
       const parts = { runtime: this.#client.runtime, runner, worker: this.#worker, queue: this.#settings }
       this.#committer = new JobCommitter({ ...parts, onFatalError: (error) => this.#fail(error) })
     }
-    if (this.#executor.open !== undefined) await Promise.race([this.#executor.open(), this.ended])
+    if (this.#executor.open !== undefined) await Promise.race([this.#executor.open(this.#worker), this.ended])
     await this.#worker.start()
   }
 
@@ -139,7 +140,7 @@ export class WorkSession<K, V> {
     const handled = Promise.all([this.#dispatcher.idle(), this.#isolated]).then(() => Promise.all(this.#overdue.keys()))
     await waitAtMost(timers, closeTimeoutMs, this.#committer === undefined ? handled : handled.then(() => this.#committer?.idle()))
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
-    await waitAtMost(timers, Math.min(ABORT_GRACE_MS, closeTimeoutMs), handled)
+    await waitAtMost(timers, this.#executor.close !== undefined ? ABORT_GRACE_MS : Math.min(ABORT_GRACE_MS, closeTimeoutMs), handled)
     await nextTurn(timers)
     for (const lease of this.#running.keys()) if (!this.#worker.blocksOthers(lease)) this.#worker.releaseInterrupted(lease)
     await waitAtMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#settled())
@@ -241,8 +242,8 @@ export class WorkSession<K, V> {
     const timeout = this.#createTimeout()
     const handle = async (): Promise<unknown> =>
       output === undefined
-        ? this.#executor.run(job, { signal }, timeout?.start)
-        : output.fill((tx) => this.#executor.run(job, { signal, tx }, timeout?.start))
+        ? this.#executor.run(job, { signal }, timeout?.start, this.#worker)
+        : output.fill((tx) => this.#executor.run(job, { signal, tx }, timeout?.start, this.#worker))
     this.#running.set(lease, job)
     const handling = operation === undefined ? handle() : operation.run(handle)
     try {
@@ -266,6 +267,7 @@ export class WorkSession<K, V> {
     const cause: unknown = lease.isAborted ? lease.signal.reason : error
     if (cause instanceof Reject) this.#settleFailure(lease, job, JobOutcome.REJECT, error)
     else if (cause instanceof RateLimited) this.#settle(lease, job, JobOutcome.RATE_LIMITED, cause.pauseMs)
+    else if (cause instanceof HandlerUnavailable) this.#worker.release(lease)
     else if (this.#closing !== undefined && isInterruption(cause, this.#stopReason)) this.#worker.releaseInterrupted(lease)
     else if (TidemarkError.is(cause) && cause.code === 'REGISTRY_UNAVAILABLE')
       this.#worker.decoder.postpone(lease, cause, this.#settings.leaseMs)

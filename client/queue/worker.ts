@@ -23,7 +23,6 @@ import { Lease, type PendingSettlement } from './lease.ts'
 import type { InFlightRequest } from './queue-partition.ts'
 import { RequestScheduler } from './request-scheduler.ts'
 import type { WorkerSettings } from './settings.ts'
-import type { QueueName } from './types.ts'
 import { jobName, QueueWarnings } from './warnings.ts'
 
 const CHECK_INTERVAL_MS = 1000
@@ -57,6 +56,8 @@ export interface SettleOptions {
 export class Worker {
   readonly warnings: QueueWarnings
   readonly decoder: JobDecoder
+  /** With `sharedLimits`, the workers of all queues of the `work` call, including this one. */
+  pausesWith: readonly Worker[] | undefined
   readonly #client: ClusterClient
   readonly #settings: WorkerSettings
   readonly #events: WorkerEvents
@@ -66,6 +67,8 @@ export class Worker {
   readonly #blocks: BlockDetector
   readonly #checkIntervalMs: number
   #hasWarned = false
+  /** True if a job has started since the last check of the deadlines. */
+  #hasBegun = false
   readonly #waiters = new Set<{ readonly isForLeases: boolean; readonly resolve: () => void }>()
 
   constructor(client: ClusterClient, settings: WorkerSettings, events: WorkerEvents) {
@@ -113,7 +116,7 @@ export class Worker {
     this.#timers.add(timers.every(this.#checkIntervalMs, () => this.#checkDeadlines()))
   }
 
-  get queue(): QueueName {
+  get queue(): WorkerSettings {
     return this.#settings
   }
 
@@ -129,10 +132,19 @@ export class Worker {
     this.#requests.schedule()
   }
 
+  /** A saturated worker neither holds nor polls for jobs that it cannot start. */
+  setSaturated(isSaturated: boolean): void {
+    this.#requests.isSaturated = isSaturated
+    if (!isSaturated) return
+    this.releaseWaiting()
+    this.schedule()
+  }
+
   /** Marks a job as started. Returns false if it must not start, because it was released or its lease may have expired. */
   begin(lease: Lease): boolean {
     if (lease.state !== 'waiting' || !this.#holds(lease)) return false
     lease.state = 'running'
+    this.#hasBegun = true
     return true
   }
 
@@ -220,10 +232,15 @@ export class Worker {
   /** Releases a rate-limited job and the prefetched ones, and pauses the queue. No job starts until the node has responded. */
   async rateLimited(lease: Lease, pauseMs: number): Promise<void> {
     const settled = this.settle(lease, JobOutcome.RATE_LIMITED, { afterMs: pauseMs })
-    if (this.#requests.pausingCount++ === 0) for (const other of [...this.#leases]) if (other.state === 'waiting') this.release(other)
+    const workers = this.pausesWith ?? [this]
+    for (const worker of workers)
+      if (worker.#requests.pausingCount++ === 0)
+        for (const other of [...worker.#leases]) if (other.state === 'waiting') worker.release(other)
     await this.#succeedsWithinLease(lease, settled)
-    this.#requests.pausingCount--
-    this.schedule()
+    for (const worker of workers) {
+      worker.#requests.pausingCount--
+      worker.schedule()
+    }
     return settled
   }
 
@@ -386,6 +403,9 @@ export class Worker {
     const nowMs = this.#client.runtime.clock.monotonic()
     for (const lease of [...this.#leases]) this.#checkLease(lease, nowMs)
     this.#requests.expireUnsent(nowMs)
+    // The remaining polls of a worker with long jobs would take jobs from idle workers. With priorities, `setSaturated` ends them.
+    if (!this.#hasBegun && this.#settings.hasPriority !== true && this.#requests.endPollsIfBusy()) this.schedule()
+    this.#hasBegun = false
     this.#events.onOutlook?.()
     this.#checkDrained()
   }

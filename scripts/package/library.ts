@@ -121,6 +121,7 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
     if (ENTRIES.includes(name)) writeFileSync(join(output, `${name}.js`), `export { ${exports.join(', ')} } from './index.cjs'\n`)
   writeFileSync(join(output, `${SCHEMA_THREAD}.js`), "import './thread-main.cjs'\n")
   cpSync(join(compiled, 'client/queue/threads/thread-main.js'), join(output, THREAD_MAIN))
+  cpSync(join(compiled, 'client/queue/threads/copies.js'), join(output, 'library/copies.js'))
   writeFileSync(join(output, 'library/licenses.txt'), licensesOf(chunks))
   writeDeclarations(ENTRIES, output)
   return chunks

@@ -31,6 +31,7 @@ import { changesQueue, type JobRequest, type JobResponse } from '../job-request.
 import type { PartitionQueue } from '../partition-queue.ts'
 import { acknowledgesInTransaction } from '../pending-acks.ts'
 import { requestedPauseMs } from '../policies/pause.ts'
+import { pausedQueues, poolOf } from '../policies/shared-limits.ts'
 import type { Queues } from '../queues.ts'
 import { resultBytesOf, type Settlement, type SettlementOutcome } from '../round.ts'
 import { checkMayLease } from '../webhook-queues.ts'
@@ -168,8 +169,13 @@ function ledPartition({ partitions }: QueueOperationDeps, request: PartitionWork
 function prepare(broker: QueueOperationDeps, request: PartitionWorkRequest): Promise<void> | undefined {
   const { featureLevel } = broker.view.image
   const pauseMs = requestedPauseMs(request.settlements)
+  const isSharing = request.policy?.sharedBy !== undefined
   if (pauseMs > 0)
-    return enableFeature(broker, 'worker-limits').then(() => broker.queues.pause(request.group, ledPartition(broker, request), pauseMs))
+    return enableFeature(broker, isSharing ? 'shared-limits' : 'worker-limits').then(() => {
+      ledPartition(broker, request)
+      return broker.queues.pause(pausedQueues(broker.view.image, request), pauseMs)
+    })
+  if (isSharing && featureLevel < levelOf('shared-limits')) return enableFeature(broker, 'shared-limits')
   if (featureLevel >= levelOf('worker-limits'))
     return request.retryNow ? broker.queues.endPause(request.group, ledPartition(broker, request)) : undefined
   if ((request.policy?.concurrency ?? 0) > 0) return enableFeature(broker, 'worker-limits')
@@ -178,6 +184,7 @@ function prepare(broker: QueueOperationDeps, request: PartitionWorkRequest): Pro
 
 function checkWorker({ access }: Caller, { view }: QueueOperationDeps, request: PartitionWorkRequest): void {
   authorize(access, workPermissions(request))
+  if (request.policy?.sharedBy !== undefined) authorize(access, request.policy.sharedBy.flatMap(workPermissions))
   if (request.maxJobs > 0) checkMayLease(view.image, request)
   // Any leased job can become a dead letter without a further request, when its lease expires.
   if (request.maxJobs > 0 || request.settlements.some(({ outcome }) => outcome.kind === 'reject' || outcome.kind === 'retry'))
@@ -252,6 +259,7 @@ function toJobRequest({ config, runtime, view }: QueueOperationDeps, request: Pa
     deadlineMs: runtime.clock.monotonic() + Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs),
     isOrdered,
     policy: request.policy && checkedPolicy(request.policy, isOrdered),
+    pool: poolOf(view.image, request),
     fromEnd,
     retryNow,
     // An older coordinator would ignore the retirement, but create the queue.

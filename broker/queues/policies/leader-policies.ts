@@ -1,5 +1,6 @@
 /** The partition leader's part of filters, `ordering: 'latest'` and limits: determines what applies to each round. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { Ordering } from '../../../protocol/queue-policy.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
 import type { DecodingFilter } from '../../records/decoding-filter.ts'
@@ -7,7 +8,9 @@ import { changesQueue, type JobRequest } from '../job-request.ts'
 import type { PendingCall } from '../pending-call.ts'
 import type { QueueStatus, RoundPolicy, RoundResponse } from '../round.ts'
 import { MIXED_ORDERING_WINDOW_MS } from '../warnings.ts'
+import { sharingKey } from './queue-ranks.ts'
 import { RateSlot } from './rate-slot.ts'
+import type { TurnRequest } from './rate-turns.ts'
 import type { SharedRequest, SharedResponse } from './shared-state.ts'
 
 /** The state that all partitions of the queue share. */
@@ -20,6 +23,10 @@ export interface SharedQueue {
   /** Whether the queue has no state in any partition. */
   isNew(): Promise<boolean>
   call(request: SharedRequest): Promise<SharedResponse>
+  /** Requests a time slot from the pool, or else from the queue's own state. Resolves with `SharedResponse.waitMs`. */
+  reserve(pool: RankedQueue | undefined, starts: TurnRequest): Promise<number>
+  /** False if the topic of the pool was deleted. */
+  exists(pool: RankedQueue): boolean
 }
 
 export function orderingOf({ isOrdered, policy }: Pick<JobRequest, 'isOrdered' | 'policy'>): Ordering {
@@ -51,12 +58,18 @@ export class LeaderPolicies {
   readonly slot: RateSlot
   /** True if the last round with `limits.perKey` leased fewer jobs than it could have. The scan must then look for other keys. */
   isShortOfJobs = false
+  /** True if the pool holds back other queues under its rate limit, because this partition has jobs. */
+  hasDemand = false
   readonly #shared: SharedQueue
   readonly #createFilter: (conditions: readonly string[]) => DecodingFilter
   readonly #clock: Clock
   readonly #perKey = new StrictestLimit(Math.min)
   readonly #startIntervalMs = new StrictestLimit(Math.max)
   readonly #concurrency = new StrictestLimit(Math.min)
+  /** The pool that workers have requested recently. It is not replaced by another one before `untilMs`. */
+  #sharing: { readonly pool: RankedQueue; readonly untilMs: number } | undefined
+  /** True if the last worker with `sharedLimits` has requested another pool. */
+  #isPoolDisputed = false
   /** The end (monotonic) of the pause that was read together with the filter. */
   #pauseEndMs: number | undefined
   /** The queue's filter, which may be empty. Undefined until it has been looked up. */
@@ -81,6 +94,20 @@ export class LeaderPolicies {
     return this.#concurrency.at(this.#clock.monotonic()) || undefined
   }
 
+  /** Where the rate and concurrency limits are counted. Undefined unless the workers have `sharedLimits`. */
+  get pool(): RankedQueue | undefined {
+    const sharing = this.#sharing
+    return sharing !== undefined && this.#clock.monotonic() < sharing.untilMs && this.#shared.exists(sharing.pool)
+      ? sharing.pool
+      : undefined
+  }
+
+  get poolWarning(): string | undefined {
+    if (!this.#isPoolDisputed || this.pool === undefined) return undefined
+    const { group, topic } = this.#shared.name
+    return `the workers of group ${group} on topic ${topic} use sharedLimits with different first queues, so the limits may be exceeded; list the same queues in all workers`
+  }
+
   /** When the pause after a rate-limited job ends (monotonic). Undefined unless the queue is paused. */
   get pausedUntilMs(): number | undefined {
     return this.#pauseEndMs !== undefined && this.#clock.monotonic() < this.#pauseEndMs ? this.#pauseEndMs : undefined
@@ -100,8 +127,12 @@ export class LeaderPolicies {
   }
 
   /** Records the limits of a request. Settlements count too, because a busy worker requests no jobs. */
-  record({ policy }: JobRequest): void {
+  record({ policy, pool }: JobRequest): void {
     const nowMs = this.#clock.monotonic()
+    if (pool !== undefined) {
+      this.#isPoolDisputed = sharingKey(this.pool ?? pool) !== sharingKey(pool)
+      if (!this.#isPoolDisputed) this.#sharing = { pool, untilMs: nowMs + MIXED_ORDERING_WINDOW_MS }
+    }
     if (policy !== undefined) {
       this.#perKey.record(policy.perKey, nowMs)
       this.#concurrency.record(policy.concurrency, nowMs)
@@ -158,9 +189,18 @@ export class LeaderPolicies {
   async allowedStarts(status: QueueStatus | undefined, requests: readonly JobRequest[]): Promise<number> {
     // A partition that frees a permit must not take the next slot before the partitions that are waiting for the permit.
     const yields = this.concurrency !== undefined && requests.some(changesQueue)
-    if (!yields && !this.slot.isReserved && this.slot.beginsAtMs === undefined && status?.hasMore === true)
-      await this.slot.reserve(status.readyCount, async (starts) => (await this.#shared.call({ starts })).waitMs)
+    if (!yields && !this.slot.isReserved && this.slot.beginsAtMs === undefined && status?.hasMore === true) {
+      const { pool } = this
+      this.hasDemand = pool !== undefined
+      await this.slot.reserve(status.readyCount, (starts) => this.#shared.reserve(pool, starts))
+    }
     return this.slot.allowedCount
+  }
+
+  /** Notifies the pool that the partition has no more jobs. If that fails, its demand expires. */
+  endDemand(): void {
+    this.hasDemand = false
+    this.#shared.reserve(this.pool, { count: 0, intervalMs: 0 }).catch(() => {})
   }
 
   /** Records the result of a round. Returns false if its jobs must be released, because their time slot is long past. */

@@ -3,6 +3,7 @@
  * that passes unused is lost, so an idle period or a failover never builds up a burst.
  */
 import type { Clock } from '../../../runtime/runtime.ts'
+import type { TurnRequest } from './rate-turns.ts'
 
 /** At high rates, one slot covers the starts of this much time. No slot is shorter, so that a round fits into it. */
 const SLOT_MS = 100
@@ -16,6 +17,7 @@ export class RateSlot {
   #fromMs = 0
   #untilMs = 0
   #count = 0
+  #usedCount = 0
   /** Until this time, the partition waits for its turn to reserve a slot (see `rate-turns.ts`). */
   #turnAtMs = 0
 
@@ -48,10 +50,11 @@ export class RateSlot {
   }
 
   /** Reserves a slot for at most `wantedCount` starts. `call` resolves with `SharedResponse.waitMs`. */
-  async reserve(wantedCount: number, call: (starts: { count: number; intervalMs: number }) => Promise<number>): Promise<void> {
+  async reserve(wantedCount: number, call: (starts: TurnRequest) => Promise<number>): Promise<void> {
     const intervalMs = this.#intervalMs
     const count = Math.max(1, Math.min(wantedCount, Math.floor(SLOT_MS / intervalMs)))
-    const waitMs = await call({ count, intervalMs })
+    const waitMs = await call({ count, intervalMs, usedCount: this.#usedCount })
+    this.#usedCount = 0
     if (intervalMs !== this.#intervalMs) return
     if (waitMs < 0) {
       this.#count = 0
@@ -73,6 +76,7 @@ export class RateSlot {
   /** Counts leased jobs. Returns false if it is too late to deliver them. */
   use(count: number): boolean {
     this.#count -= count
+    this.#usedCount += count
     return count === 0 || this.#clock.monotonic() < this.#untilMs + LATE_MS
   }
 }

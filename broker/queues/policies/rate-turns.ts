@@ -4,6 +4,8 @@
  *
  * The order is in the coordinator's memory. Losing it affects only fairness. Pure.
  */
+import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import { QueueRanks, sharingKey } from './queue-ranks.ts'
 
 /** A slot is reserved at most this long before it begins. */
 const HORIZON_MS = 500
@@ -23,6 +25,9 @@ const GRACE_MS = 1000
 /** How soon a partition returns if it waits only for the requests of the partitions before it. */
 const RETURN_MIN_MS = 50
 
+/** A partition holds back other queues for this long after it was due to return. It exceeds `PERMIT_POLL_MS`. */
+const DEMAND_MS = 1500
+
 interface Waiter {
   readonly count: number
   returnAtMs: number
@@ -31,20 +36,65 @@ interface Waiter {
 }
 
 export interface TurnRequest {
+  /** The partition's queue, if it shares its limits. */
+  readonly member?: RankedQueue | undefined
   /** Undefined if the leader runs an earlier version, which cannot wait for a turn. */
   readonly partition?: number | undefined
   readonly count: number
   readonly intervalMs: number
+  /** The partition's starts since its last request. Weights count these, because a slot can pass unused. */
+  readonly usedCount?: number | undefined
 }
 
+/** Chooses among the queues that share the limit, and then among the partitions of that queue. */
 export class RateTurns {
+  readonly #ranks = new QueueRanks()
+  readonly #own = new PartitionTurns()
+  /** The sharing queues that have jobs, with the time until which each of their partitions is expected to request a slot. */
+  readonly #demands = new Map<string, { member: RankedQueue; readonly turns: PartitionTurns; readonly untilMs: Map<number, number> }>()
+
+  /** Returns 0 if the partition may reserve the next slot, which begins in `freeInMs`. Otherwise returns the time until it should return. */
+  request(request: TurnRequest, freeInMs: number, nowMs: number): number {
+    const { member, partition = 0, intervalMs, usedCount = 0 } = request
+    if (member === undefined) return this.#own.request(request, freeInMs, nowMs, false)
+    this.#expire(nowMs)
+    const key = sharingKey(member)
+    const demand = this.#demands.get(key) ?? {
+      member,
+      turns: key === '' ? this.#own : new PartitionTurns(),
+      untilMs: new Map<number, number>(),
+    }
+    demand.member = member
+    this.#demands.set(key, demand)
+    const waiting = Array.from(this.#demands.values(), (one) => one.member)
+    this.#ranks.charge(member, usedCount, waiting)
+    const isOutranked = waiting.some((other) => this.#ranks.compare(other, member, Math.floor(OVERTAKE_MS / intervalMs)) < 0)
+    const returnInMs = demand.turns.request(request, freeInMs, nowMs, isOutranked)
+    demand.untilMs.set(partition, nowMs + (returnInMs || freeInMs) + DEMAND_MS)
+    return returnInMs
+  }
+
+  /** Ends the demand of a partition that has no more jobs. */
+  withdraw({ member, partition = 0 }: TurnRequest): void {
+    this.#demands.get(sharingKey(member))?.untilMs.delete(partition)
+  }
+
+  #expire(nowMs: number): void {
+    for (const [key, { untilMs }] of this.#demands) {
+      for (const [partition, ms] of untilMs) if (ms <= nowMs) untilMs.delete(partition)
+      if (untilMs.size === 0) this.#demands.delete(key)
+    }
+  }
+}
+
+class PartitionTurns {
   /** By partition, in order of arrival. */
   readonly #waiters = new Map<number, Waiter>()
   /** The end of the last slot of a leader with an earlier version. Until then no partition waits, because such leaders would starve it. */
   #unorderedUntilMs = 0
 
-  /** Returns 0 if the partition may reserve the next slot, which begins in `freeInMs`. Otherwise returns the time until it should return. */
-  request({ partition, count, intervalMs }: TurnRequest, freeInMs: number, nowMs: number): number {
+  /** See `RateTurns.request`. `isOutranked` is true if it is the turn of another queue. */
+  request({ partition, count, intervalMs }: TurnRequest, freeInMs: number, nowMs: number, isOutranked: boolean): number {
     if (partition === undefined) {
       this.#unorderedUntilMs = nowMs + freeInMs + count * intervalMs
       return 0
@@ -55,7 +105,7 @@ export class RateTurns {
       if (other === partition) break
       aheadMs += waiter.count * intervalMs
     }
-    if ((freeInMs <= HORIZON_MS && aheadMs < OVERTAKE_MS) || nowMs < this.#unorderedUntilMs) {
+    if ((!isOutranked && freeInMs <= HORIZON_MS && aheadMs < OVERTAKE_MS) || nowMs < this.#unorderedUntilMs) {
       this.#waiters.delete(partition)
       return 0
     }

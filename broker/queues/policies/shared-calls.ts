@@ -2,12 +2,13 @@
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { TopicPartition } from '../../../protocol/ids.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { type ListQueuesDeps, listQueues } from '../list-queues.ts'
-import type { QueueId, QueueState } from '../queue-state.ts'
+import type { PermitHolding, QueueId, QueueState } from '../queue-state.ts'
 import { PermitPool, type PermitRequest, type PermitResponse } from './concurrency/permit-pool.ts'
 import type { SharedQueue } from './leader-policies.ts'
 import { RateTurns } from './rate-turns.ts'
@@ -33,6 +34,8 @@ export type SharedCallDeps = ListQueuesDeps &
       refresh(topic: string, queueId: QueueId, keepsPosition: boolean): number
     }
   }
+
+type QueueRef = Pick<SharedId, 'group' | 'topicId'>
 
 const TURNS = new WeakMap<QueueState, RateTurns>()
 const POOLS = new WeakMap<QueueState, PermitPool>()
@@ -65,25 +68,57 @@ async function changePermits(broker: SharedCallDeps, id: SharedId, request: Perm
     }
   })
   // A failed verification is repeated for as long as partitions wait.
-  for (const { partition, token } of unverified) verifyPermits(broker, queueIdOf(id, partition), token).catch(() => {})
-  const woken = turns.map((partition) => refreshLeader(broker, id, partition, { keepsPosition: true }))
+  for (const holding of unverified) verifyPermits(broker, id, holding).catch(() => {})
+  const woken = turns.map(async ({ member, partition }) => {
+    const queue = named(broker, member ?? id)
+    if (queue !== undefined) await refreshLeader(broker, queue, partition, { keepsPosition: true })
+  })
   if (woken.length > 0) await waitAtMost(broker.runtime.timers, WAKE_WAIT_MS, Promise.all(woken))
   return response
 }
 
-async function verifyPermits({ router, queues }: SharedCallDeps, queueId: QueueId, token: number): Promise<void> {
+async function verifyPermits(broker: SharedCallDeps, id: SharedId, { member, partition, token }: PermitHolding): Promise<void> {
+  const { router, queues, catchUp } = broker
+  if (member !== undefined && named(broker, member) === undefined) {
+    await catchUp.sync()
+    // The leases of a deleted topic are gone.
+    if (named(broker, member) === undefined)
+      return void (await changePermits(broker, id, { member, partition, token, nextToken: 0, limit: 0, leasedCount: 0, wantedCount: 0 }))
+  }
+  const queueId = queueIdOf(member ?? id, partition)
+  const pool = linkTo(id, member)
   await router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), {
     kind: 'idempotent',
     timeoutMs: TIMEOUT_MS,
-    local: () => queues.coordinator.verifyPermits(queueId, token),
-    remote: (node) => node.verifyPermits(queueId, token),
+    local: () => queues.coordinator.verifyPermits(queueId, token, pool),
+    remote: (node) => node.verifyPermits(queueId, token, pool),
   })
 }
 
-export async function requestPermits(broker: SharedCallDeps, queueId: QueueId, request: PermitRequest): Promise<PermitResponse> {
-  const topic = broker.view.image.topicNamesById.get(queueId.topicId)
-  if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC_ID', `the topic with the id ${queueId.topicId} was deleted`)
-  const { permits } = await callShared(broker, { ...queueId, topic }, { permits: request })
+/** Adds the name of the topic. Undefined if the topic was deleted. */
+function named({ view }: SharedCallDeps, { group, topicId }: QueueRef): SharedId | undefined {
+  const topic = view.image.topicNamesById.get(topicId)
+  return topic === undefined ? undefined : { group, topic, topicId }
+}
+
+/** Converts a member's reference to its pool into the pool's reference to the member, or the reverse. */
+function linkTo({ group, topicId }: QueueRef, link: RankedQueue | undefined): RankedQueue | undefined {
+  return link && { ...link, group, topicId }
+}
+
+async function callPool(broker: SharedCallDeps, queue: QueueRef, request: SharedRequest): Promise<SharedResponse> {
+  const id = named(broker, queue)
+  if (id === undefined) throw new TidemarkError('UNKNOWN_TOPIC_ID', `the topic with the id ${queue.topicId} was deleted`)
+  return callShared(broker, id, request)
+}
+
+export async function requestPermits(
+  broker: SharedCallDeps,
+  queueId: QueueId,
+  pool: RankedQueue | undefined,
+  request: PermitRequest,
+): Promise<PermitResponse> {
+  const { permits } = await callPool(broker, pool ?? queueId, { permits: { ...request, member: linkTo(queueId, pool) } })
   if (permits === undefined) throw new TidemarkError('UPGRADE_REQUIRED', 'cannot use limits.concurrency until every node is upgraded')
   return permits
 }
@@ -107,7 +142,7 @@ export async function refreshLeader(
   await refreshed.catch(() => {})
 }
 
-function queueIdOf({ group, topicId }: SharedId, partition: number): QueueId {
+function queueIdOf({ group, topicId }: QueueRef, partition: number): QueueId {
   return { group, topicId, partition }
 }
 
@@ -134,6 +169,9 @@ export function sharedQueue(broker: SharedCallDeps & Pick<NodeServices, 'control
     isEnabled: () => hasPolicies(broker),
     enable: () => enableFeature(broker, 'queue-policies'),
     isNew: async () => (await listQueues(broker, id, broker.router.failoverMs)).every(({ isProvisional }) => isProvisional === true),
-    call: ({ starts, ...request }) => callShared(broker, id, { ...request, starts: starts && { ...starts, partition } }),
+    call: (request) => callShared(broker, id, request),
+    reserve: async (pool, starts) =>
+      (await callPool(broker, pool ?? id, { starts: { ...starts, partition, member: linkTo(id, pool) } })).waitMs,
+    exists: ({ topicId }) => broker.view.image.topicNamesById.has(topicId),
   }
 }

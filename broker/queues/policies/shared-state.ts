@@ -52,7 +52,8 @@ export function decideShared(
   let waitMs = 0
   const newFilter = filter ?? (before.filter.length === 0 ? initialFilter : undefined)
   if (newFilter !== undefined) shared = { ...shared, filter: newFilter }
-  if (starts !== undefined) {
+  if (starts?.count === 0) turns.withdraw(starts)
+  else if (starts !== undefined) {
     const { count, intervalMs } = starts
     const remainingMs = Math.max(0, before.nextStartMs - nowMs)
     // More time than was reserved remains if this coordinator's clock is behind that of its predecessor. After the rate was raised, the

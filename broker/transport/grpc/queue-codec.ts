@@ -24,12 +24,14 @@ import type { ResetQueueRequest, SetFilterRequest } from '../../queues/operation
 import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 
+const POLICY_ORDERS: readonly JobOrder[] = [JobOrder.FROM_POLICY, JobOrder.FROM_CONCURRENCY_POLICY, JobOrder.FROM_SHARED_POLICY]
+
 /** Decodes a worker's request to lease and settle jobs. Throws `INVALID_REQUEST` for an unknown ordering mode or job outcome. */
 export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkRequest {
   const { group, topic, partition, worker, settlements, maxJobs, maxBytes, leaseMs, attemptsMax, maxWaitMs, policy } = message
-  if ((policy !== undefined) !== (message.order === JobOrder.FROM_POLICY || message.order === JobOrder.FROM_CONCURRENCY_POLICY))
+  if ((policy !== undefined) !== POLICY_ORDERS.includes(message.order))
     throw new TidemarkError('INVALID_REQUEST', 'a policy and the order FROM_POLICY must be set together', { outcome: 'failed' })
-  const { order, filter = [], perKey = 0, startIntervalMs = 0, concurrency = 0 } = policy ?? { order: message.order }
+  const { order, filter = [], perKey = 0, startIntervalMs = 0, concurrency = 0, sharedBy = [] } = policy ?? { order: message.order }
   const ordering = ORDERINGS.find((_, number) => number === order)
   if (ordering === undefined)
     throw new TidemarkError('INVALID_REQUEST', `order is ${String(order)}, expected 0 (none), 1 (key) or 2 (latest)`, { outcome: 'failed' })
@@ -45,7 +47,7 @@ export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkReq
     attemptsMax,
     maxWaitMs,
     isOrdered: ordering !== 'none',
-    policy: policyOf(filter, ordering, { perKey, startIntervalMs, concurrency }),
+    policy: policyOf(filter, ordering, { perKey, startIntervalMs, concurrency, sharedBy: sharedBy.length > 0 ? sharedBy : undefined }),
     fromEnd: message.fromEnd,
     retryNow: message.retryNow,
     retirement: message.retirement,

@@ -52,6 +52,7 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
     hasMixedOrdering,
     fromEnd: request.fromEnd,
     concurrency: request.concurrency,
+    pool: request.pool,
     rescanned: rescanned && {
       from: rescanned.from,
       upTo: rescanned.upTo,
@@ -96,6 +97,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
       hasMixedOrdering,
       fromEnd: message.fromEnd,
       concurrency: message.concurrency,
+      pool: message.pool,
       logStartOffset,
       leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },
       round,

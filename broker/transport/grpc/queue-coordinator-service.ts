@@ -65,7 +65,7 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     verifyPermits: handle(
       same,
-      (_, { queues }, { token, ...place }: VerifyPermitsRequest) => queues.coordinator.verifyPermits(place, token),
+      (_, { queues }, { token, pool, ...place }: VerifyPermitsRequest) => queues.coordinator.verifyPermits(place, token, pool),
       () => ({}),
     ),
     claimIds: handle(same, (_, { queues }, request: ClaimIdsRequest) => queues.deduplicator.claim(request), same),

@@ -128,7 +128,7 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
       const { starts, permits, pauseMs } = request
       return call('QueueCoordinator', 'changeShared', { group, topic, topicId, initialFilter, filter, starts, permits, pauseMs })
     },
-    verifyPermits: async (queueId, token) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token })),
+    verifyPermits: async (queueId, token, pool) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token, pool })),
     claimIds: (request) => call('QueueCoordinator', 'claimIds', request),
     holdResults: (request) => call('QueueCoordinator', 'holdResults', request),
     async peekQueue(queueId, maxJobs) {

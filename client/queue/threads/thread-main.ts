@@ -1,36 +1,25 @@
-/** The entry point of a handler thread. It is published without bundling, so it must not import other files of the library. */
-import { inspect, types } from 'node:util'
+/** The entry point of a handler thread. It is published without bundling, so it may import only `copies.ts` from the library. */
 import { deserialize, serialize } from 'node:v8'
 import workerpool from 'workerpool'
+import { copyAsJson, copyError, type ErrorCopy, lostClassOf, type ValueCopy } from './copies.ts'
 
 /** Values cross threads in the format of `node:v8`. Unlike `postMessage`, it preserves a `Buffer` and does not copy the memory around it. */
 export interface ThreadTask {
   readonly job: Uint8Array
-  /** If false, the handler's return value is ignored. */
-  readonly hasResults: boolean
-  /** Carries the `ThreadEvent`s. It closes when the thread exits. */
+  /** How the handler's return value is copied. Undefined if it is ignored. */
+  readonly results: 'json' | 'clone' | undefined
+  /** Carries the `ThreadEvent`s, and the fields of the abort reason in the other direction. It closes when the thread exits. */
   readonly port: InstanceType<typeof MessageChannel>['port1']
-  /** One shared cell, initially 0. The first side to set it decides whether the handler starts. */
+  /** One shared cell, initially 0. The first side to set it decides whether the handler starts (1) or not (2). */
   readonly claim: Int32Array
 }
 
 export type ThreadEvent =
   | { readonly kind: 'started' }
-  | { readonly kind: 'progress'; readonly progress: unknown }
-  | { readonly kind: 'returned'; readonly result: Uint8Array }
-  | { readonly kind: 'threw'; readonly error: ThreadError }
+  | { readonly kind: 'progress' | 'returned'; readonly copy: Uint8Array }
+  | { readonly kind: 'threw' | 'unloadable'; readonly error: ErrorCopy }
 
-export interface ThreadError {
-  readonly message: string
-  /** The name, the stack, and the other properties with primitive values. */
-  readonly fields?: object
-  readonly cause?: ThreadError | undefined
-  readonly isReject?: boolean
-  /** Set for `RateLimited`. */
-  readonly pauseMs?: number | undefined
-}
-
-const CAUSES_MAX = 5
+type Handler = (job: unknown, context: object) => unknown
 
 async function handlerOf(url: string): Promise<unknown> {
   const { default: exported } = (await import(url)) as { readonly default?: { readonly default?: unknown } }
@@ -38,43 +27,38 @@ async function handlerOf(url: string): Promise<unknown> {
   return typeof exported === 'function' ? exported : exported?.default
 }
 
-async function run(url: string, { job, hasResults, port, claim }: ThreadTask): Promise<void> {
-  const handler = (await handlerOf(url)) as (job: unknown, context: object) => unknown
-  if (Atomics.exchange(claim, 0, 1) !== 0) return
+async function run(url: string, { job, results, port, claim }: ThreadTask): Promise<void> {
   const post = (event: ThreadEvent): void => port.postMessage(event)
-  const report = (progress: unknown): void => post({ kind: 'progress', progress })
+  const handler = await handlerOf(url).catch((error: unknown) => {
+    post({ kind: 'unloadable', error: copyError(error) })
+    // Node.js caches a failed import, so the thread must stay busy until it is terminated.
+    return new Promise<never>(() => {})
+  })
+  if (Atomics.compareExchange(claim, 0, 0, 1) !== 0) return
+  const controller = new AbortController()
+  port.addEventListener('message', (event) =>
+    controller.abort(Object.assign(new Error(), Reflect.get(event, 'data'), { [Symbol.for('tidemark.TidemarkError')]: true })),
+  )
+  const report = (progress: unknown): void => post({ kind: 'progress', copy: copyAsJson(progress) })
   post({ kind: 'started' })
   try {
-    // The signal never aborts. It lets the same function serve as an ordinary handler.
-    const { signal } = new AbortController()
-    const result = await handler(Object.defineProperty(deserialize(job), 'progress', { value: report }), { signal })
-    post(resultEvent(hasResults ? result : undefined))
+    const result = await (handler as Handler)(Object.defineProperty(deserialize(job), 'progress', { value: report }), {
+      signal: controller.signal,
+    })
+    post(resultEvent(results === undefined ? undefined : result, results === 'json'))
   } catch (error) {
-    post({ kind: 'threw', error: describe(error) })
+    post({ kind: 'threw', error: copyError(error) })
+  } finally {
+    port.close()
   }
-  port.close()
 }
 
-function resultEvent(result: unknown): ThreadEvent {
+function resultEvent(value: unknown, isJson: boolean): ThreadEvent {
   try {
-    return { kind: 'returned', result: serialize(result) }
-  } catch (error) {
-    const message = 'SERIALIZATION_FAILED: the result cannot be copied from the thread of the handler'
-    return { kind: 'threw', error: { message, cause: describe(error), isReject: true } }
-  }
-}
-
-function describe(error: unknown, depth = 0): ThreadError {
-  if (!types.isNativeError(error)) return { message: typeof error === 'string' ? error : inspect(error, { depth: 1 }) }
-  const { name, message, stack, cause } = error
-  const own = Object.entries(error).filter(([, value]) => ['string', 'number', 'boolean'].includes(typeof value))
-  return {
-    message,
-    fields: { ...Object.fromEntries(own), name, stack },
-    cause: cause === undefined || depth === CAUSES_MAX ? undefined : describe(cause, depth + 1),
-    // These are the brands of `runtime/identity.ts`.
-    isReject: Symbol.for('tidemark.Reject') in error,
-    pauseMs: Symbol.for('tidemark.RateLimited') in error ? (Reflect.get(error, 'pauseMs') as number) : undefined,
+    return { kind: 'returned', copy: isJson ? copyAsJson(value) : serialize({ value, lostClass: lostClassOf(value) } satisfies ValueCopy) }
+  } catch (cause) {
+    const error = new Error('SERIALIZATION_FAILED: the result cannot be copied from the thread of the handler', { cause })
+    return { kind: 'threw', error: { ...copyError(Object.assign(error, { name: 'Reject' })), type: 'Reject' } }
   }
 }
 

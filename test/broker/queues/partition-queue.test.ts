@@ -54,6 +54,8 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
       enable: () => Promise.resolve(),
       isNew: () => Promise.resolve(false),
       call: () => Promise.resolve({ filter: [], waitMs: 0 }),
+      reserve: async () => 0,
+      exists: () => true,
     },
     options: {
       name: { group: 'crew', topic: 'jobs' },

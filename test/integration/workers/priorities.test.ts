@@ -4,7 +4,7 @@ import { type Job, json, type PriorityOptions, RateLimited, topic as typedTopic 
 import { TOPOLOGIES } from '../topologies.ts'
 import { sharedCluster, start } from './support.ts'
 
-describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   const { cluster, fill, send, queue, totals } = sharedCluster(deploy)
   let testCount = 0
 
@@ -42,6 +42,65 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(() => totals(high)).toMatchObject({ ready: 9, failed: 0, warnings: ['QUEUE_RATE_LIMITED'] })
   })
 
+  it.each([
+    [{ concurrency: 3 }, 3],
+    [{ rate: '1/h' }, 1],
+  ])('shares the limit %j between queues and connections', async (limits, count) => {
+    const gate = Promise.withResolvers<void>()
+    const options = { concurrency: 8, limits, sharedLimits: true, closeTimeout: 0 }
+    const { high, low, started } = await serve([0, 6], options, () => gate.promise)
+    await expect.poll(() => started.length).toBe(count)
+    const other = await cluster().connect()
+    const queues = [high, low].map((name) => other.queue(name, { group: 'g' }))
+    start((signal) => other.work(queues, ({ value }) => started.push(String(value)), { ...options, signal }))
+    await send(high, ['H', 'H', 'H'], 3)
+    await expect(
+      queue(high)
+        .receive({ limits, signal: AbortSignal.timeout(500) })
+        .next(),
+    ).rejects.toMatchObject({ code: 'CANCELLED' })
+    expect(started).toHaveLength(count)
+    gate.resolve()
+    if ('concurrency' in limits) await expect.poll(() => started.length).toBe(9)
+  })
+
+  it('pauses all queues with sharedLimits', async () => {
+    const { high, low, started } = await serve([9, 9], { sharedLimits: true }, () => Promise.reject(new RateLimited('1h')))
+    for (const topic of [high, low])
+      await expect.poll(() => totals(topic)).toMatchObject({ leased: 0, failed: 0, warnings: ['QUEUE_RATE_LIMITED'] })
+    expect(started).toHaveLength(1)
+  })
+
+  it('warns if workers share the limits of a queue with different queues', async () => {
+    const options = { sharedLimits: true, limits: { concurrency: 5 } }
+    const { high, low, started, stop } = await serve([0, 2], options)
+    await expect.poll(() => started.length).toBe(2)
+    await stop()
+    await send(low, ['l'])
+    const warned = Promise.withResolvers<string>()
+    start((signal) => cluster().tm.work([queue(low), queue(high)], () => {}, { ...options, onWarning: warned.resolve, signal }))
+    expect(await warned.promise).toContain('different first queues')
+  })
+
+  it('validates and authorizes the queues that share limits', async () => {
+    await fill('own', [])
+    const request = async (topics: string[], headers = {}) => {
+      const policy = { sharedBy: topics.map((topic) => ({ topic, group: 'g' })) }
+      const body = JSON.stringify({ topic: 'own', group: 'g', worker: 'w', order: 'JOB_ORDER_FROM_SHARED_POLICY', policy })
+      const init = { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body }
+      return (await cluster().fetch('/tidemark.v1.Queues/Work', init)).text()
+    }
+    expect(await request(['other'])).toContain('must include the queue')
+    expect(await request(Array.from({ length: 101 }, () => 'own'))).toContain('101')
+    expect(await request(['__queue_state', 'own'])).toContain('__queue_state')
+    if (!isSecured) return
+    const { headers } = await cluster().createUser('guest', [
+      { operation: 'all', topic: 'own' },
+      { operation: 'all', group: 'g' },
+    ])
+    expect(await request(['other', 'own'], headers)).toContain('TOPIC_AUTHORIZATION_FAILED')
+  })
+
   it('stores the results of typed queues', async () => {
     const { tm } = cluster()
     const topics = ['typed-a', 'typed-b'].map((name) => typedTopic(name, { value: json<number>() }))
@@ -58,6 +117,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     for (const queues of [[], ['valid'], queue('valid'), [foreign]])
       await expect(work(queues)).rejects.toThrow('array of one or more queues')
     await expect(work([queue('valid')], { weights: [1, 2] })).rejects.toThrow('one number for each')
+    await expect(work([queue('valid')], { sharedLimits: { rate: '1/s' } })).rejects.toThrow('true or false')
     await expect(work([queue('valid')], { weights: [0] })).rejects.toThrow('a weight is 0')
     await expect(work([queue('valid'), queue('__queue_state')])).rejects.toThrow('__queue_state')
   })

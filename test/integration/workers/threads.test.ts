@@ -1,8 +1,8 @@
 /** Handlers in threads. `test/e2e/toolchains.ts` runs them from the packages. */
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
-import { describe, expect, it, onTestFinished } from 'vitest'
-import { json, type WorkOptions } from '../../../client/index.ts'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { json, topic as typedTopic, type WorkOptions } from '../../../client/index.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { sharedCluster, start } from './support.ts'
 
@@ -27,6 +27,13 @@ async function observed(code: string) {
   const connected = once(server, 'connection').then(([socket]) => (socket as Socket).resume())
   const job = `const socket = connect(${(server.address() as AddressInfo).port}, '127.0.0.1'); once(socket, 'connect').then(() => { ${code} })`
   return { job, connected, ended: connected.then((socket) => once(socket, 'close')) }
+}
+
+/** Returns a function that returns the text of the process warnings since this call. */
+function recordWarnings(): () => string {
+  const spy = vi.spyOn(process, 'emitWarning')
+  onTestFinished(() => spy.mockRestore())
+  return () => spy.mock.calls.map(([warning]) => String(warning)).join()
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
@@ -77,6 +84,47 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const { jobs } = await run('crashes', [...Object.keys(failures), '1'])
     for (const [offset, message] of Object.values(failures).entries()) await expect(jobs.result(at(offset))).rejects.toThrow(message)
     expect(await jobs.result(at(4))).toBe(1)
+  })
+
+  it('keeps the stack of an uncaught exception', async () => {
+    const { jobs, errors } = await run('stack', ["new Promise(() => queueMicrotask(function charge() { throw new Error('uncaught') }))"])
+    await expect(jobs.result(at(0))).rejects.toThrow('uncaught')
+    expect((errors[0] as Error).stack).toContain('at charge ')
+  })
+
+  it.each([
+    ['fails', "throw new Error('no database')", 'no database'],
+    ['exits', 'process.exit(4)', 'status 4'],
+    ['hangs', 'await new Promise(() => {})', 'not loaded'],
+  ])('replaces a thread whose import %s, without failing a job', async (topic, code, warning) => {
+    onTestFinished(() => void vi.unstubAllEnvs())
+    const warnings = recordWarnings()
+    await fill(topic, ['1'])
+    const jobs = cluster().tm.queue(topic, { group: 'g', results: json<unknown>() })
+    const module = moduleOf(`if (process.env.OUTAGE) ${code}; export default (job) => eval(job.value.toString())`)
+    start((signal) => jobs.work(module, { lease: '3s', retry: { attempts: 1 }, onError() {}, signal }))
+    await jobs.result(at(0))
+    vi.stubEnv('OUTAGE', 'true')
+    await send(topic, ['process.exit(1)', 'job.attempt'])
+    await expect.poll(warnings).toContain(warning)
+    vi.unstubAllEnvs()
+    expect(await jobs.result(at(2))).toBe(1)
+  })
+
+  it('warns if the first import hangs', async () => {
+    const warnings = recordWarnings()
+    start((signal) => queue('unused').work(moduleOf('await new Promise(() => {})'), { lease: '1s', signal }))
+    await expect.poll(warnings).toContain('not loaded')
+  })
+
+  it('warns if a custom codec exchanges class instances with a thread', async () => {
+    const warnings = recordWarnings()
+    await fill('custom', ['https://example.com'])
+    const codec = { encode: () => Buffer.from(''), decode: (bytes: Buffer): unknown => [URL.parse(String(bytes))] }
+    const jobs = cluster().tm.queue(typedTopic('custom', { value: codec }), { group: 'g', results: codec })
+    start((signal) => jobs.work(moduleOf('export default () => ({ total: new (class Amount { format() {} })() })'), { signal }))
+    await jobs.result(at(0))
+    expect(warnings()).toMatch(/class URL.*class Amount/)
   })
 
   it('replaces a thread that has crashed while it was idle, without failing a job', async () => {

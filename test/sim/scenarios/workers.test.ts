@@ -1,27 +1,27 @@
 /** The timing of priorities and batches, and their behavior when nodes and workers fail. */
 import { describe, expect, it, vi } from 'vitest'
-import type { Job, PriorityOptions } from '../../../client/index.ts'
+import { type Job, type PriorityOptions, RateLimited } from '../../../client/index.ts'
 import { play, type Scenario } from './scenario.ts'
 
 /** Advances virtual time until `isTrue` holds, and waits for the modules that nodes import on first use. */
-async function until(s: Scenario, isTrue: () => boolean): Promise<void> {
+async function until(s: Scenario, isTrue: () => boolean, stepMs = 20): Promise<void> {
   const untilMs = s.cluster.time.nowMs + 90_000
   while (!isTrue()) {
     if (s.cluster.time.nowMs > untilMs) throw new Error('not within 90 s')
-    await s.advance(20)
+    await s.advance(stepMs)
     await vi.dynamicImportSettled()
   }
 }
 
 /** Creates the topics `H` and `l` with jobs. */
-async function fill(s: Scenario, counts: { readonly H: number; readonly l: number }) {
+async function fill(s: Scenario, counts: { readonly H: number; readonly l: number }, partitions = 3) {
   const producer = s.cluster.openClient('p').tm.producer()
   const send = async (topic: string, length: number) => {
-    const records = Array.from({ length }, (_, at) => ({ value: `${topic}${at}`, partition: at % 3 }))
+    const records = Array.from({ length }, (_, at) => ({ value: `${topic}${at}`, partition: at % partitions }))
     if (length > 0) await s.cluster.run(producer.send(topic, records))
   }
   for (const [topic, count] of Object.entries(counts)) {
-    await s.cluster.run(s.admin.createTopic(topic, { partitions: 3, replicas: 3 }))
+    await s.cluster.run(s.admin.createTopic(topic, { partitions, replicas: 3 }))
     await send(topic, count)
   }
   // Load the queue modules and coordinators before anything is timed.
@@ -98,6 +98,119 @@ describe('priorities', () => {
       await s.advance(8000)
       expect(started.length).toBeGreaterThan(8)
       s.cluster.network.heal()
+    }))
+})
+
+it.each(['priorities', 'one queue'])('busy workers with %s leave a new job to an idle worker', (kind) =>
+  play({}, async (s) => {
+    const send = await fill(s, { H: 0, l: 1 })
+    const producer = s.cluster.openClient().tm.producer()
+    let startedCount = 0
+    for (let count = 1; count <= 5; count++) {
+      const { tm, sleep, high, low } = clientOf(s)
+      const handler = () => sleep(1e6 + startedCount++)
+      void (kind === 'priorities' ? tm.work([high, low], handler) : low.work(handler))
+      await s.advance(2500)
+      if (count > 1 && count < 5) await s.cluster.run(producer.send('l', { value: '', partition: 1 }))
+    }
+    expect(startedCount).toBe(4)
+    await send(kind === 'priorities' ? 'H' : 'l', 1)
+    await s.advance(200)
+    expect(startedCount).toBe(5)
+  }),
+)
+
+describe('sharedLimits', () => {
+  function hire(s: Scenario, workerCount: number, options: PriorityOptions, workMs: (count: number) => number) {
+    const crew = { order: '', startsMs: [] as number[], runningCount: 0, peakCount: 0 }
+    for (let count = 0; count < workerCount; count++) {
+      const { tm, sleep, high, low } = clientOf(s)
+      const handler = async ({ topic }: Job<Buffer, Buffer>): Promise<void> => {
+        crew.order += topic
+        const ms = workMs(crew.startsMs.push(s.cluster.time.nowMs))
+        crew.peakCount = Math.max(crew.peakCount, ++crew.runningCount)
+        await sleep(ms)
+        crew.runningCount--
+      }
+      tm.work([high, low], handler, { sharedLimits: true, lease: '60s', onError() {}, ...options }).catch(() => {})
+    }
+    return crew
+  }
+
+  describe.each([
+    { workers: 2, concurrency: 4, partitions: 3, limits: { rate: '10/s' }, workMs: 20, intervalMs: 100 },
+    { workers: 1, concurrency: 1, partitions: 1, limits: { rate: '1/s' }, workMs: 400, intervalMs: 1000 },
+    { workers: 2, concurrency: 4, partitions: 1, limits: { concurrency: 2 }, workMs: 600, intervalMs: 300 },
+    { workers: 3, concurrency: 1, partitions: 3, limits: { concurrency: 2 }, workMs: 600, intervalMs: 300 },
+    { workers: 2, concurrency: 4, partitions: 1, limits: { concurrency: 2, rate: '20/s' }, workMs: 1000, intervalMs: 500 },
+  ])('$limits for $workers workers of concurrency $concurrency', ({ workers, partitions, workMs, intervalMs, ...options }) => {
+    it.each([
+      ['in strict order', {}, 0, 0],
+      ['by weight', { weights: [3, 1] }, 8, 12],
+    ])('is used up, and divided %s', (_, order, lowMin, lowMax) =>
+      play({}, async (s) => {
+        const send = await fill(s, { H: 0, l: 90 }, partitions)
+        const crew = hire(s, workers, { ...options, ...order }, () => workMs)
+        await until(s, () => crew.order.length >= 4)
+        await send('H', 48)
+        await until(s, () => crew.order.length >= 66, 1000)
+        const lowCount = crew.order.slice(10, 50).replaceAll('H', '').length
+        const meanMs = ((crew.startsMs[64] ?? 0) - (crew.startsMs[4] ?? 0)) / 60
+        expect(lowCount, crew.order).toBeGreaterThanOrEqual(lowMin)
+        expect(lowCount, crew.order).toBeLessThanOrEqual(lowMax)
+        expect(meanMs / intervalMs).toBeGreaterThan(0.98)
+        expect(meanMs / intervalMs).toBeLessThan(1.25)
+        if ('concurrency' in options.limits) expect(crew.peakCount).toBe(options.limits.concurrency)
+      }),
+    )
+  })
+
+  it('reaches but does not exceed the concurrency limit while every node is killed in turn', () =>
+    play({}, async (s) => {
+      await fill(s, { H: 400, l: 400 })
+      const crew = hire(s, 3, { concurrency: 4, limits: { concurrency: 5 }, weights: [1, 1] }, (count) => (count % 8 === 1 ? 9000 : 400))
+      await until(s, () => crew.runningCount >= 5)
+      for (const node of s.cluster.nodes) {
+        node.kill()
+        await s.advance(8000)
+        if (!node.isUp) node.start()
+        const count = crew.order.length
+        await until(s, () => s.cluster.isWhole && crew.order.length > count + 5 && crew.runningCount >= 5, 100)
+      }
+      expect(crew.peakCount).toBe(5)
+    }))
+
+  it.each(['is deleted', 'stops sharing'])('recovers the permits of a queue that %s', (change) =>
+    play({}, async (s) => {
+      const send = await fill(s, { H: 0, l: 9 }, 1)
+      const [first, second, limits] = [clientOf(s), clientOf(s), { concurrency: 1 }]
+      let order = ''
+      const handler = ({ topic }: Job<Buffer, Buffer>) => new Promise(() => (order += topic))
+      void first.tm.work([first.high, first.low], handler, { limits, sharedLimits: true, lease: '1h' })
+      await until(s, () => order === 'l')
+      first.process.kill()
+      if (change === 'is deleted') await s.cluster.run(s.admin.deleteTopic('l'))
+      else void second.low.work(() => second.sleep(10_000))
+      await send('H', 1)
+      void second.high.work(handler, { limits })
+      await until(s, () => order.includes('H'), 1000)
+    }),
+  )
+
+  it('pauses all queues and workers after RateLimited, including prefetched jobs', () =>
+    play({}, async (s) => {
+      await fill(s, { H: 60, l: 60 })
+      const crew = hire(s, 1, { weights: [1, 1] }, (count) => {
+        if (count === 30) throw new RateLimited('20s')
+        return 2
+      })
+      await until(s, () => crew.order.length >= 30)
+      await s.advance(1000)
+      s.cluster.leaderOf('l')?.kill()
+      const other = hire(s, 1, {}, () => 2)
+      await s.advance(18_000)
+      expect(crew.order + other.order).toHaveLength(30)
+      await until(s, () => (crew.order + other.order).length === 121)
     }))
 })
 

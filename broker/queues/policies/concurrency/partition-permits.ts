@@ -5,6 +5,7 @@
  * is returned only after the end of its lease is committed here. Nothing in this class is stored, so a new coordinator has no usable permits.
  */
 import { TidemarkError } from '../../../../protocol/errors.ts'
+import type { RankedQueue } from '../../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { waitAtMost } from '../../../../protocol/retry.ts'
 import type { Runtime } from '../../../../runtime/runtime.ts'
 import type { Shard } from '../../../coordinator/shard.ts'
@@ -14,6 +15,7 @@ import { leadershipProof } from '../../pending-acks.ts'
 import { queueKey } from '../../queue-records.ts'
 import type { QueueId, QueueRecord, QueueState } from '../../queue-state.ts'
 import type { RoundRequest } from '../../round.ts'
+import { sharingKey } from '../queue-ranks.ts'
 import { PERMIT_POLL_MS, type PermitRequest, type PermitResponse } from './permit-pool.ts'
 
 /** For this long after a grant, the partition reuses its permits for further jobs. Then it queues up behind the other partitions. */
@@ -29,7 +31,7 @@ const TOKENS = 2 ** 48
 
 export interface PermitParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random'>
-  readonly requestPermits: (queueId: QueueId, request: PermitRequest) => Promise<PermitResponse>
+  readonly requestPermits: (queueId: QueueId, pool: RankedQueue | undefined, request: PermitRequest) => Promise<PermitResponse>
   readonly wakeLeader: (queueId: QueueId) => void
 }
 
@@ -38,29 +40,40 @@ type QueueShard = Shard<LiveQueue, QueueRecord>
 /** The permits of all partitions that a node coordinates. */
 export class HeldPermits {
   readonly #parts: PermitParts
-  readonly #byShard = new WeakMap<QueueShard, Map<string, PartitionPermits>>()
+  /** By queue and pool. A partition has permits of several pools after its workers have changed `sharedLimits`. */
+  readonly #byShard = new WeakMap<QueueShard, Map<string, Map<string, PartitionPermits>>>()
 
   constructor(parts: PermitParts) {
     this.#parts = parts
   }
 
-  find(shard: QueueShard, key: string): PartitionPermits | undefined {
-    return this.#byShard.get(shard)?.get(key)
+  /** The permits that a round has used or may have freed. A round that requests jobs abandons those of other pools. */
+  ofRound(shard: QueueShard, key: string, queueId: QueueId, { concurrency, pool, calls }: RoundRequest): PartitionPermits | undefined {
+    const pools = this.#byShard.get(shard)?.get(key)
+    const current = concurrency === undefined ? pools?.get(sharingKey(pool)) : this.open(shard, queueId, pool)
+    if (pools !== undefined && calls.some(({ wanted }) => wanted.max > 0))
+      for (const permits of pools.values()) permits.isAbandoned = permits !== current
+    return current
   }
 
-  open(shard: QueueShard, queueId: QueueId): PartitionPermits {
-    const all = this.#byShard.get(shard) ?? new Map<string, PartitionPermits>()
-    const permits = all.get(queueKey(queueId)) ?? new PartitionPermits(this.#parts, shard, queueId)
-    this.#byShard.set(shard, all.set(queueKey(queueId), permits))
+  open(shard: QueueShard, queueId: QueueId, pool: RankedQueue | undefined): PartitionPermits {
+    const all = this.#byShard.get(shard) ?? new Map<string, Map<string, PartitionPermits>>()
+    const pools = all.get(queueKey(queueId)) ?? new Map<string, PartitionPermits>()
+    const permits = pools.get(sharingKey(pool)) ?? new PartitionPermits(this.#parts, shard, queueId)
+    permits.pool = pool
+    this.#byShard.set(shard, all.set(queueKey(queueId), pools.set(sharingKey(pool), permits)))
     return permits
   }
 
   tick(shard: QueueShard): void {
     const all = this.#byShard.get(shard)
     if (all === undefined) return
-    for (const [key, permits] of all) {
-      if (permits.isIdle) all.delete(key)
-      else permits.returnUnused(shard.entities.get(key)?.state.counts.leased ?? 0)
+    for (const [key, pools] of all) {
+      for (const [pool, permits] of pools) {
+        if (permits.isIdle) pools.delete(pool)
+        else permits.returnUnused(permits.isAbandoned ? 0 : (shard.entities.get(key)?.state.counts.leased ?? 0))
+      }
+      if (pools.size === 0) all.delete(key)
     }
   }
 }
@@ -68,6 +81,9 @@ export class HeldPermits {
 class PartitionPermits {
   /** The number of leases that the partition may have. */
   usableCount = 0
+  pool: RankedQueue | undefined
+  /** True if the partition's leases no longer count in this pool. */
+  isAbandoned = false
   readonly #parts: PermitParts
   readonly #shard: QueueShard
   readonly #queueId: QueueId
@@ -136,6 +152,8 @@ class PartitionPermits {
     if (limit === 0) return leasedCount < this.#held.count
     if (wantedCount === 0) return leasedCount !== this.#held.count || this.#isWaiting
     const spareCount = this.usableCount - leasedCount
+    // Weights divide the starts, so the pool must grant each of them.
+    if ((this.pool?.weight ?? 0) > 0) return true
     return spareCount <= 0 || spareCount > wantedCount || this.#since(this.#grantedMs) >= TURN_MS
   }
 
@@ -162,13 +180,21 @@ class PartitionPermits {
     let { token } = this.#held
     for (let isTakeover = false; ; isTakeover = true) {
       // An unknown token may belong to a newer coordinator, whose leases this one does not know. In that case the write cannot commit.
-      const leasedCount = await this.#shard.change(queueKey(this.#queueId), ({ state }) => ({
+      const committedCount = await this.#shard.change(queueKey(this.#queueId), ({ state }) => ({
         records: isTakeover ? leadershipProof(state) : [],
         respond: () => state.counts.leased,
         isProgress: true,
       }))
+      const leasedCount = this.isAbandoned ? 0 : committedCount
       const nextToken = 1 + Math.floor(random.float() * TOKENS)
-      const response = await this.#parts.requestPermits(this.#queueId, { partition, limit, leasedCount, wantedCount, token, nextToken })
+      const response = await this.#parts.requestPermits(this.#queueId, this.pool, {
+        partition,
+        limit,
+        leasedCount,
+        wantedCount,
+        token,
+        nextToken,
+      })
       const { grantedCount } = response
       token = response.token
       if (grantedCount === undefined) continue

@@ -4,7 +4,7 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
-import { QueueHold, QueueTotals } from "./queue_records.ts";
+import { QueueHold, QueueTotals, RankedQueue } from "./queue_records.ts";
 import { JobOrder, QueueFilter, QueueWarning, Retirement, Settlement } from "./queues.ts";
 
 export const protobufPackage = "tidemark.v1";
@@ -63,7 +63,11 @@ export interface DecideJobsRequest {
   /** The runs of records that do not match the queue's filter, as pairs of a start offset and an end offset (exclusive). */
   filtered: number[];
   /** Maximum number of leased jobs across all partitions. Absent: no limit. */
-  concurrency?: number | undefined;
+  concurrency?:
+    | number
+    | undefined;
+  /** Present if the queue shares its limits. */
+  pool?: RankedQueue | undefined;
   options: ScannedOptions[];
   /** Set while the leader reads no further because the queue has too many deduplication ids. */
   isDedupeFull?:
@@ -456,7 +460,15 @@ export interface JobStarts {
   count: number;
   intervalMs: number;
   /** The requesting partition, which may have to wait for its turn. If absent, as from an earlier version, a slot is always reserved. */
-  partition?: number | undefined;
+  partition?:
+    | number
+    | undefined;
+  /** Present if the queue shares its limits. A `count` of 0 then reports that the partition has no more jobs. */
+  member?:
+    | RankedQueue
+    | undefined;
+  /** The partition's job starts since its last request. */
+  usedCount?: number | undefined;
 }
 
 /** The shared state after the change. */
@@ -481,6 +493,8 @@ export interface PermitRequest {
   /** The token of the holding to replace, or 0 if there is none. If the holding has another token, the request has no effect. */
   token: number;
   nextToken: number;
+  /** Present if the queue shares its limits. */
+  member?: RankedQueue | undefined;
 }
 
 /** The partition's holding after a PermitRequest. */
@@ -497,6 +511,8 @@ export interface VerifyPermitsRequest {
   topicId: string;
   partition: number;
   token: number;
+  /** Present if the queue shares its limits. */
+  pool?: RankedQueue | undefined;
 }
 
 /** An empty response. Unused permits are returned with ChangeShared. */
@@ -526,6 +542,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     digests: [],
     filtered: [],
     concurrency: undefined,
+    pool: undefined,
     options: [],
     isDedupeFull: undefined,
     redriveDistances: [],
@@ -608,6 +625,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.concurrency !== undefined) {
       writer.uint32(168).uint32(message.concurrency);
+    }
+    if (message.pool !== undefined) {
+      RankedQueue.encode(message.pool, writer.uint32(178).fork()).join();
     }
     for (const v of message.options) {
       ScannedOptions.encode(v!, writer.uint32(242).fork()).join();
@@ -836,6 +856,14 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             message.concurrency = reader.uint32();
             continue;
           }
+          case 22: {
+            if (tag !== 178) {
+              break;
+            }
+
+            message.pool = RankedQueue.decode(reader, reader.uint32());
+            continue;
+          }
           case 30: {
             if (tag !== 242) {
               break;
@@ -912,6 +940,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     message.digests = object.digests?.map((e) => e) || [];
     message.filtered = object.filtered?.map((e) => e) || [];
     message.concurrency = object.concurrency ?? undefined;
+    message.pool = (object.pool !== undefined && object.pool !== null)
+      ? RankedQueue.fromPartial(object.pool)
+      : undefined;
     message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
     message.isDedupeFull = object.isDedupeFull ?? undefined;
     message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
@@ -4221,7 +4252,7 @@ export const ChangeSharedQueueRequest: MessageFns<ChangeSharedQueueRequest> = {
 };
 
 function createBaseJobStarts(): JobStarts {
-  return { count: 0, intervalMs: 0, partition: undefined };
+  return { count: 0, intervalMs: 0, partition: undefined, member: undefined, usedCount: undefined };
 }
 
 export const JobStarts: MessageFns<JobStarts> = {
@@ -4234,6 +4265,12 @@ export const JobStarts: MessageFns<JobStarts> = {
     }
     if (message.partition !== undefined) {
       writer.uint32(24).int32(message.partition);
+    }
+    if (message.member !== undefined) {
+      RankedQueue.encode(message.member, writer.uint32(34).fork()).join();
+    }
+    if (message.usedCount !== undefined) {
+      writer.uint32(40).uint32(message.usedCount);
     }
     return writer;
   },
@@ -4275,6 +4312,22 @@ export const JobStarts: MessageFns<JobStarts> = {
             message.partition = reader.int32();
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.member = RankedQueue.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.usedCount = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4295,6 +4348,10 @@ export const JobStarts: MessageFns<JobStarts> = {
     message.count = object.count ?? 0;
     message.intervalMs = object.intervalMs ?? 0;
     message.partition = object.partition ?? undefined;
+    message.member = (object.member !== undefined && object.member !== null)
+      ? RankedQueue.fromPartial(object.member)
+      : undefined;
+    message.usedCount = object.usedCount ?? undefined;
     return message;
   },
 };
@@ -4393,7 +4450,7 @@ export const ChangeSharedQueueResponse: MessageFns<ChangeSharedQueueResponse> = 
 };
 
 function createBasePermitRequest(): PermitRequest {
-  return { partition: 0, limit: 0, leasedCount: 0, wantedCount: 0, token: 0, nextToken: 0 };
+  return { partition: 0, limit: 0, leasedCount: 0, wantedCount: 0, token: 0, nextToken: 0, member: undefined };
 }
 
 export const PermitRequest: MessageFns<PermitRequest> = {
@@ -4415,6 +4472,9 @@ export const PermitRequest: MessageFns<PermitRequest> = {
     }
     if (message.nextToken !== 0) {
       writer.uint32(48).uint64(message.nextToken);
+    }
+    if (message.member !== undefined) {
+      RankedQueue.encode(message.member, writer.uint32(58).fork()).join();
     }
     return writer;
   },
@@ -4480,6 +4540,14 @@ export const PermitRequest: MessageFns<PermitRequest> = {
             message.nextToken = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.member = RankedQueue.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4503,6 +4571,9 @@ export const PermitRequest: MessageFns<PermitRequest> = {
     message.wantedCount = object.wantedCount ?? 0;
     message.token = object.token ?? 0;
     message.nextToken = object.nextToken ?? 0;
+    message.member = (object.member !== undefined && object.member !== null)
+      ? RankedQueue.fromPartial(object.member)
+      : undefined;
     return message;
   },
 };
@@ -4575,7 +4646,7 @@ export const PermitResponse: MessageFns<PermitResponse> = {
 };
 
 function createBaseVerifyPermitsRequest(): VerifyPermitsRequest {
-  return { group: "", topicId: "", partition: 0, token: 0 };
+  return { group: "", topicId: "", partition: 0, token: 0, pool: undefined };
 }
 
 export const VerifyPermitsRequest: MessageFns<VerifyPermitsRequest> = {
@@ -4591,6 +4662,9 @@ export const VerifyPermitsRequest: MessageFns<VerifyPermitsRequest> = {
     }
     if (message.token !== 0) {
       writer.uint32(32).uint64(message.token);
+    }
+    if (message.pool !== undefined) {
+      RankedQueue.encode(message.pool, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -4640,6 +4714,14 @@ export const VerifyPermitsRequest: MessageFns<VerifyPermitsRequest> = {
             message.token = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.pool = RankedQueue.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4661,6 +4743,9 @@ export const VerifyPermitsRequest: MessageFns<VerifyPermitsRequest> = {
     message.topicId = object.topicId ?? "";
     message.partition = object.partition ?? 0;
     message.token = object.token ?? 0;
+    message.pool = (object.pool !== undefined && object.pool !== null)
+      ? RankedQueue.fromPartial(object.pool)
+      : undefined;
     return message;
   },
 };

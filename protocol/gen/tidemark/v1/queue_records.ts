@@ -192,6 +192,19 @@ export interface QueuePermitHolding {
   count: number;
   /** A random number that a request must present to replace this holding. */
   token: number;
+  /** The partition's queue, if it shares its limits. */
+  member?: RankedQueue | undefined;
+}
+
+/** Links a queue that shares its limits (a member) and the first of the sharing queues, whose shared state has the limits (the pool). */
+export interface RankedQueue {
+  /** The member in a field named `member`, and the first queue in a field named `pool`. */
+  group: string;
+  topicId: string;
+  /** The member's index in `JobPolicy.shared_by`. */
+  rank: number;
+  /** The member's weight. 0: strict priority. */
+  weight: number;
 }
 
 /** A period in which no jobs are leased. */
@@ -1164,7 +1177,7 @@ export const QueueSharedState: MessageFns<QueueSharedState> = {
 };
 
 function createBaseQueuePermitHolding(): QueuePermitHolding {
-  return { partition: 0, count: 0, token: 0 };
+  return { partition: 0, count: 0, token: 0, member: undefined };
 }
 
 export const QueuePermitHolding: MessageFns<QueuePermitHolding> = {
@@ -1177,6 +1190,9 @@ export const QueuePermitHolding: MessageFns<QueuePermitHolding> = {
     }
     if (message.token !== 0) {
       writer.uint32(24).uint64(message.token);
+    }
+    if (message.member !== undefined) {
+      RankedQueue.encode(message.member, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -1218,6 +1234,14 @@ export const QueuePermitHolding: MessageFns<QueuePermitHolding> = {
             message.token = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.member = RankedQueue.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1238,6 +1262,100 @@ export const QueuePermitHolding: MessageFns<QueuePermitHolding> = {
     message.partition = object.partition ?? 0;
     message.count = object.count ?? 0;
     message.token = object.token ?? 0;
+    message.member = (object.member !== undefined && object.member !== null)
+      ? RankedQueue.fromPartial(object.member)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseRankedQueue(): RankedQueue {
+  return { group: "", topicId: "", rank: 0, weight: 0 };
+}
+
+export const RankedQueue: MessageFns<RankedQueue> = {
+  encode(message: RankedQueue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.rank !== 0) {
+      writer.uint32(24).uint32(message.rank);
+    }
+    if (message.weight !== 0) {
+      writer.uint32(32).uint32(message.weight);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RankedQueue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRankedQueue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.rank = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.weight = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RankedQueue>, I>>(base?: I): RankedQueue {
+    return RankedQueue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RankedQueue>, I>>(object: I): RankedQueue {
+    const message = createBaseRankedQueue();
+    message.group = object.group ?? "";
+    message.topicId = object.topicId ?? "";
+    message.rank = object.rank ?? 0;
+    message.weight = object.weight ?? 0;
     return message;
   },
 };

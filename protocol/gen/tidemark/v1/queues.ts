@@ -22,6 +22,8 @@ export const JobOrder = {
   FROM_POLICY: 3,
   /** FROM_CONCURRENCY_POLICY - Like FROM_POLICY, for a policy with `concurrency`. A node that would ignore that limit refuses this value. */
   FROM_CONCURRENCY_POLICY: 4,
+  /** FROM_SHARED_POLICY - Like FROM_POLICY, for a policy with `shared_by`. A node that would ignore that field refuses this value. */
+  FROM_SHARED_POLICY: 5,
 } as const;
 
 export type JobOrder = typeof JobOrder[keyof typeof JobOrder];
@@ -32,6 +34,7 @@ export namespace JobOrder {
   export type LATEST = typeof JobOrder.LATEST;
   export type FROM_POLICY = typeof JobOrder.FROM_POLICY;
   export type FROM_CONCURRENCY_POLICY = typeof JobOrder.FROM_CONCURRENCY_POLICY;
+  export type FROM_SHARED_POLICY = typeof JobOrder.FROM_SHARED_POLICY;
 }
 
 /** How a worker settles a job. */
@@ -141,6 +144,19 @@ export interface JobPolicy {
   startIntervalMs: number;
   /** Maximum number of leased jobs across all workers and partitions; up to 1,000,000. Requires feature level 7. 0: no limit. */
   concurrency: number;
+  /**
+   * The queues that share the rate limit, the concurrency limit and the pause after RATE_LIMITED, in order of priority: up to 100, including
+   * the queue of the request. Requires feature level 8, and `read` on their topics and groups. Empty: the queue has its own limits.
+   */
+  sharedBy: SharingQueue[];
+}
+
+/** A queue that shares its limits with others. */
+export interface SharingQueue {
+  group: string;
+  topic: string;
+  /** The queue's share of the job starts, up to 1,000,000. 0: strict priority. */
+  weight: number;
 }
 
 /** The filter of a queue. */
@@ -801,7 +817,7 @@ export const Retirement: MessageFns<Retirement> = {
 };
 
 function createBaseJobPolicy(): JobPolicy {
-  return { filter: [], order: 0, perKey: 0, startIntervalMs: 0, concurrency: 0 };
+  return { filter: [], order: 0, perKey: 0, startIntervalMs: 0, concurrency: 0, sharedBy: [] };
 }
 
 export const JobPolicy: MessageFns<JobPolicy> = {
@@ -820,6 +836,9 @@ export const JobPolicy: MessageFns<JobPolicy> = {
     }
     if (message.concurrency !== 0) {
       writer.uint32(40).uint32(message.concurrency);
+    }
+    for (const v of message.sharedBy) {
+      SharingQueue.encode(v!, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -877,6 +896,14 @@ export const JobPolicy: MessageFns<JobPolicy> = {
             message.concurrency = reader.uint32();
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.sharedBy.push(SharingQueue.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -899,6 +926,86 @@ export const JobPolicy: MessageFns<JobPolicy> = {
     message.perKey = object.perKey ?? 0;
     message.startIntervalMs = object.startIntervalMs ?? 0;
     message.concurrency = object.concurrency ?? 0;
+    message.sharedBy = object.sharedBy?.map((e) => SharingQueue.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseSharingQueue(): SharingQueue {
+  return { group: "", topic: "", weight: 0 };
+}
+
+export const SharingQueue: MessageFns<SharingQueue> = {
+  encode(message: SharingQueue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.weight !== 0) {
+      writer.uint32(24).uint32(message.weight);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SharingQueue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSharingQueue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.weight = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<SharingQueue>, I>>(base?: I): SharingQueue {
+    return SharingQueue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<SharingQueue>, I>>(object: I): SharingQueue {
+    const message = createBaseSharingQueue();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.weight = object.weight ?? 0;
     return message;
   },
 };
