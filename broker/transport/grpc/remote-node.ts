@@ -130,7 +130,7 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
       const { starts, permits, pauseMs } = request
       return call('QueueCoordinator', 'changeShared', { group, topic, topicId, initialFilter, filter, starts, permits, pauseMs })
     },
-    verifyPermits: async (queueId, token) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token })),
+    verifyPermits: async (queueId, token, pool) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token, pool })),
     claimIds: (request) => call('QueueCoordinator', 'claimIds', request),
     freeIds: (request) => call('QueueCoordinator', 'freeIds', request),
     holdResults: (request) => call('QueueCoordinator', 'holdResults', request),
