@@ -10,8 +10,7 @@ import { countOffsets, type Gaps } from '../../protocol/offset-gaps.ts'
 import type { Draft } from './draft.ts'
 import { finishUnadmitted, withOptions } from './options/option-decisions.ts'
 import type { RecordOptions } from './options/record-options.ts'
-import { latestKeyOf, replacesJob, SUPERSEDING_BLOCKS_MAX, supersede } from './policies/latest.ts'
-import { reviewIfOutdated } from './policies/review.ts'
+import { latestKeyOf, replacesJob, reviewIfOutdated, supersede, SUPERSEDING_BLOCKS_MAX } from './policies/latest.ts'
 import { FINISHED_JOB, type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
 
 /**

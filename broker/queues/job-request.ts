@@ -58,6 +58,8 @@ export interface JobResponse {
   readonly waitedMs: number
   /** A warning about misconfigured workers, such as workers that disagree on ordering by key. */
   readonly warning?: string | undefined
+  /** True if `warning` explains why the partition delivers no new jobs. */
+  readonly isStalled?: boolean | undefined
 }
 
 /** Whether the call settles or releases jobs, or ends backoffs. False for a call that only requests jobs. */

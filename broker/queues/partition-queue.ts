@@ -583,7 +583,7 @@ export class PartitionQueue {
       if (count === 0 && settlements.length === 0 && wanted.max > 0 && scanWarning === undefined) return
       const settlementAt = (index: number): Settlement => settlements[index] as Settlement
       const refused = { lost: lost.map(settlementAt), blocked: blocked?.map(settlementAt), cancelled: cancelled?.map(settlementAt) }
-      call.complete({ ...packed, ...refused, waitedMs: nowMs - call.arrivedMs, warning })
+      call.complete({ ...packed, ...refused, waitedMs: nowMs - call.arrivedMs, warning, isStalled: scanWarning !== undefined || undefined })
     })
   }
 

@@ -15,9 +15,10 @@ import { refOf, type TopicRef, type WrittenTopic } from '../topic.ts'
 import type { Operation } from '../tracing/operation.ts'
 import { withinSizeLimit } from '../tracing/record-headers.ts'
 import type { OutgoingRecord, ProducerOptions, Receipt } from '../types.ts'
+import { warnIfAbandoned } from './abandoned-sends.ts'
 import { Pipeline } from './pipeline.ts'
 import { type EncodedRecord, encodeRecord, encodeRecords, isEncoded, isMany, prepareRecord } from './record-encoding.ts'
-import { ignoreIfCancelled, SendGroup } from './send-group.ts'
+import { SendGroup } from './send-group.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 import { checkRecords, checkSendOptions } from './record-checks.ts'
@@ -107,10 +108,12 @@ export class Producer implements AsyncDisposable {
       if (options !== undefined) checkSendOptions(this.#client.warnings, 'send', options, SIGNAL_ONLY)
       const isSingle = !isMany(records)
       const group = new SendGroup(isSingle ? 1 : records.length, isSingle)
-      if (this.#client.tracing.tracesSends) return this.#sendTraced(ref, isMany(records) ? records : [records], group, signal)
-      this.#submit(ref, records, group, signal)
-      if (signal !== undefined) group.listenTo(signal)
-      return group.promise
+      let sent = group.promise
+      if (this.#client.tracing.tracesSends) sent = this.#sendTraced(ref, isMany(records) ? records : [records], group, signal)
+      else this.#submit(ref, records, group, signal)
+      if (signal === undefined) return sent
+      group.listenTo(signal)
+      return warnIfAbandoned(this.#client, ref.name, sent)
     } catch (error) {
       return Promise.reject(TidemarkError.from(error))
     }
@@ -244,14 +247,8 @@ export class Producer implements AsyncDisposable {
       if (operation === undefined) tracing.failSend(ref.name, given.length, error)
       group.failRest(error)
     }
-    if (operation === undefined) return group.promise
     // Return the derived promise, so that a failure that the application ignores is still an unhandled rejection.
-    const result = operation.follow(group.promise)
-    if (signal !== undefined) {
-      group.listenTo(signal)
-      group.promise.catch((error: TidemarkError) => ignoreIfCancelled(result, error))
-    }
-    return result
+    return operation?.follow(group.promise) ?? group.promise
   }
 
   /** Appends a record whose buffer space is reserved, in a span that ends immediately. */

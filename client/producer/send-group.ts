@@ -14,11 +14,6 @@ export function receiptOf(topic: string, partition: number, offset: bigint, time
   return receipt
 }
 
-/** A caller may abandon a send that it has cancelled. Any other failure that it ignores stays an unhandled rejection. */
-export function ignoreIfCancelled(sent: Promise<unknown>, { code }: TidemarkError): void {
-  if (code === 'CANCELLED') sent.catch(() => {})
-}
-
 export class SendGroup implements AbortObserver {
   readonly promise: Promise<Receipt | Receipt[]>
   /** Undefined if the promise resolves to a single receipt. */
@@ -86,7 +81,8 @@ export class SendGroup implements AbortObserver {
   /** Rejects the promise when `signal` aborts. Records that are already in a batch may still be written. */
   listenTo(signal: AbortSignal): void {
     if (signal.aborted) this.onAbort(signal)
-    else if (!this.#isSettled) {
+    else if (this.#isSettled) this.#markHandled()
+    else {
       this.#signal = signal
       observeAbort(signal, this)
     }
@@ -114,10 +110,15 @@ export class SendGroup implements AbortObserver {
     if (this.#signal !== undefined) unobserveAbort(this.#signal, this)
   }
 
+  /** A send with a signal may be abandoned by its caller, so its failure is not an unhandled rejection. */
+  #markHandled(): void {
+    this.promise.catch(() => {})
+  }
+
   #rejectWith(error: TidemarkError, outcome: Outcome): void {
     if (this.#isSettled) return
     this.#markSettled()
-    ignoreIfCancelled(this.promise, error)
+    if (this.#signal !== undefined) this.#markHandled()
     const { code, message, cause, retriable, retryAfterMs } = error
     this.#reject(error.outcome === outcome ? error : new TidemarkError(code, message, { cause, retriable, retryAfterMs, outcome }))
   }

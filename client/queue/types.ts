@@ -114,7 +114,7 @@ interface TakingOptions {
   readonly limits?: QueueLimits
   /** The time until the jobs of an unresponsive worker are redelivered: 1 s to 12 h. Default 30 s. */
   readonly lease?: Duration
-  /** Called if the workers of the group disagree on `ordering`, or if one may not read a job's dependency. Default: a process warning. */
+  /** Called if the workers of the group disagree on `ordering`. Default: a process warning, which Node prints to standard error. */
   readonly onWarning?: (message: string) => void
   /** Stops the worker. */
   readonly signal?: AbortSignal

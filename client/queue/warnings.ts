@@ -41,6 +41,10 @@ export class QueueWarnings {
     this.#warn('TIDEMARK_RETRYING', `lacks a schema for a job, and releases the job without using an attempt: ${summaryOf(error)}`)
   }
 
+  stalled(problem: string): void {
+    this.#warn('TIDEMARK_RETRYING', problem)
+  }
+
   unloadable(error: unknown): void {
     this.#warn('TIDEMARK_RETRYING', `waits for its handler module: ${summaryOf(error)}`)
   }

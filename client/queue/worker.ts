@@ -314,7 +314,8 @@ export class Worker {
   }
 
   #onResponse(request: InFlightRequest, response: WorkResponse): void {
-    if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
+    if (response.isStalled === true) this.warnings.stalled(response.warning)
+    else if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
     this.#completeSettlements(request, response)
     for (const job of response.jobs) this.#addLease(request, job, request.sentMs + response.waitedMs)
   }

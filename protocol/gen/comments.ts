@@ -541,6 +541,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.WorkResponse.lost": "Settlements that had no effect because the worker no longer holds the lease. This includes a repeated settlement of a finished job.",
  "tidemark.v1.WorkResponse.waited_ms": "Time between the arrival of the request and this response. A worker should treat its leases as starting at the time it sent the request plus this value. That is never later than their real start, regardless of network delays.",
  "tidemark.v1.WorkResponse.warning": "A warning about the configuration of the workers, for the application to log. Empty if there is none.",
+ "tidemark.v1.WorkResponse.is_stalled": "True if `warning` explains why the partition delivers no new jobs.",
  "tidemark.v1.LeasedJob": "One job, with its record.",
  "tidemark.v1.LeasedJob.attempt": "The delivery count: 1 for the first delivery.",
  "tidemark.v1.LeasedJob.lease_ms": "The time left on the lease when the response was sent.",

@@ -9,8 +9,7 @@ import type { ScannedJob, ScannedRange } from '../intake.ts'
 import { withOptions } from '../options/option-decisions.ts'
 import { type Job, NEW_JOB } from '../queue-state.ts'
 import type { RoundPolicy } from '../round.ts'
-import { latestKeyOf, SUPERSEDING_BLOCKS_MAX, supersede } from './latest.ts'
-import { reviewIfOutdated } from './review.ts'
+import { latestKeyOf, reviewIfOutdated, supersede, SUPERSEDING_BLOCKS_MAX } from './latest.ts'
 
 /** The limit while jobs remain whose keys were stored for `limits.perKey`. Without a limit, those keys would order the jobs. */
 const UNLIMITED = 2 ** 31

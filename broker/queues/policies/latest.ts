@@ -5,7 +5,7 @@
  */
 import type { Draft } from '../draft.ts'
 import { isBlocked } from '../options/option-state.ts'
-import { type Job, type LatestKey, NEW_JOB } from '../queue-state.ts'
+import { type Job, type LatestKey, mayBeOutdated, NEW_JOB } from '../queue-state.ts'
 
 /**
  * The number of blocks after which a decision stops superseding jobs. Superseded jobs can be scattered over the whole queue, and all changed
@@ -69,4 +69,11 @@ export function restoreSuperseded(draft: Draft, upTo: number): void {
     from = Math.min(from, latest.firstOffset)
   }
   if (from < upTo) draft.recheck = { offset: Math.min(from, draft.recheck?.offset ?? from), isAfterLoss: true }
+}
+
+/** Starts or extends the review (see `review.ts`) if the job at `offset` needs one. */
+export function reviewIfOutdated(draft: Draft, offset: number): void {
+  if (!mayBeOutdated(draft.job(offset))) return
+  const from = originalOffset(draft, offset) + 1
+  draft.review = { offset: Math.min(from, draft.review?.offset ?? from), upTo: draft.nextOffset }
 }

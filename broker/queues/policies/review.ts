@@ -10,13 +10,6 @@ import { mayBeOutdated, type QueueState } from '../queue-state.ts'
 import type { JobStatus } from '../results/job-status.ts'
 import { originalOffset, SUPERSEDING_BLOCKS_MAX } from './latest.ts'
 
-/** Starts or extends the review if the job at `offset` needs one. */
-export function reviewIfOutdated(draft: Draft, offset: number): void {
-  if (!mayBeOutdated(draft.job(offset))) return
-  const from = originalOffset(draft, offset) + 1
-  draft.review = { offset: Math.min(from, draft.review?.offset ?? from), upTo: draft.nextOffset }
-}
-
 /** Continues the review with rescanned records. `ignored` has the offsets of those that never were jobs that could run. */
 export function review(draft: Draft, range: ScannedRange, logStartOffset: number, ignored: ReadonlySet<number> | undefined): void {
   if (draft.review === undefined || range.from > Math.max(draft.review.offset, logStartOffset)) return

@@ -4,8 +4,7 @@ import { Draft } from '../draft.ts'
 import type { ScannedJob } from '../intake.ts'
 import { hashOfToken } from '../options/claim-table.ts'
 import { copyTokenOf } from '../options/record-options.ts'
-import { latestKeyOf, supersedeReturned } from '../policies/latest.ts'
-import { reviewIfOutdated } from '../policies/review.ts'
+import { latestKeyOf, reviewIfOutdated, supersedeReturned } from '../policies/latest.ts'
 import { NEW_JOB, type QueueRecord, type QueueState } from '../queue-state.ts'
 
 export interface Revival {

@@ -106,7 +106,7 @@ export function decodeWorkResponse(
 export function encodeWorkResponse(correlationId: number, result: JobResponse | TidemarkError): WorkResponse {
   if (TidemarkError.is(result))
     return { correlationId, error: toPartitionErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
-  const { jobs, lost, blocked, cancelled, waitedMs, warning = '' } = result
+  const { jobs, lost, blocked, cancelled, waitedMs, warning = '', isStalled } = result
   return {
     correlationId,
     error: undefined,
@@ -126,6 +126,7 @@ export function encodeWorkResponse(correlationId: number, result: JobResponse | 
     })),
     waitedMs: Math.floor(waitedMs),
     warning,
+    isStalled,
   }
 }
 

@@ -3,6 +3,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { MetadataCatchUp } from '../../../broker/membership/metadata-catch-up.ts'
 import { Reject } from '../../../client/index.ts'
 import { formatJobId, parseJobId } from '../../../protocol/job-ids.ts'
+import { captureWarnings } from '../../support/warnings.ts'
 import { SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
 import { endOffsetOf, failureOf, fromAllNodes, newQueue, queueSettings, startWorker, textQueue, times } from './job-support.ts'
 
@@ -166,8 +167,8 @@ it('reveals nothing about a queue that the submitter or the worker may not read'
   const id = await joins.add('join', { after: [secret] })
   expect((await joins.status(id)).waitingFor).toBeUndefined()
   expect((await guest.status(id)).waitingFor).toEqual([secret])
-  const warnings: string[] = []
-  const worker = startWorker(guest, { onWarning: (message) => warnings.push(message) })
+  const warnings = captureWarnings()
+  const worker = startWorker(guest)
   await expect.poll(() => warnings).toEqual([expect.stringMatching(/User:guest needs read on topic hidden and describe on group g/)])
   expect(await guest.status(id)).toMatchObject({ state: 'waiting', attempts: 0, waitingFor: [secret] })
   expect(worker.started).toEqual([])

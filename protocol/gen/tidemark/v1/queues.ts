@@ -227,6 +227,8 @@ export interface WorkResponse {
   waitedMs: number;
   /** A warning about the configuration of the workers, for the application to log. Empty if there is none. */
   warning: string;
+  /** True if `warning` explains why the partition delivers no new jobs. */
+  isStalled?: boolean | undefined;
 }
 
 /** One job, with its record. */
@@ -1394,7 +1396,7 @@ export const JobTransaction: MessageFns<JobTransaction> = {
 };
 
 function createBaseWorkResponse(): WorkResponse {
-  return { correlationId: 0, error: undefined, jobs: [], lost: [], waitedMs: 0, warning: "" };
+  return { correlationId: 0, error: undefined, jobs: [], lost: [], waitedMs: 0, warning: "", isStalled: undefined };
 }
 
 export const WorkResponse: MessageFns<WorkResponse> = {
@@ -1416,6 +1418,9 @@ export const WorkResponse: MessageFns<WorkResponse> = {
     }
     if (message.warning !== "") {
       writer.uint32(50).string(message.warning);
+    }
+    if (message.isStalled !== undefined) {
+      writer.uint32(160).bool(message.isStalled);
     }
     return writer;
   },
@@ -1481,6 +1486,14 @@ export const WorkResponse: MessageFns<WorkResponse> = {
             message.warning = reader.string();
             continue;
           }
+          case 20: {
+            if (tag !== 160) {
+              break;
+            }
+
+            message.isStalled = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1506,6 +1519,7 @@ export const WorkResponse: MessageFns<WorkResponse> = {
     message.lost = object.lost?.map((e) => LostJob.fromPartial(e)) || [];
     message.waitedMs = object.waitedMs ?? 0;
     message.warning = object.warning ?? "";
+    message.isStalled = object.isStalled ?? undefined;
     return message;
   },
 };
