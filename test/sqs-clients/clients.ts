@@ -6,14 +6,15 @@ import type { SqsClient } from './contract.ts'
 
 const here = import.meta.dirname
 const REQUIREMENTS = join(here, 'python/requirements.txt')
+const OLDEST_REQUIREMENTS = join(here, 'python/requirements-oldest.txt')
 const SDK_VERSION = '3.1193.0'
 
-function python(name: string): SqsClient {
+function python(name: string, requirements = REQUIREMENTS): SqsClient {
   return {
     name,
-    version: new RegExp(`^${name}==(.+)$`, 'm').exec(readFileSync(REQUIREMENTS, 'utf8'))?.[1] ?? '',
-    sources: [REQUIREMENTS],
-    install: (directory) => pipInstall(directory, '--constraint', REQUIREMENTS, name),
+    version: new RegExp(`^${name}==(.+)$`, 'm').exec(readFileSync(requirements, 'utf8'))?.[1] ?? '',
+    sources: [requirements],
+    install: (directory) => pipInstall(directory, '--constraint', requirements, name),
     // `-S` hides the system's packages. botocore would prefer the CA bundle of an installed certifi to its own.
     prepare: async (directory, caFile) => [
       `AWS_CA_BUNDLE=${caFile}`,
@@ -38,6 +39,13 @@ const celery: SqsClient = {
     writeFileSync(join(directory, 'botocore/cacert.pem'), bundles.join('\n'))
     return python('celery').prepare(directory, caFile)
   },
+}
+
+/** The minimum versions of Celery, kombu and boto3 that `docs/sqs.md` names. */
+const oldestCelery: SqsClient = {
+  ...python('celery', OLDEST_REQUIREMENTS),
+  name: 'celery-oldest',
+  install: (directory) => pipInstall(directory, '--requirement', OLDEST_REQUIREMENTS),
 }
 
 const sqsConsumer: SqsClient = {
@@ -73,5 +81,5 @@ function java(name: string, version: string): SqsClient {
   }
 }
 
-export const QUICK_CLIENTS: readonly SqsClient[] = [celery, sqsConsumer]
+export const QUICK_CLIENTS: readonly SqsClient[] = [celery, oldestCelery, sqsConsumer]
 export const CLIENTS: readonly SqsClient[] = [boto3, ...QUICK_CLIENTS, java('spring', '4.1.0'), java('jms', '2.1.4')]

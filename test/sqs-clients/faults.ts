@@ -38,7 +38,7 @@ export class FaultRun {
   /** Creates a queue and its users, and starts the framework's programs with a follower as their endpoint. */
   static async start(cluster: SecuredCluster, queue: string, command: readonly string[]): Promise<FaultRun> {
     const producer = await createUser(cluster, `${queue}-producer`, queue, PRODUCER)
-    const worker = await createUser(cluster, `${queue}-worker`, queue, queue === 'celery' ? CELERY_WORKER : WORKER)
+    const worker = await createUser(cluster, `${queue}-worker`, queue, queue.startsWith('celery') ? CELERY_WORKER : WORKER)
     await createQueue(cluster, queue)
     // The last replica does not become the leader in the first failover.
     const endpoint = (await partitionOf(cluster, queue)).followers.at(-1) as NodeProcess

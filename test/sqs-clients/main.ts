@@ -2,10 +2,11 @@
  * Installs unmodified SQS clients, and tests them against three nodes with TLS, access keys and minimal ACLs. Each framework must lose no
  * task while a worker and the queue's leader are killed, and then each of the other nodes. boto3 runs without faults.
  *
- *   node scripts/run.mjs test/sqs-clients/main.ts [--quick] [--keep] [boto3] [celery] [sqs-consumer] [spring] [jms]
+ *   node scripts/run.mjs test/sqs-clients/main.ts [--quick] [--keep] [boto3] [celery] [celery-oldest] [sqs-consumer] [spring] [jms]
  *
- * `--quick` kills only the worker and the leader, and by default runs only Celery and sqs-consumer, which need Python with pip, and npm.
- * Spring and JMS need a JDK and Maven. The first failure ends the run with status 1. A failure or `--keep` keeps the data and the logs.
+ * `--quick` kills only the worker and the leader, and by default runs only both versions of Celery and sqs-consumer, which need Python
+ * with pip, and npm. Spring and JMS need a JDK and Maven. The first failure ends the run with status 1. A failure or `--keep`
+ * keeps the data and the logs.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
