@@ -47,6 +47,7 @@ import type { PartitionRegistry } from './partitions/partition-registry.ts'
 import { Purgatory } from './partitions/purgatory.ts'
 import type { DamageView, PartitionServices } from './partitions/services.ts'
 import type { RemoteOriginals } from './queues/dead-letters/originals.ts'
+import type { MoveTasks, RemoteMoveTasks } from './queues/move-tasks/tasks.ts'
 import type { RemotePeek } from './queues/operations/at-leader.ts'
 import type { RemoteDeadLetters } from './queues/operations/dead-letters.ts'
 import type { RemoteJobs } from './queues/operations/jobs.ts'
@@ -86,6 +87,7 @@ export type RemoteBroker = RemoteNode &
   RemotePeek &
   RemoteOriginals &
   RemoteDeadLetters &
+  RemoteMoveTasks &
   RemoteRoutes &
   RemoteBacklogs &
   RemoteArchive &
@@ -180,6 +182,10 @@ export class Broker implements PartitionServices {
   readonly lazySchemaThreads: LazyCoordinator<SchemaThreads> = new LazyCoordinator(async () => {
     const { SchemaThreads } = await import('./schemas/threads.ts')
     return new SchemaThreads(this.runtime.timers)
+  })
+  readonly lazyMoveTasks: Lazy<MoveTasks> = new Lazy(async () => {
+    const [{ MoveTasks }] = await Promise.all([import('./queues/move-tasks/tasks.ts'), this.lazyQueues.load()])
+    return new MoveTasks(this)
   })
   readonly lazyDecoder: Lazy<FrameDecoder> = new Lazy(async () => new (await import('./schemas/decoder.ts')).Decoder(this))
   readonly router: Router<RemoteBroker>

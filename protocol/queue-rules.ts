@@ -9,6 +9,8 @@ export interface LeaseRules {
   readonly allowsLateSettlement: boolean
   /** Every lease expiry is a failed attempt, and no job is delivered alone. */
   readonly countsEveryExpiry: boolean
+  /** The current `maxReceiveCount`, or infinity without a redrive policy. Set only for the group of an SQS queue. */
+  readonly sqsReceivesMax?: number
 }
 
 /** The group whose queue the SQS API serves. */
@@ -19,6 +21,6 @@ export function sqsGroupOf(topic: string): string {
 /** The group of an SQS queue always follows the rules of SQS, so marking an existing topic does not affect its other groups. */
 export function leaseRulesOf(config: TopicConfig, topic: string, group: string): LeaseRules {
   if (config.sqsQueue !== 'none' && group === sqsGroupOf(topic))
-    return { allowsLateSettlement: config.sqsQueue === 'standard', countsEveryExpiry: true }
+    return { allowsLateSettlement: config.sqsQueue === 'standard', countsEveryExpiry: true, sqsReceivesMax: config.sqsReceivesMax }
   return { allowsLateSettlement: config.allowsLateSettlement, countsEveryExpiry: config.leaseExpiry === 'count' }
 }

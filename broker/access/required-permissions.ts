@@ -220,6 +220,7 @@ export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
 
 /** The permissions for each SQS action. They refer to the topic `NAME` and the group `sqs.NAME` of the queue. */
 export const SQS_PERMISSIONS = {
+  CancelMessageMoveTask: WORK,
   ChangeMessageVisibility: WORK,
   ChangeMessageVisibilityBatch: WORK,
   CreateQueue: CREATE,
@@ -229,6 +230,7 @@ export const SQS_PERMISSIONS = {
   GetQueueAttributes: [topic('describe')],
   GetQueueUrl: [topic('describe')],
   ListDeadLetterSourceQueues: [topic('describe')],
+  ListMessageMoveTasks: [topic('read')],
   ListQueues: [topic('describe')],
   ListQueueTags: DESCRIBE_CONFIGS,
   PurgeQueue: [group('delete'), topic('read')],
@@ -236,6 +238,7 @@ export const SQS_PERMISSIONS = {
   SendMessage: [topic('write')],
   SendMessageBatch: [topic('write')],
   SetQueueAttributes: ALTER_CONFIGS,
+  StartMessageMoveTask: WORK,
   TagQueue: ALTER_CONFIGS,
   UntagQueue: ALTER_CONFIGS,
 } satisfies Record<string, readonly RequiredPermission[]>

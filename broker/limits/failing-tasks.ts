@@ -8,6 +8,7 @@ const TASKS = [
   'transaction-markers',
   'queue-timeouts',
   'queue-filter',
+  'message-move',
   'deduplication',
   'audit',
   'retention',

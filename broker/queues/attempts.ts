@@ -8,6 +8,7 @@
  */
 import type { LeaseRules } from '../../protocol/queue-rules.ts'
 import { type Job, NO_LEASE } from './queue-state.ts'
+import { isSqsWorker } from './sqs-rules.ts'
 
 /** The `attemptsMax` that never dead-letters a job. The delivery count stops just below it. */
 export const UNLIMITED_ATTEMPTS = 0x7fff_ffff
@@ -92,5 +93,6 @@ export function withRestoredLease(job: Job, nowMs: number): Job {
 }
 
 function dead(job: Job, nowMs: number, reason: string, defaultReason: string): Job {
-  return { ...job, ...NO_LEASE, state: 'dead', timeMs: nowMs, reason: reason.trim() === '' ? defaultReason : reason }
+  const worker = isSqsWorker(job.worker) ? job.worker : ''
+  return { ...job, ...NO_LEASE, state: 'dead', worker, timeMs: nowMs, reason: reason.trim() === '' ? defaultReason : reason }
 }

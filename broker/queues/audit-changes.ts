@@ -1,5 +1,7 @@
 /** Audit records for changes to queues and dead letters. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import type { UpdateMoveTasksRequest, UpdateMoveTasksResponse } from '../../protocol/gen/tidemark/v1/redrive.ts'
+import { sqsGroupOf } from '../../protocol/queue-rules.ts'
 import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
 import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/purge-queues.ts'
@@ -38,6 +40,15 @@ export const DEAD_LETTER_CHANGE: ChangeDescriber<PageRequest, Page> = {
   requested: ({ action, group, topic, isDryRun }) =>
     isDryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details: `of ${topic}` },
   applied: (requested, { count }) => (count === 0 ? undefined : { ...requested, details: `${count} letters ${requested.details}` }),
+}
+
+export const MOVE_TASK_CHANGE: ChangeDescriber<UpdateMoveTasksRequest, UpdateMoveTasksResponse> = {
+  requested({ topic, start, cancelId }) {
+    const group = { type: 'group', name: sqsGroupOf(topic) } as const
+    if (start === undefined) return cancelId === '' ? undefined : { ...group, action: 'cancel-move-task', details: `of ${topic}` }
+    return { ...group, action: 'start-move-task', details: `from ${topic} to ${start.destination || 'the source queues'}` }
+  },
+  applied: (requested, { tasks }) => (requested.action === 'start-move-task' || tasks[0]?.status === 'CANCELLING' ? requested : undefined),
 }
 
 export const QUEUE_RESET: ChangeDescriber<ResetQueueRequest, unknown> = {

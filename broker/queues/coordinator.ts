@@ -31,6 +31,7 @@ import { applyTimeouts, decideRound, refusedSettlements } from './decide-round.t
 import { type DeadJobResult, deleteState, expireJobs, expireOldJobs, finishDead, type PurgedRange, purge, restart } from './finish-jobs.ts'
 import type { JobCutoff } from './job-retention.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
+import { activeTaskOf, isMovingBatch } from './move-tasks/task-state.ts'
 import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
 import { DEDUPE_FULL_WARNING_MS } from './options/option-warnings.ts'
 import { queueStatus } from './queue-status.ts'
@@ -110,6 +111,7 @@ export interface CoordinatorParts
   readonly graceMs: () => number
   /** Does the background work for the queue's job options. */
   readonly serveOptions: (queue: LiveQueue) => void
+  readonly serveMoveTask: (state: QueueState) => void
 }
 
 export class QueueCoordinator {
@@ -205,7 +207,7 @@ export class QueueCoordinator {
       const isMixed = request.policy?.ordering === 'latest' && nowMs < queue.mixedOrderingUntilMs
       const policy = isMixed ? { ...request.policy, ordering: 'key' as const } : request.policy
       const permitCount = request.concurrency === undefined ? limits.leasesMax : this.#permits.open(shard, queueId).usableCount
-      const leasesMax = isArchiveBehind(queue.state) ? 0 : Math.min(limits.leasesMax, permitCount)
+      const leasesMax = isArchiveBehind(queue.state) || isMovingBatch(queue.state) ? 0 : Math.min(limits.leasesMax, permitCount)
       const { jobCutoff } = queue
       const cutoffOffset =
         jobCutoff && jobCutoff.leaderEpoch === request.leader?.epoch && this.#isCurrent(queueId, jobCutoff) ? jobCutoff.offset : 0
@@ -475,6 +477,7 @@ export class QueueCoordinator {
       const key = queueKey(queue.state.queueId)
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
       if (queue.state.options.needsBackgroundWork) this.#parts.serveOptions(queue)
+      if (activeTaskOf(queue.state) !== undefined) this.#parts.serveMoveTask(queue.state)
       if (queue.state.dead.size > 0) this.#deadLetters.tick(queue, (jobs) => this.#finishDead(shard, key, jobs))
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       const rules = this.#rulesOf(queue.state.queueId)

@@ -5,12 +5,14 @@
 import { topicById } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { leaseRulesOf } from '../../protocol/queue-rules.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { type CopyResults, type DeadLetterWriter, LETTERS_MAX } from './dead-letters.ts'
 import type { DeadJobResult } from './finish-jobs.ts'
 import type { LiveQueue } from './live-queue.ts'
 import type { Job } from './queue-state.ts'
+import { hasReceivesLeft } from './sqs-rules.ts'
 
 /** Maximum number of queues whose failed jobs are copied concurrently. Each copy holds its records in memory. */
 const CONCURRENT_MAX = 8
@@ -61,6 +63,7 @@ export class DeadLetterMover {
     progress.isRunning = true
     this.#runningCount++
     try {
+      if (progress.unrecorded.length === 0) progress.unrecorded = this.#returnedJobs(queue)
       const copyError = progress.unrecorded.length === 0 ? await this.#copy(queue, progress) : undefined
       const count = progress.unrecorded.filter(({ fate }) => fate === 'deadLettered').length
       if (progress.unrecorded.length > 0) await finish(progress.unrecorded)
@@ -80,6 +83,15 @@ export class DeadLetterMover {
     failures.retain((offset) => state.dead.has(offset))
     if (!wasBlocked && failures.problem !== undefined)
       runtime.log.warn('queue.dead-letters-blocked', { ...fields, error: failures.problem })
+  }
+
+  /** The next jobs that the current redrive policy of an SQS queue no longer dead-letters. */
+  #returnedJobs({ state }: LiveQueue): DeadJobResult[] {
+    const topic = topicById(this.#parts.view.image, state.queueId.topicId)
+    const receivesMax = topic && leaseRulesOf(topic.config, topic.name, state.queueId.group).sqsReceivesMax
+    if (receivesMax === undefined) return []
+    const offsets = [...state.dead].filter((offset) => hasReceivesLeft(state.job(offset) as Job, receivesMax))
+    return offsets.slice(0, LETTERS_MAX).map((offset) => ({ offset, ...(state.job(offset) as Job), fate: 'returned' }))
   }
 
   /** Copies the next jobs, and sets `progress.unrecorded`. Resolves with the error if the attempt has ended early. */

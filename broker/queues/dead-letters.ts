@@ -62,19 +62,21 @@ export class DeadLetterWriter {
    * caller knows the progress if this rejects. A job is skipped if its record is no longer in the log.
    */
   async copy(dead: DeadJobs, results: CopyResults): Promise<void> {
-    const suspects = await this.#copyInBatches(dead, BATCH_BYTES, results)
+    // Both passes use the settings under which the caller has selected the jobs.
+    const source = topicById(this.#broker.view.image, dead.queueId.topicId)
+    // The topic was deleted together with its records.
+    if (source === undefined) return
+    const suspects = await this.#copyInBatches(source, dead, BATCH_BYTES, results)
     // A batch is refused as a whole. Writing its letters one by one shows which of them are the cause.
-    if (suspects.size > 0) await this.#copyInBatches({ ...dead, jobs: dead.jobs.filter(({ offset }) => suspects.has(offset)) }, 0, results)
+    if (suspects.size > 0)
+      await this.#copyInBatches(source, { ...dead, jobs: dead.jobs.filter(({ offset }) => suspects.has(offset)) }, 0, results)
   }
 
   /** Returns the offsets of the jobs that were refused in a batch with other jobs. */
-  async #copyInBatches(dead: DeadJobs, batchBytes: number, results: CopyResults): Promise<ReadonlySet<number>> {
+  async #copyInBatches(source: TopicMetadata, dead: DeadJobs, batchBytes: number, results: CopyResults): Promise<ReadonlySet<number>> {
     const { group, topicId, partition } = dead.queueId
     const { view, time, guard } = this.#broker
-    const source = topicById(view.image, topicId)
     const suspects = new Set<number>()
-    // The topic was deleted together with its records.
-    if (source === undefined) return suspects
     const origin = { topic: source.name, topicId, partition, group }
     const jobs = new Map(dead.jobs.map((job) => [job.offset, job]))
     let topic: TopicMetadata | undefined

@@ -72,7 +72,8 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   if (isLogContinuous) takeIn(draft, request, context)
   const mayLease = isLogContinuous && isUpToDate(state, draft, request, context)
   const { leasesMax } = late ?? context
-  const leased = mayLease ? leaseJobs(state, draft, request.calls, { nowMs, rules, leasesMax }, request.policy?.startsMax) : []
+  const leasing = { nowMs, rules, leasesMax, endOffset: request.endOffset }
+  const leased = mayLease ? leaseJobs(state, draft, request.calls, leasing, request.policy?.startsMax) : []
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
   draft.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
   const records = draft.records()

@@ -218,7 +218,7 @@ export class Draft {
     const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => isWithinLimit !== undefined || this.#isOldest(offset, keys))
     const offsets = [...new Set([...known, ...fresh])].sort((a, b) => a - b)
     if (isWithinLimit !== undefined) return offsets.filter((offset) => isWithinLimit(this.job(offset)?.key ?? 0)).slice(0, max)
-    if (this.keying?.isLatest !== true) return offsets.slice(0, max)
+    if (this.keying?.isLatest !== true && this.#state.lastRank === 0) return offsets.slice(0, max)
     offsets.sort((a, b) => rankOf(a, this.job(a)) - rankOf(b, this.job(b)))
     return offsets.slice(0, max).sort((a, b) => a - b)
   }

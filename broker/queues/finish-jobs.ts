@@ -3,7 +3,7 @@ import { countOffsets, type Gaps, skipGap } from '../../protocol/offset-gaps.ts'
 import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
 import type { JobCutoff } from './job-retention.ts'
-import { FINISHED_JOB, type Job, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
+import { FINISHED_JOB, type Job, NO_LEASE, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
 
 export interface FinishRequest {
   readonly logStartOffset: number
@@ -41,9 +41,9 @@ export interface DeadJobResult extends Pick<Job, 'attempts' | 'timeMs'> {
   readonly offset: number
   /**
    * `deadLettered` if the job's record was copied to the dead-letter topic. Otherwise the reason why the record was no longer in the log:
-   * retention (`expired`) or compaction.
+   * retention (`expired`) or compaction. `returned` if the job becomes ready again, because its SQS redrive policy has changed.
    */
-  readonly fate: 'deadLettered' | 'expired' | 'compacted'
+  readonly fate: 'deadLettered' | 'expired' | 'compacted' | 'returned'
 }
 
 /**
@@ -56,7 +56,8 @@ export function finishDead(state: QueueState, jobs: readonly DeadJobResult[], no
   for (const { offset, attempts, timeMs, fate } of jobs) {
     const job = draft.job(offset)
     if (job?.state !== 'dead' || job.attempts !== attempts || job.timeMs !== timeMs) continue
-    draft.set(offset, undefined)
+    draft.set(offset, fate === 'returned' ? { ...job, ...NO_LEASE } : undefined)
+    if (fate === 'returned') continue
     draft.totals[fate]++
     if (draft.keepsResults) draft.addOutcome({ offset, state: 'failed', attempts, finishedMs: timeMs, result: null, reason: job.reason })
     if (fate === 'deadLettered') draft.totals.lastDeadLetterMs = nowMs

@@ -105,7 +105,7 @@ export class JobReader {
   #missingCount(status: QueueStatus, { wantedCount, policy, isShortOfJobs }: ScanDemand, isOrdered: boolean): number {
     if (wantedCount === 0 || status.isFull || status.isRechecking === true) return 0
     if (policy?.ordering === 'latest') return status.nextOffset < this.#scannedUpTo ? AT_LIMIT_SCAN_RECORDS : ORDERED_SCAN_RECORDS
-    if (status.hasMore && !isShortOfJobs) return wantedCount - status.readyCount
+    if (status.hasMore && status.needsScan !== true && !isShortOfJobs) return wantedCount - status.readyCount
     return isOrdered ? Math.max(ORDERED_SCAN_RECORDS, wantedCount) : wantedCount
   }
 

@@ -5,6 +5,9 @@ import type { Draft } from './draft.ts'
 import { expiryOf } from './options/option-state.ts'
 import type { Job, QueueState } from './queue-state.ts'
 import type { LeaseRequest, WorkerCall } from './round.ts'
+import { isSqsWorker, REQUEUE_AFTER_RECEIVES, rankAtBack } from './sqs-rules.ts'
+
+const NO_RECEIVES_LEFT = 'the message has reached the maxReceiveCount of its queue'
 
 export interface LeaseContext {
   /** The current time, in milliseconds since 1970. */
@@ -12,6 +15,8 @@ export interface LeaseContext {
   /** Maximum number of jobs that are leased at a time. */
   readonly leasesMax: number
   readonly rules: LeaseRules
+  /** See `RoundRequest`. */
+  readonly endOffset?: number | undefined
 }
 
 export interface GrantedLease {
@@ -30,24 +35,28 @@ export function leaseJobs(
   state: QueueState,
   draft: Draft,
   calls: readonly WorkerCall[],
-  { nowMs, leasesMax, rules }: LeaseContext,
+  { nowMs, leasesMax, rules, endOffset = draft.nextOffset }: LeaseContext,
   startsMax = Number.POSITIVE_INFINITY,
 ): GrantedLease[][] {
   const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
   const max = Math.min(wantedCount, startsMax, leasesMax - state.counts.leased)
   const offsets = max > 0 ? draft.available(max) : []
   let at = 0
+  let rank = state.lastRank
   return calls.map(({ worker, wanted }) => {
-    const { leaseMs, attemptsMax } = wanted
+    const { leaseMs } = wanted
+    const isSqs = rules.sqsReceivesMax !== undefined && isSqsWorker(worker)
+    // The redrive policy may have changed during a long poll.
+    const attemptsMax = isSqs ? Math.min(rules.sqsReceivesMax, UNLIMITED_ATTEMPTS) : wanted.attemptsMax
     const leased: GrantedLease[] = []
     for (; at < offsets.length && leased.length < wanted.max; at++) {
       const offset = offsets[at] as number
       const job = draft.job(offset) as Job
       // The next decision finishes an overdue job.
       if (expiryOf(job) <= nowMs) continue
-      // The job has failed its last attempt, and was kept only for a late settlement.
-      if (job.reason !== '' && isLastAttempt({ ...job, attemptsMax })) {
-        draft.set(offset, afterReject(job, nowMs, job.reason))
+      // The job has failed its last attempt, and was kept only for a late settlement, or the redrive policy has become stricter.
+      if ((isSqs || job.reason !== '') && isLastAttempt({ ...job, attemptsMax })) {
+        draft.set(offset, afterReject({ ...job, worker }, nowMs, job.reason || NO_RECEIVES_LEFT))
         draft.hasSkippedJobs = true
         continue
       }
@@ -69,7 +78,10 @@ export function leaseJobs(
         latest: job.latest,
         options: job.options,
       }
-      draft.set(offset, held)
+      // After its last receive, a message keeps its place, so that a backlog does not delay its dead letter.
+      const isRequeued = isSqs && held.attempts >= REQUEUE_AFTER_RECEIVES && !isLastAttempt(held)
+      if (isRequeued) rank = rankAtBack(endOffset, rank)
+      draft.set(offset, isRequeued ? { ...held, rank } : held)
       leased.push(grantedLeaseOf(offset, held))
     }
     return leased

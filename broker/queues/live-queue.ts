@@ -1,6 +1,7 @@
 /** A queue as an entity of a shard: its replicated state, and the coordinator's in-memory status for it. */
 import type { Entity, EntityKind } from '../coordinator/shard.ts'
 import type { JobCutoff } from './job-retention.ts'
+import { activeTaskOf } from './move-tasks/task-state.ts'
 import { decodeRecord, encodeRecord, parseQueueKey, queueKey } from './queue-records.ts'
 import { type QueueRecord, QueueState } from './queue-state.ts'
 import { JobWatch } from './results/job-watch.ts'
@@ -71,6 +72,7 @@ export const QUEUES: EntityKind<LiveQueue, QueueRecord> = {
   keyOf: queueKey,
   encode: encodeRecord,
   decode: decodeRecord,
-  isBusy: ({ state }) => state.blockCount > 0 || state.options.needsBackgroundWork || state.results.memoryBytes > 0,
+  isBusy: ({ state }) =>
+    state.blockCount > 0 || state.options.needsBackgroundWork || state.results.memoryBytes > 0 || activeTaskOf(state) !== undefined,
   subjectOf: ({ state }) => state.queueId.topicId,
 }

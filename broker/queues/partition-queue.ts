@@ -360,6 +360,7 @@ export class PartitionQueue {
         policy,
         concurrency: this.#policies.concurrency,
         logStartOffset: partition.records.logStartOffset,
+        endOffset: partition.stableOffset,
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
       })

@@ -46,7 +46,10 @@ export interface Job {
   readonly timeMs: number
   /** The hash of the record key, or 0 if the job is not ordered by key. Only the oldest unfinished job of each key is delivered. */
   readonly key: number
-  /** The lease holder. A ready job keeps it while it can be settled late (see `late-settlements.ts`). Otherwise empty. */
+  /**
+   * The lease holder. A ready job keeps it while it can be settled late (see `late-settlements.ts`), and a dead job if it is an SQS client.
+   * Otherwise empty.
+   */
   readonly worker: string
   /** The duration of the lease or, for a ready job, of its last backoff. 0 if there is none or it is unknown. */
   readonly leaseMs: number
@@ -71,6 +74,8 @@ export interface Job {
   readonly transaction?: ProducerEpoch | undefined
   /** True if this leased job was cancelled. It is finished by whatever ends its lease. */
   readonly isCancelled?: true
+  /** Set if the job was moved to the back of the queue: see `sqs-rules.ts`. It is not stored, because the next lease sets it again. */
+  readonly rank?: number
   /** Set if the job has a key and was tracked with `ordering: 'latest'`. */
   readonly latest?: LatestKey | undefined
   /** Set if the job's record has options: see `options/`. */
@@ -310,6 +315,7 @@ export class QueueState {
   #delayedCount = 0
   #leasedCount = 0
   #jobBytes = 0
+  #lastRank = 0
 
   constructor(queueId: QueueId) {
     this.queueId = queueId
@@ -336,6 +342,11 @@ export class QueueState {
   get memoryBytes(): number {
     const ownBytes = QUEUE_BYTES + this.#blocks.size * BLOCK_BYTES + (this.#progress?.backlogs.length ?? 0) * ENTRY_BYTES
     return ownBytes + this.#jobBytes + this.options.memoryBytes + this.results.memoryBytes
+  }
+
+  /** The highest `Job.rank` so far, or 0. */
+  get lastRank(): number {
+    return this.#lastRank
   }
 
   get blockCount(): number {
@@ -534,6 +545,7 @@ export class QueueState {
     if (unparked !== undefined) this.#offer(unparked)
     if (previous?.transaction !== after?.transaction) this.#movePendingAck(offset, previous?.transaction, after?.transaction)
     if (after === undefined || after.transaction !== undefined) return
+    if (after.rank !== undefined) this.#lastRank = Math.max(this.#lastRank, after.rank)
     if (after.state === 'finished') this.#markers.add(offset, offset)
     if (after.state !== 'dead' && after.timeMs > 0) this.#timed.add(offset, after.timeMs)
     if (after.state === 'ready' && after.timeMs === 0) this.#ready.add(offset, rankOf(offset, after))
@@ -610,7 +622,7 @@ export function orderingKeyOf(job: Job | undefined): number {
 
 /** Jobs are delivered in the order of this number. */
 export function rankOf(offset: number, job: Job | undefined): number {
-  return job?.latest?.rank ?? offset
+  return job?.latest?.rank ?? job?.rank ?? offset
 }
 
 export function blockOf(offset: number): number {

@@ -34,7 +34,7 @@ import { PartitionQueue } from './partition-queue.ts'
 import { pauseQueue } from './policies/pause.ts'
 import { callShared, refreshLeader, requestPermits, type SharedCallDeps, sharedQueue } from './policies/shared-calls.ts'
 import { queueKey } from './queue-records.ts'
-import type { QueueId } from './queue-state.ts'
+import type { QueueId, QueueState } from './queue-state.ts'
 import type { QueueSummary } from './queue-summary.ts'
 import type { RemoteQueues } from './remote-queues.ts'
 import { JobRequests } from './results/job-requests.ts'
@@ -49,6 +49,7 @@ export type QueuesDeps = {
   readonly failingTasks: FailingTasks
   readonly stateMemory: StateMemory
   readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
+  readonly lazyMoveTasks: { load(): Promise<{ tick(state: QueueState): Promise<void> }> }
 } & ResolverDeps &
   DecodingFilterDeps &
   TokenSearchDeps &
@@ -102,6 +103,11 @@ export class Queues {
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
       requestPermits: (queueId, request) => requestPermits(this.#sharedDeps, queueId, request),
       wakeLeader,
+      serveMoveTask: (state) =>
+        void broker.lazyMoveTasks.load().then(
+          (tasks) => tasks.tick(state),
+          (error: unknown) => runtime.log.debug('move-tasks.not-loaded', { error }),
+        ),
       serveOptions: (queue) => {
         const { blocked, claimCount, cancelled } = queue.state.options
         if (blocked.size > 0) dependents.tick(queue)

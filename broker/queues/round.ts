@@ -100,6 +100,8 @@ export interface RoundRequest {
   /** True if a worker asked to start at the latest offset. The value is stored if this request creates the queue. */
   readonly fromEnd?: boolean | undefined
   readonly logStartOffset: number
+  /** The last stable offset of the partition. Undefined if the sender runs an earlier version. */
+  readonly endOffset?: number | undefined
   /** Idempotency key: a retry with the same id gets the same response. Omitted if the sender never retries. */
   readonly round?: number | undefined
 }
@@ -139,6 +141,8 @@ export interface QueueStatus {
   readonly readyCount: number
   /** More jobs can be leased immediately. */
   readonly hasMore: boolean
+  /** True if the next available job was moved behind records that have not been scanned yet. */
+  readonly needsScan?: boolean | undefined
   /** The lease limit is reached: workers must settle jobs before more can be leased. */
   readonly isFull: boolean
   /** Time until more jobs may become available without a request, for example because a lease expires. Undefined if no such event is due. */

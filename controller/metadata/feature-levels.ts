@@ -56,6 +56,7 @@ const FEATURES = {
   sqs: { level: 7, title: 'the SQS API and its queue settings' },
   schemas: { level: 7, title: 'the schema registry' },
   'degraded-nodes': { level: 8, title: 'the demotion of degraded nodes' },
+  'move-tasks': { level: 8, title: 'the message move tasks of SQS' },
   'point-handover': { level: 8, title: 'restore points that outlast new topics and leaders' },
 } as const satisfies Record<string, FeatureRow>
 

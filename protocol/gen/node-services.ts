@@ -30,7 +30,7 @@ export const NODE_SERVICES = {
     load: async (): Promise<typeof QuorumService> => (await import('./tidemark/v1/quorum.ts')).QuorumService,
   },
   Redrive: {
-    calls: ['inspectOriginals', 'appendRedriven'],
+    calls: ['inspectOriginals', 'appendRedriven', 'updateMoveTasks', 'moveMessages'],
     streams: [],
     load: async (): Promise<typeof RedriveService> => (await import('./tidemark/v1/redrive.ts')).RedriveService,
   },

@@ -68,8 +68,10 @@ export class TestQueue {
   }
 }
 
+export const arnOf = (name: string): string => `arn:aws:sqs:eu-west-1:000000000000:${name}`
+
 export function redriveTo(name: string, maxReceiveCount = 1): Record<string, string> {
-  return { RedrivePolicy: JSON.stringify({ deadLetterTargetArn: `arn:aws:sqs:eu-west-1:000000000000:${name}`, maxReceiveCount }) }
+  return { RedrivePolicy: JSON.stringify({ deadLetterTargetArn: arnOf(name), maxReceiveCount }) }
 }
 
 export const bodiesOf = (messages: readonly Message[]): unknown[] => messages.map(({ Body }) => Body)

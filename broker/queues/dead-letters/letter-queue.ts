@@ -12,7 +12,7 @@ import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { asBuffer } from '../../../protocol/buffers.ts'
-import { deadLetterTopics, originOf } from '../../../protocol/dead-letters.ts'
+import { deadLetterTopics, NO_HISTORY, originOf } from '../../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 import { skipGap, stepForward } from '../../../protocol/offset-gaps.ts'
@@ -52,7 +52,7 @@ export interface ScanRequest {
   readonly maxLetters: number
   /** Maximum total size of the returned dead letters. The first one is returned even if it is larger. */
   readonly maxBytes: number
-  /** Also receives the letters of other queues that share the dead-letter topic. */
+  /** Also receives the letters of other queues that share the dead-letter topic, and a target's own records, whose origin has no group. */
   readonly isWanted: (letter: Letter) => boolean
 }
 
@@ -186,12 +186,16 @@ export class LetterQueue {
     return strays
   }
 
-  /** Returns undefined unless the record is an unresolved dead letter. */
+  /** Returns undefined unless the record is an unresolved dead letter, or an unfinished record of a target. */
   #unresolvedOrigin({ offset, key, headers, isFromNode }: RecordView): Letter['origin'] | undefined {
-    // Only nodes write dead letters to a target. A producer's record belongs to the target, whatever headers it has.
-    if (this.name.targetGroup !== undefined && isFromNode !== true) return undefined
+    const { targetGroup, deadTopic, partition } = this.name
     this.#keys.set(offset, hashOf(key))
-    return isUnresolved(this.#state, offset, this.#keys) ? originOf(headers) : undefined
+    if (!isUnresolved(this.#state, offset, this.#keys)) return undefined
+    if (targetGroup === undefined) return originOf(headers)
+    // Only nodes write dead letters to a target. A producer's record belongs to the target, whatever headers it has.
+    const origin = isFromNode === true ? originOf(headers) : undefined
+    const { name: topic, topicId } = deadTopic
+    return origin ?? { topic, topicId, partition, offset, group: '', attempts: 0, reason: '', history: NO_HISTORY }
   }
 
   async *#recordsOf(batch: Buffer, from: number, upTo: number): AsyncGenerator<RecordView> {

@@ -37,6 +37,11 @@ export interface Letter {
   readonly origin: DeadLetterOrigin
 }
 
+/** Makes a redrive write the letter to `partition`. A move task's destination can have fewer partitions than the source. */
+export function inPartition({ record, origin }: Letter, partition: number): Letter {
+  return { record, origin: { ...origin, partition } }
+}
+
 export interface ListedLetter {
   /** The dead-letter topic. */
   readonly topic: string

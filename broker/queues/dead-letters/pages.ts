@@ -62,13 +62,13 @@ export class DeadLetterPages {
     const run = (): Promise<PageResult> => this.#run(context, name, cursor, request)
     this.#pageCount++
     try {
-      return await (request.isDryRun ? run() : this.#runSerially(queueKey(queueIdOf(name)), run))
+      return await (request.isDryRun ? run() : this.runSerially(queueKey(queueIdOf(name)), run))
     } finally {
       this.#pageCount--
     }
   }
 
-  async #runSerially<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
+  async runSerially<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
     const turn = (this.#lastPage.get(key) ?? Promise.resolve()).then(run, run)
     this.#lastPage.set(key, turn)
     try {

@@ -60,6 +60,8 @@ export interface PlanRequest {
   /** Maximum number of letters to accept. */
   readonly limit: number
   readonly isLeased: (letter: Letter) => boolean
+  /** Also accepts letters that were already redriven `REDRIVES_MAX` times. */
+  readonly ignoresRedriveLimit?: boolean
 }
 
 /**
@@ -97,7 +99,7 @@ export async function planRedrive(parts: PlanParts, source: TopicMetadata, reque
     if (searchFrom === undefined || (needsOriginal(letter) && original === undefined)) return 'cut'
     if (checkKeys && original !== undefined && original.state !== 'current') return original.state
     const accepted = { ...letter, history: historyOf(letter, original, source) }
-    if (accepted.history.redriven >= REDRIVES_MAX) return 'exhausted'
+    if (accepted.history.redriven >= REDRIVES_MAX && request.ignoresRedriveLimit !== true) return 'exhausted'
     if (plan.accepted.length >= request.limit) return 'cut'
     const packed = await packer.add(accepted, searchFrom)
     if (packed === 'accepted') plan.accepted.push(accepted)

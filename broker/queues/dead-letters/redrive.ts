@@ -21,7 +21,7 @@ import { nodeContext } from '../../records/node-context.ts'
 import { logRangeOf, readBatches } from '../../records/read-batches.ts'
 import { type LetterQueue, withReceipt } from './letter-queue.ts'
 import { APPEND_TIMEOUT_MS, type AppendRequest } from './originals.ts'
-import type { Letter } from './page.ts'
+import { inPartition, type Letter } from './page.ts'
 import { type PlannedBatch, type PlanParts, planRedrive } from './plan.ts'
 
 /** How long one request searches the destination log for the batch of an interrupted redrive. The next request continues the search. */
@@ -191,7 +191,12 @@ export class Redrive {
    */
   async #resend(source: TopicMetadata, pending: PendingRedrive, letters: readonly Letter[]): Promise<number | undefined> {
     const { offsets } = pending
-    const plan = await planRedrive(this.#parts, source, { letters, limit: offsets.length, isLeased: () => false })
+    const plan = await planRedrive(this.#parts, source, {
+      letters: letters.map((letter) => inPartition(letter, pending.partition)),
+      limit: offsets.length,
+      isLeased: () => false,
+      ignoresRedriveLimit: true,
+    })
     if (plan.cutOffset === offsets[0]) return undefined
     const [planned] = plan.batches
     if (planned === undefined || planned.letters.some(({ record }, at) => record.offset !== offsets[at])) return 0

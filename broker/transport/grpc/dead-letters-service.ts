@@ -7,6 +7,7 @@ import { audited } from '../../access/audit/audited.ts'
 import type { Broker } from '../../broker.ts'
 import { DEAD_LETTER_CHANGE } from '../../queues/audit-changes.ts'
 import { DeadLetterPages } from '../../queues/dead-letters/pages.ts'
+import { moveMessages } from '../../queues/move-tasks/step.ts'
 import { deadLetterPage } from '../../queues/operations/dead-letters.ts'
 import { GrpcContext, handlersFor, unary } from './calls.ts'
 import { decodeChangeRequest, decodeListRequest, encodePage } from './dead-letters-codec.ts'
@@ -24,6 +25,8 @@ export function createDeadLettersService(broker: Broker): DeadLettersServer {
 export function createRedriveService(broker: Broker): RedriveServer {
   const { originals } = DeadLetterPages.of(broker)
   return {
+    updateMoveTasks: unary(async (request) => (await broker.lazyMoveTasks.load()).updateLocally(request)),
+    moveMessages: unary((request) => broker.lazyQueues.load().then(() => moveMessages(broker, request))),
     inspectOriginals: unary(async (request) => {
       const inspection = await originals.inspect(request)
       return { ...inspection, originals: [...inspection.originals] }

@@ -51,6 +51,7 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
     round,
     hasMixedOrdering,
     fromEnd: request.fromEnd,
+    endOffset: request.endOffset,
     concurrency: request.concurrency,
     rescanned: rescanned && {
       from: rescanned.from,
@@ -95,6 +96,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
       rescanned: rescanned && decodeRange(rescanned),
       hasMixedOrdering,
       fromEnd: message.fromEnd,
+      endOffset: message.endOffset,
       concurrency: message.concurrency,
       logStartOffset,
       leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },

@@ -10,6 +10,7 @@ import { logService } from '../../../protocol/log-codec.ts'
 import type { RemoteBroker } from '../../broker.ts'
 import type { TrackedJob } from '../../queues/coordinator.ts'
 import type { Inspection, RemoteOriginals } from '../../queues/dead-letters/originals.ts'
+import type { RemoteMoveTasks } from '../../queues/move-tasks/tasks.ts'
 import type { RemotePeek } from '../../queues/operations/at-leader.ts'
 import type { RemoteDeadLetters } from '../../queues/operations/dead-letters.ts'
 import type { RemoteJobOptions } from '../../queues/options/option-services.ts'
@@ -166,8 +167,10 @@ function jobCalls(call: NodeCall, nodeId: number): RemoteJobs & RemotePeek & Rem
   }
 }
 
-function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals {
+function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals & RemoteMoveTasks {
   return {
+    updateMoveTasks: (request) => call('Redrive', 'updateMoveTasks', request),
+    moveMessages: (request) => call('Redrive', 'moveMessages', request),
     async deadLetterPage(request) {
       const { decodePage, encodePageRequest } = await import('./dead-letters-codec.ts')
       return decodePage(await call('DeadLetters', `${request.action}DeadLetters`, encodePageRequest(request)))

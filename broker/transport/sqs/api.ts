@@ -13,14 +13,17 @@ import { createQueue, deleteQueue, purgeQueue, setQueueAttributes, tagQueue, unt
 import { getQueueAttributes, getQueueUrl, listDeadLetterSourceQueues, listQueues, listQueueTags } from './describe-queues.ts'
 import { quoted, SqsError } from './errors.ts'
 import { Fields } from './fields.ts'
+import { cancelMessageMoveTask, listMessageMoveTasks, startMessageMoveTask } from './move-tasks.ts'
 import { receiveMessage } from './receive.ts'
 import { sendMessage, sendMessageBatch } from './send.ts'
 import { uuidOf } from './sent-message.ts'
 import { DELETION, settleBatch, settleOne, VISIBILITY_CHANGE } from './settle.ts'
+import { logUnknownParameter } from './unknown-parameters.ts'
 
 type ActionName = keyof typeof SQS_PERMISSIONS
 
 const ACTIONS: Readonly<Record<ActionName, Action>> = {
+  CancelMessageMoveTask: cancelMessageMoveTask,
   ChangeMessageVisibility: settleOne(VISIBILITY_CHANGE),
   ChangeMessageVisibilityBatch: settleBatch(VISIBILITY_CHANGE),
   CreateQueue: createQueue,
@@ -30,6 +33,7 @@ const ACTIONS: Readonly<Record<ActionName, Action>> = {
   GetQueueAttributes: getQueueAttributes,
   GetQueueUrl: getQueueUrl,
   ListDeadLetterSourceQueues: listDeadLetterSourceQueues,
+  ListMessageMoveTasks: listMessageMoveTasks,
   ListQueues: listQueues,
   ListQueueTags: listQueueTags,
   PurgeQueue: purgeQueue,
@@ -37,6 +41,7 @@ const ACTIONS: Readonly<Record<ActionName, Action>> = {
   SendMessage: sendMessage,
   SendMessageBatch: sendMessageBatch,
   SetQueueAttributes: setQueueAttributes,
+  StartMessageMoveTask: startMessageMoveTask,
   TagQueue: tagQueue,
   UntagQueue: untagQueue,
 }
@@ -51,7 +56,8 @@ const KEEP_ALIVE_SECONDS = 120
 
 const QUERY_PROTOCOL_ERROR =
   '<ErrorResponse><Error><Type>Sender</Type><Code>AWS.SimpleQueueService.UnsupportedOperation</Code><Message>tidemark supports only ' +
-  'the JSON protocol of SQS: use an AWS SDK from November 2023 or later. SNS is not supported.</Message></Error></ErrorResponse>'
+  'the JSON protocol of SQS: upgrade the AWS SDK. Python needs boto3 and botocore 1.34.90 (April 2024) or later. ' +
+  'SNS is not supported.</Message></Error></ErrorResponse>'
 
 /** `broker` is undefined while the node is starting. */
 export async function handleSqs(exchange: Exchange, broker: Broker | undefined, memoryOf: (broker: Broker) => BodyMemory): Promise<void> {
@@ -90,7 +96,7 @@ async function run(exchange: Exchange, broker: Broker, name: ActionName, request
   if (access.principal === ANONYMOUS && !isHostTrusted(exchange.request, broker))
     throw new SqsError('AccessDenied', unknownHostProblem(exchange.request))
   extendKeepAlive(exchange)
-  const fields = Fields.parse(body, name, ACTIONS[name].parameters)
+  const fields = Fields.parse(body, name, ACTIONS[name].parameters, (parameter) => logUnknownParameter(broker, name, parameter))
   return ACTIONS[name].run({ exchange, broker, context: contextOf(exchange, broker, access), fields, permissions: SQS_PERMISSIONS[name] })
 }
 
@@ -102,10 +108,9 @@ function extendKeepAlive({ request: { socket }, response }: Exchange): void {
 }
 
 function unsupported(target: string): SqsError {
-  const [, name, isPermission] =
-    /^AmazonSQS\.((Add|Remove)Permission|(?:Start|Cancel)MessageMoveTask|ListMessageMoveTasks)$/.exec(target) ?? []
+  const [, name] = /^AmazonSQS\.((?:Add|Remove)Permission)$/.exec(target) ?? []
   if (name === undefined) return new SqsError('InvalidAction', `${quoted(target)} is not an action of SQS`)
-  return new SqsError('UnsupportedOperation', `${name} is not supported: use \`tidemark ${isPermission ? 'acl' : 'queue dead redrive'}\``)
+  return new SqsError('UnsupportedOperation', `${name} is not supported: use \`tidemark acl\``)
 }
 
 function replyError(exchange: Exchange, { type, code, status, message }: SqsError): void {

@@ -1,6 +1,6 @@
 /** The entries of batch requests, which succeed or fail individually. A single request is handled as a batch of one. Pure. */
 import { quoted, SqsError } from './errors.ts'
-import { Fields } from './fields.ts'
+import type { Fields } from './fields.ts'
 
 export const BATCH_MAX = 10
 
@@ -14,7 +14,7 @@ export function entriesOf(fields: Fields, known: readonly string[]): Fields[] {
   const names = ['Id', ...known]
   const ids: string[] = []
   return list.map((json) => {
-    const entry = new Fields(json, 'a batch entry', names)
+    const entry = fields.nested(json, 'a batch entry', names)
     const id = entry.text('Id') ?? ''
     if (!/^[\w-]{1,80}$/.test(id))
       throw new SqsError('InvalidBatchEntryId', `Id is ${quoted(id)}, expected 1 to 80 letters, digits, hyphens and underscores`)

@@ -11,7 +11,7 @@ import { type Action, type Call, currentQueueOf, isQueue, originOf, regionOf, re
 import { invalidParameter, quoted, SqsError } from './errors.ts'
 import { ATTRIBUTE_NAMES, readAttribute, tagsOf } from './queue-attributes.ts'
 
-const VISIBLE = 'ApproximateNumberOfMessages'
+export const VISIBLE = 'ApproximateNumberOfMessages'
 const IN_FLIGHT = 'ApproximateNumberOfMessagesNotVisible'
 const DELAYED = 'ApproximateNumberOfMessagesDelayed'
 const READABLE = ['QueueArn', VISIBLE, IN_FLIGHT, DELAYED, ...ATTRIBUTE_NAMES]
@@ -91,7 +91,7 @@ function pageOf(call: Call, isListed: (queue: TopicMetadata) => boolean): { read
 }
 
 /** Uses the node's own permissions, because Celery's producers read the counts and have no access to the group. */
-async function countsOf({ broker }: Call, topic: string, names: readonly string[]): Promise<Map<string, number>> {
+export async function countsOf({ broker }: Call, topic: string, names: readonly string[]): Promise<Map<string, number>> {
   const context = nodeContext(broker, 'SQS queues')
   const counts = new Map<string, number>()
   // Delayed messages are counted first, so that one that becomes due meanwhile is not missed.

@@ -31,6 +31,7 @@ const TYPES = {
   ReceiptHandleIsInvalid: [404],
   RequestExpired: [400],
   RequestThrottled: [403],
+  ResourceNotFoundException: [404],
   SerializationException: [400, 'MalformedInput'],
   ServiceUnavailable: [503],
   SignatureDoesNotMatch: [403],

@@ -1,27 +1,35 @@
-/** Reads the parameters of a request. An unknown parameter is an error, and null counts as absent. Pure. */
+/** Reads the parameters of a request. An unknown parameter is reported and ignored, and null counts as absent. Pure. */
 import { isObject, type JsonObject, parseJson } from '../http/json.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'
 
 export const SECONDS_MAX = { DelaySeconds: 900, VisibilityTimeout: 43_200, WaitTimeSeconds: 20 } as const
 
+type OnUnknown = (name: string) => void
+
 export class Fields {
   readonly #json: JsonObject
+  readonly #onUnknown: OnUnknown | undefined
 
-  constructor(json: unknown, subject: string, known: readonly string[]) {
+  constructor(json: unknown, subject: string, known: readonly string[], onUnknown?: OnUnknown) {
     if (!isObject(json)) throw wrongType(subject, json, 'an object')
-    for (const name in json)
-      if (!known.includes(name)) throw invalidParameter(`${subject} has no parameter ${quoted(name)}, only ${known.join(', ')}`)
+    for (const name in json) if (!known.includes(name)) onUnknown?.(name)
+    this.#onUnknown = onUnknown
     this.#json = json
   }
 
-  static parse(body: Buffer, action: string, known: readonly string[]): Fields {
+  static parse(body: Buffer, action: string, known: readonly string[], onUnknown?: OnUnknown): Fields {
     let json: unknown
     try {
       json = parseJson(body)
     } catch (error) {
       throw new SqsError('SerializationException', (error as Error).message)
     }
-    return new Fields(json, action, known)
+    return new Fields(json, action, known, onUnknown)
+  }
+
+  /** Reads an object within the request. */
+  nested(json: unknown, subject: string, known: readonly string[]): Fields {
+    return new Fields(json, subject, known, this.#onUnknown)
   }
 
   text(name: string): string | undefined {

@@ -3,7 +3,7 @@ import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
 import { invalidParameter, quoted } from './errors.ts'
-import { Fields } from './fields.ts'
+import type { Fields } from './fields.ts'
 
 /** Headers with this prefix control how the node treats a record, so they are not attributes. */
 const RESERVED = /^tidemark-/i
@@ -31,7 +31,8 @@ export function sqsText(bytes: Buffer): string | undefined {
   return text === undefined || INVALID_CHARACTER.test(text) ? undefined : text
 }
 
-export function parseAttributes(entries: readonly [string, unknown][]): Attribute[] {
+export function parseAttributes(message: Fields, parameter: string): Attribute[] {
+  const entries = message.entries(parameter)
   if (entries.length > ATTRIBUTES_MAX)
     throw invalidParameter(`the message has ${entries.length} attributes, at most ${ATTRIBUTES_MAX} are allowed`)
   return entries.map(([name, json]) => {
@@ -40,7 +41,7 @@ export function parseAttributes(entries: readonly [string, unknown][]): Attribut
       throw invalidParameter(`${subject} needs a name of 1 to 256 letters, digits, hyphens and underscores, with single dots between them`)
     if (/^(aws|amazon)\./i.test(name) || RESERVED.test(name))
       throw invalidParameter(`${subject} has one of the reserved prefixes AWS., Amazon. and tidemark-`)
-    const fields = new Fields(json, subject, VALUE_FIELDS)
+    const fields = message.nested(json, subject, VALUE_FIELDS)
     const type = fields.text('DataType') ?? ''
     if (!DATA_TYPE.test(type))
       throw invalidParameter(`${subject} has the DataType ${quoted(type)}, expected String, Number or Binary, and an optional .suffix`)

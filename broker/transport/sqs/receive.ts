@@ -3,6 +3,7 @@ import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
 import { UNLIMITED_ATTEMPTS } from '../../queues/attempts.ts'
 import { type ReceivedJob, type ReceiveRequest, receiveJobs, reserveJobs } from '../../queues/operations/jobs.ts'
 import { workPermissions } from '../../queues/operations/queues.ts'
+import { SQS_WORKER_PREFIX } from '../../queues/sqs-rules.ts'
 import { reply } from '../http/exchange.ts'
 import { runLongRequest, throwIfRevoked } from '../http/long-request.ts'
 import { replyRecords } from '../http/record-output.ts'
@@ -28,7 +29,7 @@ async function receive(call: Call): Promise<undefined> {
   const { exchange, broker, context, fields } = call
   const queue = await queueOf(call)
   const { name: topic, config } = queue
-  const newWorkerId = (): string => `sqs-${broker.runtime.random.bytes(6).toString('base64url')}`
+  const newWorkerId = (): string => SQS_WORKER_PREFIX + broker.runtime.random.bytes(6).toString('base64url')
   const wanted: ReceiveRequest = {
     max: fields.integer('MaxNumberOfMessages', 1, BATCH_MAX) ?? 1,
     // A lease of 0 would select the default.

@@ -85,6 +85,8 @@ function systemAttributesOf({ attempt, record }: Job, headers: Headers, id: stri
   const count = (name: string): number | undefined => (/^\d{1,15}$/.test(text(name) ?? '') ? Number(text(name)) : undefined)
   const source = text(DEAD_HEADERS.topic)
   const group = record.key?.length ? (sqsText(record.key) ?? record.key.toString('base64')) : undefined
+  // A dead letter that is sent back with its original deduplication id would be dropped as a duplicate.
+  const dedupe = headers.has(DEAD_HEADERS.count) ? undefined : text(JOB_HEADERS.dedupe)
   const all = {
     SenderId: ACCOUNT,
     SentTimestamp: String(count(DELAYED_TIMESTAMP_HEADER) ?? count(DEAD_HEADERS.timestamp) ?? record.timestampMs),
@@ -96,7 +98,7 @@ function systemAttributesOf({ attempt, record }: Job, headers: Headers, id: stri
     // Frameworks expect these on every message of a FIFO queue. A record without a key is a group of its own.
     ...(isFifo(queue) && {
       MessageGroupId: group ?? id,
-      MessageDeduplicationId: text(JOB_HEADERS.dedupe)?.split(' ', 3).at(-1) ?? id,
+      MessageDeduplicationId: dedupe?.split(' ', 3).at(-1) ?? id,
       SequenceNumber: sequenceNumberOf(record.offset),
     }),
   }

@@ -38,11 +38,11 @@ export interface SentMessage {
 
 export function parseMessage(fields: Fields, queue: Queue, { id, nowMs, trace }: Sending): SentMessage {
   const value = bodyOf(fields)
-  const attributes = parseAttributes(fields.entries('MessageAttributes'))
+  const attributes = parseAttributes(fields, 'MessageAttributes')
   const bytes = attributes.reduce((sum, one) => sum + Buffer.byteLength(one.name + one.type) + one.value.length, value.length)
   if (bytes > queue.config.sqsMessageBytesMax)
     throw invalidParameter(`the message has ${bytes} bytes, but the queue's MaximumMessageSize is ${queue.config.sqsMessageBytesMax}`)
-  const system = parseAttributes(fields.entries('MessageSystemAttributes'))
+  const system = parseAttributes(fields, 'MessageSystemAttributes')
   if (system.some(({ name, type }) => name !== 'AWSTraceHeader' || type !== 'String'))
     throw invalidParameter('MessageSystemAttributes can have only AWSTraceHeader, of the type String')
   const headers = toHeaders(attributes)

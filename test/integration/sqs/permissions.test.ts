@@ -6,7 +6,7 @@ import type { SQS } from '@aws-sdk/client-sqs'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { type RequiredPermission, SQS_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
 import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
-import { errorOf, redriveTo, TestQueue } from '../../support/sqs.ts'
+import { arnOf, errorOf, redriveTo, TestQueue } from '../../support/sqs.ts'
 import { valuesIn } from '../cluster-support.ts'
 import { OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
 import { shareSqs, sqsOf } from './sqs-support.ts'
@@ -19,12 +19,23 @@ describe('three secured nodes', () => {
     return sqsOf(shared.cluster, user)
   }
 
+  /** Makes the queue a dead-letter queue without a current source. A task that is to be cancelled gets work for minutes. */
+  const moveParameters = async (action: string, queue: TestQueue): Promise<object> => {
+    const source = await shared.create(`source-${action}`, redriveTo(action))
+    await source.set({ RedrivePolicy: '' })
+    const SourceArn = arnOf(action)
+    if (action !== 'CancelMessageMoveTask') return { SourceArn }
+    for (let count = 0; count < 12; count++) await queue.sendAll([...'0123456789'])
+    return shared.sqs.startMessageMoveTask({ SourceArn, DestinationArn: arnOf(`source-${action}`), MaxNumberOfMessagesPerSecond: 1 })
+  }
+
   it.each(Object.entries(SQS_PERMISSIONS))('%s requires each of its permissions, and no others', async (action, all) => {
     const queue = await shared.create(action)
     await queue.send('a')
     const entry = { Id: 'a', MessageBody: 'a', ReceiptHandle: (await queue.next()).ReceiptHandle, VisibilityTimeout: 60 }
     // The SDK sends only the parameters that the action has.
     const parameters = { QueueName: action, AttributeNames: ['All'], Attributes: { DelaySeconds: '0' }, Tags: { a: 'b' }, TagKeys: ['a'] }
+    if (action.includes('MoveTask')) Object.assign(parameters, await moveParameters(action, queue))
     const outcomeWith = async (user: string, permissions: readonly RequiredPermission[]): Promise<string> => {
       const sqs = await clientWith(user, action, permissions)
       if (action === 'ListQueues') return (await sqs.listQueues()).QueueUrls?.length === 1 ? 'ok' : 'AccessDenied'

@@ -239,12 +239,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it.each([
     ['AmazonSQS.AddPermission', '{}', /^AWS.SimpleQueueService.UnsupportedOperation;Sender.*tidemark acl/],
-    ['AmazonSQS.StartMessageMoveTask', '{}', /UnsupportedOperation.*queue dead redrive/],
+    ['AmazonSQS.StartMessageMoveTask', '{}', /^MissingParameter.*SourceArn/],
     ['AmazonSQS.constructor', '{}', /^InvalidAction/],
     ['AmazonSQS.ListQueues', '{', /^MalformedInput.*invalid JSON/],
-    ['AmazonSQS.ListQueues', '{"Prefix":"a"}', /^InvalidParameterValue.*no parameter/],
     ['AmazonSQS.ListQueues', '{"QueueNamePrefix":1}', /^MalformedInput.*expected a string/],
-    [undefined, 'Action=ListQueues', /<ErrorResponse>.*JSON protocol/],
+    [undefined, 'Action=ListQueues', /<ErrorResponse>.*JSON protocol.*1\.34\.90/],
   ])('refuses %s with %s', async (target, body, expected) => {
     const headers = target ? { 'x-amz-target': target } : { 'content-type': 'application/x-www-form-urlencoded' }
     const response = await shared.cluster.fetch('/', { method: 'POST', body, headers: headers as never })

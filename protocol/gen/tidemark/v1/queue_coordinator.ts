@@ -71,6 +71,8 @@ export interface DecideJobsRequest {
     | undefined;
   /** For each record in `offsets`; see QueueBlockLatest. */
   redriveDistances: number[];
+  /** The last stable offset of the partition. */
+  endOffset?: number | undefined;
 }
 
 /** The job options in the headers of a record. */
@@ -217,7 +219,11 @@ export interface DecideJobsResponse {
     | number
     | undefined;
   /** Some jobs that were ready have been settled late or dead-lettered instead of being leased, so another round may find others. */
-  hasSkippedJobs?: boolean | undefined;
+  hasSkippedJobs?:
+    | boolean
+    | undefined;
+  /** True if the next available job was moved behind records that have not been scanned yet. */
+  needsScan?: boolean | undefined;
 }
 
 /** The result for one worker. */
@@ -529,6 +535,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     options: [],
     isDedupeFull: undefined,
     redriveDistances: [],
+    endOffset: undefined,
   };
 }
 
@@ -621,6 +628,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
         writer.uint64(v);
       }
       writer.join();
+    }
+    if (message.endOffset !== undefined) {
+      writer.uint32(264).uint64(message.endOffset);
     }
     return writer;
   },
@@ -870,6 +880,14 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
 
             break;
           }
+          case 33: {
+            if (tag !== 264) {
+              break;
+            }
+
+            message.endOffset = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -915,6 +933,7 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
     message.isDedupeFull = object.isDedupeFull ?? undefined;
     message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
+    message.endOffset = object.endOffset ?? undefined;
     return message;
   },
 };
@@ -2011,6 +2030,7 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     isRechecking: undefined,
     permitWaitMs: undefined,
     hasSkippedJobs: undefined,
+    needsScan: undefined,
   };
 }
 
@@ -2051,6 +2071,9 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.hasSkippedJobs !== undefined) {
       writer.uint32(96).bool(message.hasSkippedJobs);
+    }
+    if (message.needsScan !== undefined) {
+      writer.uint32(104).bool(message.needsScan);
     }
     return writer;
   },
@@ -2164,6 +2187,14 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             message.hasSkippedJobs = reader.bool();
             continue;
           }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.needsScan = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2193,6 +2224,7 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     message.isRechecking = object.isRechecking ?? undefined;
     message.permitWaitMs = object.permitWaitMs ?? undefined;
     message.hasSkippedJobs = object.hasSkippedJobs ?? undefined;
+    message.needsScan = object.needsScan ?? undefined;
     return message;
   },
 };

@@ -75,6 +75,8 @@ export interface RedriveJournal {
     | undefined;
   /** The most recent requests that redrove or dropped letters, oldest first. Used to respond to their retries. */
   receipts: RedriveReceipt[];
+  /** The most recent message move tasks, newest first. Set only in partition 0 of an SQS queue. */
+  tasks: MoveTask[];
 }
 
 /** A batch of redriven records, stored before it is sent. */
@@ -95,6 +97,67 @@ export interface PendingRedrive {
 export interface RedriveReceipt {
   requestId: string;
   count: number;
+}
+
+/** A background redrive of an SQS dead-letter queue. */
+export interface MoveTask {
+  id: string;
+  /** `RUNNING`, `CANCELLING`, `CANCELLED`, `COMPLETED` or `FAILED`. */
+  status: string;
+  /** The principal whose permissions the task runs with, and the IP address that it connected from. */
+  owner: string;
+  ownerHost: string;
+  /** Empty if each message returns to its source queue. */
+  destination: string;
+  /** Messages per second. 0: no limit. */
+  rate: number;
+  /** In milliseconds since 1970. */
+  startedMs: number;
+  /** The number of visible messages at the start. */
+  totalCount: number;
+  movedCount: number;
+  /** The end of each partition at the start. Later messages are not moved. */
+  endOffsets: number[];
+  /** `partition` and `offset` are the position of the next step. */
+  partition: number;
+  offset: number;
+  /** Why some messages were not moved. */
+  failure: string;
+}
+
+/** Without `start` and `cancel_id`, nothing changes. */
+export interface UpdateMoveTasksRequest {
+  topic: string;
+  /** 22 characters of URL-safe base64. */
+  topicId: string;
+  start: MoveTask | undefined;
+  cancelId: string;
+}
+
+/** The tasks of the queue after the update, newest first. */
+export interface UpdateMoveTasksResponse {
+  tasks: MoveTask[];
+}
+
+/** Requests the next step of a task. */
+export interface MoveMessagesRequest {
+  topic: string;
+  /** 22 characters of URL-safe base64. */
+  topicId: string;
+  task: MoveTask | undefined;
+}
+
+/** The result of a step. */
+export interface MoveMessagesResponse {
+  count: number;
+  /** Absent if the partition is complete. */
+  nextOffset?:
+    | number
+    | undefined;
+  /** Why some messages were not moved. */
+  failure: string;
+  /** True if the task cannot continue. */
+  isFatal: boolean;
 }
 
 function createBaseInspectOriginalsRequest(): InspectOriginalsRequest {
@@ -600,7 +663,7 @@ export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
 };
 
 function createBaseRedriveJournal(): RedriveJournal {
-  return { pending: undefined, receipts: [] };
+  return { pending: undefined, receipts: [], tasks: [] };
 }
 
 export const RedriveJournal: MessageFns<RedriveJournal> = {
@@ -610,6 +673,9 @@ export const RedriveJournal: MessageFns<RedriveJournal> = {
     }
     for (const v of message.receipts) {
       RedriveReceipt.encode(v!, writer.uint32(18).fork()).join();
+    }
+    for (const v of message.tasks) {
+      MoveTask.encode(v!, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -643,6 +709,14 @@ export const RedriveJournal: MessageFns<RedriveJournal> = {
             message.receipts.push(RedriveReceipt.decode(reader, reader.uint32()));
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.tasks.push(MoveTask.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -664,6 +738,7 @@ export const RedriveJournal: MessageFns<RedriveJournal> = {
       ? PendingRedrive.fromPartial(object.pending)
       : undefined;
     message.receipts = object.receipts?.map((e) => RedriveReceipt.fromPartial(e)) || [];
+    message.tasks = object.tasks?.map((e) => MoveTask.fromPartial(e)) || [];
     return message;
   },
 };
@@ -876,9 +951,554 @@ export const RedriveReceipt: MessageFns<RedriveReceipt> = {
   },
 };
 
+function createBaseMoveTask(): MoveTask {
+  return {
+    id: "",
+    status: "",
+    owner: "",
+    ownerHost: "",
+    destination: "",
+    rate: 0,
+    startedMs: 0,
+    totalCount: 0,
+    movedCount: 0,
+    endOffsets: [],
+    partition: 0,
+    offset: 0,
+    failure: "",
+  };
+}
+
+export const MoveTask: MessageFns<MoveTask> = {
+  encode(message: MoveTask, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.status !== "") {
+      writer.uint32(18).string(message.status);
+    }
+    if (message.owner !== "") {
+      writer.uint32(26).string(message.owner);
+    }
+    if (message.ownerHost !== "") {
+      writer.uint32(34).string(message.ownerHost);
+    }
+    if (message.destination !== "") {
+      writer.uint32(42).string(message.destination);
+    }
+    if (message.rate !== 0) {
+      writer.uint32(48).uint32(message.rate);
+    }
+    if (message.startedMs !== 0) {
+      writer.uint32(56).uint64(message.startedMs);
+    }
+    if (message.totalCount !== 0) {
+      writer.uint32(64).uint64(message.totalCount);
+    }
+    if (message.movedCount !== 0) {
+      writer.uint32(72).uint64(message.movedCount);
+    }
+    if (message.endOffsets.length !== 0) {
+      writer.uint32(82).fork();
+      for (const v of message.endOffsets) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.partition !== 0) {
+      writer.uint32(88).uint32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(96).uint64(message.offset);
+    }
+    if (message.failure !== "") {
+      writer.uint32(106).string(message.failure);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MoveTask {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMoveTask();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.status = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.owner = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.ownerHost = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.destination = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.rate = reader.uint32();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.startedMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.totalCount = longToNumber(reader.uint64());
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.movedCount = longToNumber(reader.uint64());
+            continue;
+          }
+          case 10: {
+            if (tag === 80) {
+              message.endOffsets.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 82) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.endOffsets.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.partition = reader.uint32();
+            continue;
+          }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.failure = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<MoveTask>, I>>(base?: I): MoveTask {
+    return MoveTask.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<MoveTask>, I>>(object: I): MoveTask {
+    const message = createBaseMoveTask();
+    message.id = object.id ?? "";
+    message.status = object.status ?? "";
+    message.owner = object.owner ?? "";
+    message.ownerHost = object.ownerHost ?? "";
+    message.destination = object.destination ?? "";
+    message.rate = object.rate ?? 0;
+    message.startedMs = object.startedMs ?? 0;
+    message.totalCount = object.totalCount ?? 0;
+    message.movedCount = object.movedCount ?? 0;
+    message.endOffsets = object.endOffsets?.map((e) => e) || [];
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
+    message.failure = object.failure ?? "";
+    return message;
+  },
+};
+
+function createBaseUpdateMoveTasksRequest(): UpdateMoveTasksRequest {
+  return { topic: "", topicId: "", start: undefined, cancelId: "" };
+}
+
+export const UpdateMoveTasksRequest: MessageFns<UpdateMoveTasksRequest> = {
+  encode(message: UpdateMoveTasksRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.start !== undefined) {
+      MoveTask.encode(message.start, writer.uint32(26).fork()).join();
+    }
+    if (message.cancelId !== "") {
+      writer.uint32(34).string(message.cancelId);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): UpdateMoveTasksRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseUpdateMoveTasksRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.start = MoveTask.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.cancelId = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<UpdateMoveTasksRequest>, I>>(base?: I): UpdateMoveTasksRequest {
+    return UpdateMoveTasksRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<UpdateMoveTasksRequest>, I>>(object: I): UpdateMoveTasksRequest {
+    const message = createBaseUpdateMoveTasksRequest();
+    message.topic = object.topic ?? "";
+    message.topicId = object.topicId ?? "";
+    message.start = (object.start !== undefined && object.start !== null)
+      ? MoveTask.fromPartial(object.start)
+      : undefined;
+    message.cancelId = object.cancelId ?? "";
+    return message;
+  },
+};
+
+function createBaseUpdateMoveTasksResponse(): UpdateMoveTasksResponse {
+  return { tasks: [] };
+}
+
+export const UpdateMoveTasksResponse: MessageFns<UpdateMoveTasksResponse> = {
+  encode(message: UpdateMoveTasksResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.tasks) {
+      MoveTask.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): UpdateMoveTasksResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseUpdateMoveTasksResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.tasks.push(MoveTask.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<UpdateMoveTasksResponse>, I>>(base?: I): UpdateMoveTasksResponse {
+    return UpdateMoveTasksResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<UpdateMoveTasksResponse>, I>>(object: I): UpdateMoveTasksResponse {
+    const message = createBaseUpdateMoveTasksResponse();
+    message.tasks = object.tasks?.map((e) => MoveTask.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseMoveMessagesRequest(): MoveMessagesRequest {
+  return { topic: "", topicId: "", task: undefined };
+}
+
+export const MoveMessagesRequest: MessageFns<MoveMessagesRequest> = {
+  encode(message: MoveMessagesRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.task !== undefined) {
+      MoveTask.encode(message.task, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MoveMessagesRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMoveMessagesRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.task = MoveTask.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<MoveMessagesRequest>, I>>(base?: I): MoveMessagesRequest {
+    return MoveMessagesRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<MoveMessagesRequest>, I>>(object: I): MoveMessagesRequest {
+    const message = createBaseMoveMessagesRequest();
+    message.topic = object.topic ?? "";
+    message.topicId = object.topicId ?? "";
+    message.task = (object.task !== undefined && object.task !== null) ? MoveTask.fromPartial(object.task) : undefined;
+    return message;
+  },
+};
+
+function createBaseMoveMessagesResponse(): MoveMessagesResponse {
+  return { count: 0, nextOffset: undefined, failure: "", isFatal: false };
+}
+
+export const MoveMessagesResponse: MessageFns<MoveMessagesResponse> = {
+  encode(message: MoveMessagesResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.count !== 0) {
+      writer.uint32(8).uint32(message.count);
+    }
+    if (message.nextOffset !== undefined) {
+      writer.uint32(16).uint64(message.nextOffset);
+    }
+    if (message.failure !== "") {
+      writer.uint32(26).string(message.failure);
+    }
+    if (message.isFatal !== false) {
+      writer.uint32(32).bool(message.isFatal);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MoveMessagesResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMoveMessagesResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.count = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.nextOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.failure = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isFatal = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<MoveMessagesResponse>, I>>(base?: I): MoveMessagesResponse {
+    return MoveMessagesResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<MoveMessagesResponse>, I>>(object: I): MoveMessagesResponse {
+    const message = createBaseMoveMessagesResponse();
+    message.count = object.count ?? 0;
+    message.nextOffset = object.nextOffset ?? undefined;
+    message.failure = object.failure ?? "";
+    message.isFatal = object.isFatal ?? false;
+    return message;
+  },
+};
+
 /**
- * Inter-node service for redriving dead letters. The coordinator of a dead-letter partition calls it on the leader of the partition that
- * holds the original records.
+ * Inter-node service for redriving dead letters. The coordinator of a dead-letter partition makes the first two calls on the leader of
+ * the partition that holds the original records.
  */
 export type RedriveService = typeof RedriveService;
 export const RedriveService = {
@@ -906,6 +1526,29 @@ export const RedriveService = {
       Buffer.from(AppendRedrivenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AppendRedrivenResponse => AppendRedrivenResponse.decode(value),
   },
+  /** Starts, cancels or lists the message move tasks of an SQS queue, on the coordinator of its partition 0. */
+  updateMoveTasks: {
+    path: "/tidemark.v1.Redrive/UpdateMoveTasks" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: UpdateMoveTasksRequest): Buffer =>
+      Buffer.from(UpdateMoveTasksRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): UpdateMoveTasksRequest => UpdateMoveTasksRequest.decode(value),
+    responseSerialize: (value: UpdateMoveTasksResponse): Buffer =>
+      Buffer.from(UpdateMoveTasksResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): UpdateMoveTasksResponse => UpdateMoveTasksResponse.decode(value),
+  },
+  /** Runs one step of a message move task, on the coordinator of the partition that the task has reached. */
+  moveMessages: {
+    path: "/tidemark.v1.Redrive/MoveMessages" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: MoveMessagesRequest): Buffer => Buffer.from(MoveMessagesRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): MoveMessagesRequest => MoveMessagesRequest.decode(value),
+    responseSerialize: (value: MoveMessagesResponse): Buffer =>
+      Buffer.from(MoveMessagesResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): MoveMessagesResponse => MoveMessagesResponse.decode(value),
+  },
 } as const;
 
 export interface RedriveServer extends UntypedServiceImplementation {
@@ -913,6 +1556,10 @@ export interface RedriveServer extends UntypedServiceImplementation {
   inspectOriginals: handleUnaryCall<InspectOriginalsRequest, InspectOriginalsResponse>;
   /** Appends redriven records. In a compacted topic it rejects the batch unless every original is still the newest record of its key. */
   appendRedriven: handleUnaryCall<AppendRedrivenRequest, AppendRedrivenResponse>;
+  /** Starts, cancels or lists the message move tasks of an SQS queue, on the coordinator of its partition 0. */
+  updateMoveTasks: handleUnaryCall<UpdateMoveTasksRequest, UpdateMoveTasksResponse>;
+  /** Runs one step of a message move task, on the coordinator of the partition that the task has reached. */
+  moveMessages: handleUnaryCall<MoveMessagesRequest, MoveMessagesResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
