@@ -158,7 +158,7 @@ it('continues a task after a restart, without another SQS request', async () => 
   const { tasks } = await withLetters(await sqsOf(cluster), 'work.fifo', ['a', 'b', 'c'])
   await tasks.start({ MaxNumberOfMessagesPerSecond: 1 })
   await cluster.restart()
-  await expect.poll(() => valuesIn(cluster.tm, 'work.fifo')).toEqual([...'abcabc'])
+  await expect.poll(() => valuesIn(cluster.tm, 'work.fifo')).toEqual('abcabc'.split(''))
 })
 
 it.each(['before', 'after'])('moves each message once if the coordinator stops %s a batch is written', async (moment) => {
@@ -182,7 +182,9 @@ it.each(['before', 'after'])('moves each message once if the coordinator stops %
   await tasksOf(await sqsOf(cluster, 'app', coordinator), 'dead-work').start({ MaxNumberOfMessagesPerSecond: 6 })
   await interrupted.promise
   expect(await first.dead.receive()).toEqual([])
-  await Promise.all([coordinator.stop(), resumed.resolve()])
+  const stopped = coordinator.stop()
+  resumed.resolve()
+  await stopped
   await tasksOf(sqs, 'dead-work').until('COMPLETED', 10)
   expect((await valuesIn(cluster.tm, 'work')).slice(10).sort()).toEqual(TEN)
   expect(await new TestQueue(sqs, 'dead-work').counts()).toEqual([0, 0, 0])

@@ -25,7 +25,7 @@ describe('three secured nodes', () => {
     await source.set({ RedrivePolicy: '' })
     const SourceArn = arnOf(action)
     if (action !== 'CancelMessageMoveTask') return { SourceArn }
-    for (let count = 0; count < 12; count++) await queue.sendAll([...'0123456789'])
+    for (let count = 0; count < 12; count++) await queue.sendAll('0123456789'.split(''))
     return shared.sqs.startMessageMoveTask({ SourceArn, DestinationArn: arnOf(`source-${action}`), MaxNumberOfMessagesPerSecond: 1 })
   }
 

@@ -1,5 +1,5 @@
 /**
- * A model of one SQS queue, written from Amazon's developer guide. It checks what clients observe against these rules:
+ * A model of one SQS queue with the behaviour that Amazon documents. It checks what clients observe against these rules:
  *
  * - A message stays in its queue until it is deleted, dead-lettered or expired, and is not delivered while it is in flight.
  * - Every delivery increments its receive count, which never exceeds the `maxReceiveCount` of the current redrive policy.
