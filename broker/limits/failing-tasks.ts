@@ -10,6 +10,7 @@ const TASKS = [
   'queue-filter',
   'job-resumption',
   'queue-dependencies',
+  'message-move',
   'deduplication',
   'audit',
   'retention',

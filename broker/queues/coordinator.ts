@@ -33,6 +33,7 @@ import { type DeadJobResult, deleteState, expireJobs, expireOldJobs, finishDead,
 import type { ScannedRange } from './intake.ts'
 import type { JobCutoff } from './job-retention.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
+import { activeTaskOf, isMovingBatch } from './move-tasks/task-state.ts'
 import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
 import { DEDUPE_FULL_WARNING_MS } from './options/option-warnings.ts'
 import { queueStatus } from './queue-status.ts'
@@ -115,6 +116,7 @@ export interface CoordinatorParts
   readonly serveOptions: (queue: LiveQueue) => void
   /** Selects the rescanned records that a review ignores. */
   readonly neverRun: (state: QueueState, rescanned: ScannedRange) => Promise<ReadonlySet<number>>
+  readonly serveMoveTask: (state: QueueState) => void
 }
 
 export class QueueCoordinator {
@@ -213,7 +215,7 @@ export class QueueCoordinator {
       const policy = isMixed ? { ...request.policy, ordering: 'key' as const } : request.policy
       const permitCount =
         request.concurrency === undefined ? limits.leasesMax : this.#permits.open(shard, queueId, request.pool).usableCount
-      const leasesMax = isArchiveBehind(queue.state) ? 0 : Math.min(limits.leasesMax, permitCount)
+      const leasesMax = isArchiveBehind(queue.state) || isMovingBatch(queue.state) ? 0 : Math.min(limits.leasesMax, permitCount)
       const { jobCutoff } = queue
       const cutoffOffset =
         jobCutoff && jobCutoff.leaderEpoch === request.leader?.epoch && this.#isCurrent(queueId, jobCutoff) ? jobCutoff.offset : 0
@@ -483,6 +485,7 @@ export class QueueCoordinator {
       const key = queueKey(queue.state.queueId)
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
       if (queue.state.options.needsBackgroundWork) this.#parts.serveOptions(queue)
+      if (activeTaskOf(queue.state) !== undefined) this.#parts.serveMoveTask(queue.state)
       if (queue.state.dead.size > 0) this.#deadLetters.tick(queue, (jobs) => this.#finishDead(shard, key, jobs))
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       const rules = this.#rulesOf(queue.state.queueId)

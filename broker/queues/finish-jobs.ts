@@ -4,7 +4,7 @@ import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
 import type { JobCutoff } from './job-retention.ts'
 import { stackOf } from './job-stacks.ts'
-import { FINISHED_JOB, type Job, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
+import { FINISHED_JOB, type Job, NO_LEASE, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
 import { formatRetryInfo, type LetterPosition } from './retries/retry-info.ts'
 
 export interface FinishRequest {
@@ -43,9 +43,9 @@ export interface DeadJobResult extends Pick<Job, 'attempts' | 'timeMs'> {
   readonly offset: number
   /**
    * `deadLettered` if the job's record was copied to the dead-letter topic. Otherwise the reason why the record was no longer in the log:
-   * retention (`expired`) or compaction.
+   * retention (`expired`) or compaction. `returned` if the job becomes ready again, because its SQS redrive policy has changed.
    */
-  readonly fate: 'deadLettered' | 'expired' | 'compacted'
+  readonly fate: 'deadLettered' | 'expired' | 'compacted' | 'returned'
   readonly letter?: LetterPosition
 }
 
@@ -59,7 +59,8 @@ export function finishDead(state: QueueState, jobs: readonly DeadJobResult[], no
   for (const { offset, attempts, timeMs, fate, letter } of jobs) {
     const job = draft.job(offset)
     if (job?.state !== 'dead' || job.attempts !== attempts || job.timeMs !== timeMs) continue
-    draft.set(offset, undefined)
+    draft.set(offset, fate === 'returned' ? { ...job, ...NO_LEASE } : undefined)
+    if (fate === 'returned') continue
     draft.totals[fate]++
     const details = { reason: job.reason, stack: stackOf(job), retryInfo: formatRetryInfo({ key: job.key, letter }) }
     if (draft.keepsResults) draft.addOutcome({ offset, state: 'failed', attempts, finishedMs: timeMs, result: null, ...details })

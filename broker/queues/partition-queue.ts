@@ -363,6 +363,7 @@ export class PartitionQueue {
         concurrency: this.#policies.concurrency,
         pool: this.#policies.pool,
         logStartOffset: partition.records.logStartOffset,
+        endOffset: partition.stableOffset,
         leader,
         round: Math.floor(random.float() * ROUND_IDS),
       })

@@ -37,7 +37,7 @@ import { doubtfulOffsets, hasNeverRun } from './policies/review.ts'
 import { callShared, refreshLeader, requestPermits, type SharedCallDeps, sharedQueue } from './policies/shared-calls.ts'
 import type { SharedId } from './policies/shared-state.ts'
 import { queueKey } from './queue-records.ts'
-import { type QueueId, type QueueState } from './queue-state.ts'
+import type { QueueId, QueueState } from './queue-state.ts'
 import type { QueueSummary } from './queue-summary.ts'
 import type { RemoteQueues } from './remote-queues.ts'
 import { placeById } from './results/job-queries.ts'
@@ -57,6 +57,7 @@ export type QueuesDeps = {
   readonly lazyTransactions: Pick<LazyCoordinator<Transactions>, 'load'>
   /** Implemented in `dead-letters/`, which is loaded on first use. */
   retryLetters: RemoteJobRetries['retryLetters']
+  readonly lazyMoveTasks: { load(): Promise<{ tick(state: QueueState): Promise<void> }> }
 } & JobRetriesDeps &
   ResolverDeps &
   DecodingFilterDeps &
@@ -113,6 +114,11 @@ export class Queues {
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
       requestPermits: (queueId, pool, request) => requestPermits(this.#sharedDeps, queueId, pool, request),
       wakeLeader,
+      serveMoveTask: (state) =>
+        void broker.lazyMoveTasks.load().then(
+          (tasks) => tasks.tick(state),
+          (error: unknown) => runtime.log.debug('move-tasks.not-loaded', { error }),
+        ),
       serveOptions: (queue) => {
         const { blocked, claimCount, cancelled, causes } = queue.state.options
         if (blocked.size > 0) dependents.tick(queue)

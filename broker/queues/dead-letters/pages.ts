@@ -67,7 +67,7 @@ export class DeadLetterPages {
     const run = (): Promise<PageResult> => this.#run(context, name, cursor, request)
     this.#pageCount++
     try {
-      return await (request.isDryRun ? run() : this.#runSerially(queueKey(queueIdOf(name)), run))
+      return await (request.isDryRun ? run() : this.runSerially(queueKey(queueIdOf(name)), run))
     } finally {
       this.#pageCount--
     }
@@ -81,16 +81,17 @@ export class DeadLetterPages {
     if (place === undefined || dead === undefined) return this.broker.queues.retries.requestRevival(failed)
     const topic = place.source.name
     const name = { topic, group, deadTopic: dead.source, targetGroup: letterGroupOf(topic, group, dead.source), partition }
-    return this.#runSerially(queueKey(queueIdOf(name)), async () => {
+    return this.runSerially(queueKey(queueIdOf(name)), async () => {
       // A deposed leader of the dead-letter partition lacks the newest letters, which would count as deleted.
       await rangeReaching(this.broker, { topic: dead.source.name, partition }, Math.max(...failed.jobs.map((job) => job.letterOffset)))
       const queue = await LetterQueue.open(this.broker, name)
-      await this.#recover(queue)
+      await this.recover(queue)
       return retryLetters(this.broker.queues.retries, queue, failed)
     })
   }
 
-  async #recover(queue: LetterQueue): Promise<void> {
+  /** Completes an interrupted retry or redrive. Call it before any change of the partition's letters. */
+  async recover(queue: LetterQueue): Promise<void> {
     await recoverRetry(this.broker.queues.retries, queue)
     if (await new Redrive(this, queue).recover()) return
     throw new TidemarkError('BUSY', 'an interrupted redrive of these dead letters is being completed', {
@@ -99,7 +100,7 @@ export class DeadLetterPages {
     })
   }
 
-  async #runSerially<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
+  async runSerially<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
     const turn = (this.#lastPage.get(key) ?? Promise.resolve()).then(run, run)
     this.#lastPage.set(key, turn)
     try {
@@ -118,7 +119,7 @@ export class DeadLetterPages {
     const queue = await LetterQueue.open(this.broker, name)
     const endOffset = Math.min(cursor.endOffset ?? Number.POSITIVE_INFINITY, queue.log.stableOffset)
     // A list does not depend on the coordinator of the jobs, but must not keep showing the letters of an interrupted retry.
-    if (!isDryRun) await this.#recover(queue)
+    if (!isDryRun) await this.recover(queue)
     else if (!this.#lastPage.has(queueKey(queueIdOf(name)))) await recoverRetry(this.broker.queues.retries, queue).catch(() => {})
     const earlierCount = isDryRun ? 0 : resolvedBy(queue.journal, requestId)
     const backlogMax = action === 'redrive' ? this.broker.view.image.topics.get(name.topic)?.config.backlogMaxRecords : undefined

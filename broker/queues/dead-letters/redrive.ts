@@ -33,7 +33,7 @@ import { logRangeOf, readBatches } from '../../records/read-batches.ts'
 import { copyTokenOf } from '../options/record-options.ts'
 import { checkIdle, type LetterQueue, type LetterQueueDeps, withReceipt } from './letter-queue.ts'
 import { APPEND_TIMEOUT_MS, type AppendRequest } from './originals.ts'
-import type { Letter } from './page.ts'
+import { inPartition, type Letter } from './page.ts'
 import { type PlannedBatch, type PlanParts, planRedrive } from './plan.ts'
 
 /** How long one request searches the destination log for the batch of an interrupted redrive. The next request continues the search. */
@@ -186,8 +186,9 @@ export class Redrive {
       const { group, offset, attempts, history } = origin
       return { group, offset, attempts, copyOffset, token: history.redriven > 0 ? copyTokenOf(token) : token }
     })
-    if (jobs[0] !== undefined && allNodesSupport(view.image, 'job-retries'))
-      await queues.retries.requestLinks({ group: jobs[0].group, topicId, partition, jobs })
+    if (!allNodesSupport(view.image, 'job-retries')) return
+    for (const [group, some] of Map.groupBy(jobs, (job) => job.group))
+      await queues.retries.requestLinks({ group, topicId, partition, jobs: some })
   }
 
   /** Searches the destination partition for the pending batch. If the search times out, stores its position and returns undefined. */
@@ -227,7 +228,12 @@ export class Redrive {
    */
   async #resend(source: TopicMetadata, pending: PendingRedrive, letters: readonly Letter[]): Promise<number | undefined> {
     const { offsets } = pending
-    const plan = await planRedrive(this.#parts, source, { letters, limit: offsets.length, isLeased: () => false })
+    const plan = await planRedrive(this.#parts, source, {
+      letters: letters.map((letter) => inPartition(letter, pending.partition)),
+      limit: offsets.length,
+      isLeased: () => false,
+      ignoresRedriveLimit: true,
+    })
     if (plan.cutOffset === offsets[0]) return undefined
     const [planned] = plan.batches
     if (planned === undefined || planned.letters.some(({ record }, at) => record.offset !== offsets[at])) return 0

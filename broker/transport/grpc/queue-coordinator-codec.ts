@@ -51,6 +51,7 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
     round,
     hasMixedOrdering,
     fromEnd: request.fromEnd,
+    endOffset: request.endOffset,
     concurrency: request.concurrency,
     pool: request.pool,
     rescanned: rescanned && {
@@ -96,6 +97,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
       rescanned: rescanned && decodeRange(rescanned),
       hasMixedOrdering,
       fromEnd: message.fromEnd,
+      endOffset: message.endOffset,
       concurrency: message.concurrency,
       pool: message.pool,
       logStartOffset,

@@ -86,6 +86,8 @@ export interface DecideJobsRequest {
     | undefined;
   /** For each record in `offsets`; see QueueBlockLatest. */
   redriveDistances: number[];
+  /** The last stable offset of the partition. */
+  endOffset?: number | undefined;
 }
 
 /** The job options in the headers of a record. */
@@ -246,7 +248,11 @@ export interface DecideJobsResponse {
     | number
     | undefined;
   /** Some jobs that were ready have been settled late or dead-lettered instead of being leased, so another round may find others. */
-  hasSkippedJobs?: boolean | undefined;
+  hasSkippedJobs?:
+    | boolean
+    | undefined;
+  /** True if the next available job was moved behind records that have not been scanned yet. */
+  needsScan?: boolean | undefined;
 }
 
 /** The result for one worker. */
@@ -575,6 +581,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     options: [],
     isDedupeFull: undefined,
     redriveDistances: [],
+    endOffset: undefined,
   };
 }
 
@@ -670,6 +677,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
         writer.uint64(v);
       }
       writer.join();
+    }
+    if (message.endOffset !== undefined) {
+      writer.uint32(264).uint64(message.endOffset);
     }
     return writer;
   },
@@ -927,6 +937,14 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
 
             break;
           }
+          case 33: {
+            if (tag !== 264) {
+              break;
+            }
+
+            message.endOffset = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -975,6 +993,7 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
     message.isDedupeFull = object.isDedupeFull ?? undefined;
     message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
+    message.endOffset = object.endOffset ?? undefined;
     return message;
   },
 };
@@ -2205,6 +2224,7 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     isRechecking: undefined,
     permitWaitMs: undefined,
     hasSkippedJobs: undefined,
+    needsScan: undefined,
   };
 }
 
@@ -2245,6 +2265,9 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.hasSkippedJobs !== undefined) {
       writer.uint32(96).bool(message.hasSkippedJobs);
+    }
+    if (message.needsScan !== undefined) {
+      writer.uint32(104).bool(message.needsScan);
     }
     return writer;
   },
@@ -2358,6 +2381,14 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             message.hasSkippedJobs = reader.bool();
             continue;
           }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.needsScan = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2387,6 +2418,7 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     message.isRechecking = object.isRechecking ?? undefined;
     message.permitWaitMs = object.permitWaitMs ?? undefined;
     message.hasSkippedJobs = object.hasSkippedJobs ?? undefined;
+    message.needsScan = object.needsScan ?? undefined;
     return message;
   },
 };
