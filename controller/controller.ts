@@ -5,12 +5,12 @@
  * sees the effect of every earlier decision. Requests that are waiting at the same time are committed as one batch (`request-batcher.ts`),
  * and a heartbeat that changes nothing bypasses the queue.
  */
-import { TidemarkError } from '../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../protocol/errors.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { encodeUuid } from '../protocol/ids.ts'
 import { sleep } from '../protocol/retry.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
-import { nextTurn } from '../runtime/turns.ts'
+import { chunksOf, nextTurn } from '../runtime/turns.ts'
 import { allocateSchemaId } from './metadata/schema-ids.ts'
 import { RequestBatcher, type RequestBatcherParts } from './request-batcher.ts'
 import { Balancer } from './balancer.ts'
@@ -60,6 +60,7 @@ const LINGER_MS_PER_NODE = 1
 
 /** From this size on, deciding, checking and proposing a change to a node's partitions each get their own turn of the event loop. */
 const PACED_PARTITIONS_MIN = 5000
+const ELECTIONS_PER_BATCH = 1000
 
 export interface ControllerParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
@@ -317,8 +318,20 @@ export class Controller implements requests.ControllerCalls {
     return { metadataVersion: this.image.version }
   }
 
-  electLeaders(request: requests.ElectLeadersRequest, signal?: AbortSignal): Promise<requests.ElectLeadersResponse> {
-    return this.#decideForClient((image) => electLeaders(image, request, this.#logsIn(image)), signal)
+  /** In a large cluster, an election for all topics takes several batches, because every node applies a batch in one turn. */
+  async electLeaders(request: requests.ElectLeadersRequest, signal?: AbortSignal): Promise<requests.ElectLeadersResponse> {
+    const elect = (among?: readonly string[]): Promise<requests.ElectLeadersResponse> =>
+      this.#decideForClient((image) => electLeaders(image, request, this.#logsIn(image), among), signal)
+    const { topics, partitionCount } = this.image
+    if (request.topics.length > 0 || partitionCount < PACED_PARTITIONS_MIN) return elect()
+    const partitions: requests.ElectLeaderResult[] = []
+    for (const names of chunksOf(topics.keys(), Math.ceil((ELECTIONS_PER_BATCH * topics.size) / partitionCount))) {
+      const elected = await elect(names).catch((error: unknown) => {
+        throw partitions.length === 0 ? error : withOutcome(TidemarkError.from(error), 'indeterminate')
+      })
+      partitions.push(...elected.partitions)
+    }
+    return { partitions }
   }
 
   reassign(request: requests.ReassignRequest, signal?: AbortSignal): Promise<requests.ReassignResponse> {

@@ -6,6 +6,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timer } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { quietLog } from '../limits/quiet-log.ts'
+import { leadershipError } from '../partitions/partition-errors.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { ClusterBackup } from './cluster-backup.ts'
 import { CommitBatcher } from './commit-batcher.ts'
@@ -278,5 +279,5 @@ export class Archive implements ArchiveServices {
 }
 
 function leadershipChanged({ name }: Partition): TidemarkError {
-  return new TidemarkError('NOT_LEADER', `the leadership of ${name} has changed`, { retryAfterMs: 50 })
+  return leadershipError('NOT_LEADER', `the leadership of ${name} has changed`, { retryAfterMs: 50 })
 }

@@ -29,7 +29,7 @@ interface Lane {
 }
 
 export class CompactionLoop {
-  readonly #partitions: Pick<PartitionRegistry, 'all'>
+  readonly #partitions: Pick<PartitionRegistry, 'open'>
   readonly #runtime: Runtime
   readonly #counters: CompactionCounters
   readonly #failingTasks: FailingTasks
@@ -39,7 +39,7 @@ export class CompactionLoop {
   #isClosed = false
 
   constructor(
-    partitions: Pick<PartitionRegistry, 'all'>,
+    partitions: Pick<PartitionRegistry, 'open'>,
     counters: CompactionCounters,
     failingTasks: FailingTasks,
     runtime: Runtime,
@@ -82,7 +82,7 @@ export class CompactionLoop {
 
   async #dirtiestFirst({ isForState, pace }: Lane, done: ReadonlySet<Partition>): Promise<Partition[]> {
     const due: { readonly partition: Partition; readonly ratio: number }[] = []
-    for (const partition of this.#partitions.all()) {
+    for (const partition of this.#partitions.open()) {
       if (!this.#mayCompact(partition) || isStateLog(partition) !== isForState || done.has(partition)) continue
       if (pace.shouldYield) await pace.pause(NEVER)
       const ratio = await this.#dirtyRatioIfDue(partition)

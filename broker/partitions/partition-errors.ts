@@ -8,7 +8,7 @@ export interface Address {
 }
 
 /** A failover creates these errors for thousands of partitions in one turn, and capturing their stack traces would take most of it. */
-function leadershipError(...parameters: ConstructorParameters<typeof TidemarkError>): TidemarkError {
+export function leadershipError(...parameters: ConstructorParameters<typeof TidemarkError>): TidemarkError {
   const limit = Error.stackTraceLimit
   Error.stackTraceLimit = 0
   const error = new TidemarkError(...parameters)

@@ -36,7 +36,7 @@ export class HangingTransactions {
 
   #scan(): void {
     const nowMs = this.#broker.runtime.clock.monotonic()
-    for (const partition of this.#broker.partitions.all()) {
+    for (const partition of this.#broker.partitions.open()) {
       for (const open of partition.log.transactions?.open.values() ?? []) {
         const seenAtMs = this.#seenAtMs.get(open) ?? nowMs
         this.#seenAtMs.set(open, seenAtMs)

@@ -13,10 +13,12 @@ interface Candidate {
   readonly partition: number
 }
 
+/** A request without topics applies to all, or to those in `among`. */
 export function electLeaders(
   image: MetadataImage,
   { type: election, topics, asOfVersion }: ElectLeadersRequest,
   logsOf?: ReportedLogsOf,
+  among: readonly string[] = [...image.topics.keys()],
 ): Decision<ElectLeadersResponse> {
   if (election === undefined) throw new TidemarkError('INVALID_REQUEST', 'unknown election type')
   const nodes = nodeStates(image)
@@ -33,7 +35,9 @@ export function electLeaders(
     return numbers.map((partition): Candidate => ({ name: topic, partition }))
   })
   const candidates =
-    topics.length > 0 ? named : [...image.topics.values()].flatMap((topic) => partitionsNeedingElection(topic, election, nodes))
+    topics.length > 0
+      ? named
+      : among.flatMap((name) => image.topics.get(name) ?? []).flatMap((topic) => partitionsNeedingElection(topic, election, nodes))
   const keyOf = ({ name, partition }: Candidate): string => `${name}-${partition}`
   const checkUnique = repeatChecker('partition', candidates.map(keyOf))
   const partitions = candidates.map((candidate) =>

@@ -8,6 +8,7 @@ import { createRequire } from 'node:module'
 import type net from 'node:net'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
+import { nextTurn } from '../../../runtime/turns.ts'
 import { type Access, ANONYMOUS, CLUSTER_NAME, FULL_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
@@ -43,7 +44,12 @@ export interface HttpServer {
 export function createHttpServer(node: HttpNode): HttpServer {
   const { broker, timers } = node
   const listenerIndexes = new WeakMap<net.Socket, number>()
-  const api = new Lazy(async () => new (await import('./api.ts')).Api(node))
+  const api = new Lazy(async () => {
+    const { Api } = await import('./api.ts')
+    // Loading the code and parsing the descriptors each take a long turn.
+    await nextTurn(timers)
+    return new Api(node)
+  })
   const server = createServer(
     {
       maxHeaderSize: HEADERS_MAX_BYTES,

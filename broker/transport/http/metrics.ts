@@ -232,7 +232,7 @@ const SAMPLES: readonly Sample[] = [
     name: 'tidemark_compaction_damaged_logs',
     help: 'Logs whose compaction has stopped because it found corruption',
     type: 'gauge',
-    read: (broker) => broker.partitions.all().filter(({ log }) => log.compactor.failure !== undefined).length,
+    read: (broker) => broker.partitions.open().filter(({ log }) => log.compactor.failure !== undefined).length,
   },
   {
     name: 'tidemark_scrub_bytes_total',

@@ -47,7 +47,7 @@ function loopOver(
 ): { loop: CompactionLoop; counters: CompactionCounters } {
   const counters = new CompactionCounters()
   const loop = new CompactionLoop(
-    { all: () => partitions as Partition[] },
+    { open: () => partitions as Partition[] },
     counters,
     new FailingTasks(world.runtime.clock, 0),
     world.runtime,
