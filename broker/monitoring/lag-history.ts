@@ -14,9 +14,11 @@ import type { GroupCoordinator } from '../groups/coordinator.ts'
 import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
 import { partitionsOf } from '../groups/operations/group-lag.ts'
 import { partitionOf, topicIdOf } from '../groups/partition-keys.ts'
+import type { QueueSummary } from '../queues/queue-summary.ts'
 import type { Queues } from '../queues/queues.ts'
 import type { LogPosition } from '../records/log-position.ts'
 import { countRecords, lookUpPositions, type PositionQuery } from '../records/log-positions.ts'
+import { type JobRateCurve, JobRates } from './job-rates.ts'
 import { type LagCurve, LagCurves, POINT_MS } from './lag-curves.ts'
 
 export type LagHistoryDeps = GroupLagDeps & {
@@ -68,6 +70,7 @@ type Ends = Map<string, LogPosition | TidemarkError>
 export class LagHistory {
   readonly #broker: LagHistoryDeps
   readonly #curves = new LagCurves()
+  readonly #rates = new JobRates()
   /** The timestamp of the oldest unread record, for each group or queue that had lag in the last sample. */
   #oldest: ReadonlyMap<string, Oldest> = new Map()
   #timer: Timer | undefined
@@ -81,6 +84,10 @@ export class LagHistory {
   /** The lag of a consumer group or, with `topic`, of its queue on that topic. */
   curveOf(group: string, topic = ''): LagCurve {
     return this.#curves.curveOf(nameOf(group, topic), this.#point)
+  }
+
+  ratesOf(group: string, topic = ''): JobRateCurve {
+    return this.#rates.curveOf(nameOf(group, topic), this.#point)
   }
 
   close(): void {
@@ -105,6 +112,8 @@ export class LagHistory {
   async #sample(point: number): Promise<void> {
     const ends: Ends = new Map()
     const oldest = new Map<string, Oldest>()
+    const queues = this.#queues()
+    this.#rates.sample(point, queues)
     this.#curves.begin(point)
     let chunk: Reader[] = []
     let count = 0
@@ -126,7 +135,7 @@ export class LagHistory {
       ;[chunk, count] = [[], 0]
       await this.#yield()
     }
-    for (const reader of this.#readers()) {
+    for (const reader of this.#readers(queues)) {
       chunk.push(reader)
       count += reader.places.length
       if (count >= CHUNK_SIZE) await recordChunk()
@@ -137,8 +146,15 @@ export class LagHistory {
     this.#curves.end(point)
   }
 
-  *#readers(): Iterable<Reader> {
-    const { lazyGroups, lazyQueues, view } = this.#broker
+  /** The queue partitions that this node coordinates, by the name of their curve. */
+  #queues(): ReadonlyMap<string, readonly QueueSummary[]> {
+    const { lazyQueues, view } = this.#broker
+    const queues = lazyQueues.present?.coordinator.list().queues ?? []
+    return Map.groupBy(queues, ({ group, topicId }) => nameOf(group, view.image.topicNamesById.get(topicId) ?? ''))
+  }
+
+  *#readers(queues: ReadonlyMap<string, readonly QueueSummary[]>): Iterable<Reader> {
+    const { lazyGroups, view } = this.#broker
     const topicOf = (topicId: string): string | undefined => view.image.topicNamesById.get(topicId)
     for (const { entities } of lazyGroups.present?.shards() ?? [])
       for (const { state, writtenOffset } of entities.values()) {
@@ -149,8 +165,7 @@ export class LagHistory {
         })
         yield { name: nameOf(state.group, ''), version: writtenOffset, places }
       }
-    const queues = lazyQueues.present?.coordinator.list().queues ?? []
-    for (const [name, kept] of Map.groupBy(queues, ({ group, topicId }) => nameOf(group, topicOf(topicId) ?? ''))) {
+    for (const [name, kept] of queues) {
       const places = kept.flatMap(({ topicId, ready, ...place }): PartitionProgress[] => {
         const topic = topicOf(topicId)
         return topic === undefined ? [] : [{ ...place, topic, waiting: ready }]

@@ -33,6 +33,7 @@ import type { ScannedRange } from './intake.ts'
 import type { JobCutoff } from './job-retention.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { HeldPermits, type PermitParts } from './policies/concurrency/partition-permits.ts'
+import { isBlocked } from './options/option-state.ts'
 import { DEDUPE_FULL_WARNING_MS } from './options/option-warnings.ts'
 import { queueStatus } from './queue-status.ts'
 import { type ListedFilter, type QueueFilter, type QueueListing, type QueueSummary, summaryOf } from './queue-summary.ts'
@@ -79,9 +80,15 @@ export interface RetentionReport {
 export interface TrackedJob {
   readonly offset: number
   readonly attempts: number
-  readonly state: 'ready' | 'delayed' | 'leased' | 'dead'
+  readonly state: 'ready' | 'blocked' | 'delayed' | 'leased' | 'dead'
   readonly worker: string
   readonly reason: string
+}
+
+/** See `PeekJobsRequest` in `queues.proto`. */
+export interface PeekFilter {
+  readonly fromOffset?: number | undefined
+  readonly state?: string | undefined
 }
 
 export interface PeekResult {
@@ -283,10 +290,11 @@ export class QueueCoordinator {
   }
 
   /** Returns up to `max` of the queue's oldest unfinished jobs, without leasing them. */
-  peek(queueId: QueueId, max: number): Promise<PeekResult> {
+  peek(queueId: QueueId, max: number, filter: PeekFilter = {}): Promise<PeekResult> {
     return this.inspect(queueId, ({ state }) => {
       const { nextOffset, initialPartitionCount, isProvisional, retryCount } = state.progress ?? {}
-      return { jobs: oldestOf(state, max), nextOffset: isProvisional === true ? undefined : nextOffset, initialPartitionCount, retryCount }
+      const jobs = oldestOf(state, max, filter)
+      return { jobs, nextOffset: isProvisional === true ? undefined : nextOffset, initialPartitionCount, retryCount }
     })
   }
 
@@ -529,17 +537,18 @@ export class QueueCoordinator {
   }
 }
 
-function oldestOf(state: QueueState, max: number): TrackedJob[] {
+function oldestOf(queue: QueueState, max: number, { fromOffset = 0, state: wanted }: PeekFilter): TrackedJob[] {
   const jobs: TrackedJob[] = []
-  if (max === 0) return jobs
-  for (const number of [...state.blockNumbers()].sort((a, b) => a - b))
-    for (const [index, job] of state.block(number).entries()) {
-      if (!isUnfinished(job)) continue
+  if (max === 0 || wanted === 'unread') return jobs
+  for (const number of [...queue.blockNumbers()].sort((a, b) => a - b))
+    for (const [index, job] of queue.block(number).entries()) {
+      const offset = number * BLOCK_OFFSETS + index
+      if (!isUnfinished(job) || offset < fromOffset) continue
       if (jobs.length >= max) return jobs
       const { attempts, reason, timeMs } = job
       const worker = job.state === 'leased' ? job.worker : ''
-      const isDelayed = job.state === 'ready' && timeMs > 0
-      jobs.push({ offset: number * BLOCK_OFFSETS + index, attempts, worker, reason, state: isDelayed ? 'delayed' : job.state })
+      const state = wanted !== undefined && isBlocked(job) ? 'blocked' : job.state === 'ready' && timeMs > 0 ? 'delayed' : job.state
+      if (wanted === undefined || wanted === 'any' || wanted === state) jobs.push({ offset, attempts, worker, reason, state })
     }
   return jobs
 }

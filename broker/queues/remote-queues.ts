@@ -1,5 +1,5 @@
 /** The queue coordinator operations of another node. */
-import type { PeekResult, RetentionReport } from './coordinator.ts'
+import type { PeekFilter, PeekResult, RetentionReport } from './coordinator.ts'
 import type { PurgedRange } from './finish-jobs.ts'
 import type { SharedId, SharedRequest, SharedResponse } from './policies/shared-state.ts'
 import type { QueueId } from './queue-state.ts'
@@ -19,6 +19,6 @@ export interface RemoteQueues {
   changeSharedQueue(id: SharedId, request: SharedRequest): Promise<SharedResponse>
   verifyPermits(queueId: QueueId, token: number): Promise<void>
   reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
-  peekQueue(queueId: QueueId, max: number): Promise<PeekResult>
+  peekQueue(queueId: QueueId, max: number, filter?: PeekFilter): Promise<PeekResult>
   purgeQueue(topic: string, queueId: QueueId, range: PurgedRange): Promise<number>
 }

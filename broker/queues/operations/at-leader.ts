@@ -12,6 +12,7 @@ import type { Router } from '../../records/router.ts'
 import type { JobResponse } from '../job-request.ts'
 import type { Queues } from '../queues.ts'
 import type { DescribeQueuesDeps } from './describe-queues.ts'
+import type { PeekFilter } from '../coordinator.ts'
 import { type PeekedJob, peekJobs } from './describe-queues.ts'
 import type { JobsDeps } from './jobs.ts'
 import { releaseJobs, routeWork } from './jobs.ts'
@@ -20,7 +21,7 @@ import { type PartitionWorkRequest, workPermissions } from './queues.ts'
 export type AtLeaderDeps = { readonly lazyQueues: LazyCoordinator<Queues>; readonly router: Router<RemotePeek> } & DescribeQueuesDeps &
   JobsDeps
 
-export interface PeekRequest {
+export interface PeekRequest extends PeekFilter {
   readonly group: string
   readonly topic: string
   readonly partition: number

@@ -8,10 +8,11 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { AccessServices } from '../../access/services.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import { DecodingFilter, type DecodingFilterDeps } from '../../records/decoding-filter.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { countRecords, lookUpPositions } from '../../records/log-positions.ts'
-import type { TrackedJob } from '../coordinator.ts'
+import type { PeekFilter, TrackedJob } from '../coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues, queueIdsOf } from '../list-queues.ts'
 import { scanFiltered } from '../policies/filtered-scan.ts'
@@ -144,13 +145,16 @@ export interface PeekedJob extends TrackedJob {
 export async function peekJobs(
   context: RequestContext,
   broker: DescribeQueuesDeps,
-  request: { readonly group: string; readonly topic: string; readonly partition: number; readonly maxJobs: number },
+  request: { readonly group: string; readonly topic: string; readonly partition: number; readonly maxJobs: number } & PeekFilter,
 ): Promise<PeekedJob[]> {
   broker.checkServing()
-  const { group, topic } = request
+  const { group, topic, fromOffset, state } = request
   const { access } = context
   access.check('describe', 'group', group)
   access.check('read', 'topic', topic)
+  const includesUnread = state === undefined || state === 'any' || state === 'unread'
+  if (!includesUnread && !['blocked', 'delayed', 'leased'].includes(state))
+    throw invalidRequest('state must be any, blocked, delayed, leased or unread')
   const partition = broker.partitions.find(topic, request.partition, undefined)
   partition.checkLeadership(undefined)
   partition.checkWatermarkKnown()
@@ -163,12 +167,13 @@ export async function peekJobs(
     kind: 'read',
     permissions: [['read', 'topic', topic]],
     timeoutMs: TIMEOUT_MS,
-    local: () => broker.queues.coordinator.peek(queueId, max),
-    remote: (node) => node.peekQueue(queueId, max),
+    local: () => broker.queues.coordinator.peek(queueId, max, { fromOffset, state }),
+    remote: (node) => node.peekQueue(queueId, max, { fromOffset, state }),
   })
   const reader = new RecordReader(partition, broker.readMemory)
-  const from = Math.max(nextOffset ?? 0, partition.records.logStartOffset)
+  const from = Math.max(nextOffset ?? 0, fromOffset ?? 0, partition.records.logStartOffset)
   const unscanned: ReadAhead = async (count, mayWait) => {
+    if (!includesUnread) return []
     const conditions = hasPolicies(broker) ? (await callShared(broker, { ...queueId, topic }, {})).filter : []
     const filter = new DecodingFilter(broker, conditions, { access: NODE_ACCESS })
     if (filter.isEmpty) return (await reader.ahead(from, count, mayWait)).records

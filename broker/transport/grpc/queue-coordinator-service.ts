@@ -38,7 +38,8 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     ),
     peek: handle(
       same,
-      (_, { queues }, { maxJobs, ...place }: PeekQueueStateRequest) => queues.coordinator.peek(place, maxJobs),
+      (_, { queues }, { maxJobs, fromOffset, state, ...place }: PeekQueueStateRequest) =>
+        queues.coordinator.peek(place, maxJobs, { fromOffset, state }),
       (peeked) => ({ ...peeked, jobs: [...peeked.jobs] }),
     ),
     purge: handle(

@@ -134,8 +134,8 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
     claimIds: (request) => call('QueueCoordinator', 'claimIds', request),
     freeIds: (request) => call('QueueCoordinator', 'freeIds', request),
     holdResults: (request) => call('QueueCoordinator', 'holdResults', request),
-    async peekQueue(queueId, maxJobs) {
-      const { jobs, ...progress } = await call('QueueCoordinator', 'peek', { ...queueId, maxJobs })
+    async peekQueue(queueId, maxJobs, filter) {
+      const { jobs, ...progress } = await call('QueueCoordinator', 'peek', { ...queueId, ...filter, maxJobs })
       return { jobs: jobs as readonly TrackedJob[], ...progress, nextOffset: progress.nextOffset }
     },
     async purgeQueue(topic, queueId, { from, ...range }) {

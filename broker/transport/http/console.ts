@@ -113,7 +113,7 @@ export class Console {
 
   /**
    * Responds with the last hour of lag history that this node has for each `group` query parameter. Each `group` is paired with a `topic`
-   * parameter: the topic of a queue, or empty for a consumer group.
+   * parameter: the topic of a queue, or empty for a consumer group. The parameter `rates` adds the jobs per minute.
    */
   async #serveLags(exchange: Exchange): Promise<void> {
     const access = await accessOf(this.#broker, exchange)
@@ -127,8 +127,9 @@ export class Console {
     for (const topic of topics) if (topic !== '') access.check('describe', 'topic', topic)
     const lags = this.#served.lags()
     const curves = groups.map((group, at) => lags?.curveOf(group, topics[at]) ?? { times: [], records: [], ms: [] })
+    const rates = query.has('rates') ? groups.flatMap((group, at) => lags?.ratesOf(group, topics[at]) ?? []) : undefined
     // Includes the node's time, because the browser's clock may differ.
-    replyJson(exchange, 200, { now: this.#broker.time.now() / 1000, curves })
+    replyJson(exchange, 200, { now: this.#broker.time.now() / 1000, curves, rates })
   }
 }
 

@@ -334,6 +334,9 @@ export interface PeekQueueStateRequest {
   topicId: string;
   partition: number;
   maxJobs: number;
+  /** See PeekJobsRequest. */
+  fromOffset?: number | undefined;
+  state?: string | undefined;
 }
 
 /** Unfinished jobs, oldest first. */
@@ -355,7 +358,7 @@ export interface PeekQueueStateResponse {
 export interface KeptJob {
   offset: number;
   attempts: number;
-  /** ready, delayed, leased or dead. */
+  /** See PeekedJob. */
   state: string;
   worker: string;
   reason: string;
@@ -3049,7 +3052,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
 };
 
 function createBasePeekQueueStateRequest(): PeekQueueStateRequest {
-  return { group: "", topicId: "", partition: 0, maxJobs: 0 };
+  return { group: "", topicId: "", partition: 0, maxJobs: 0, fromOffset: undefined, state: undefined };
 }
 
 export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
@@ -3065,6 +3068,12 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
     }
     if (message.maxJobs !== 0) {
       writer.uint32(32).uint32(message.maxJobs);
+    }
+    if (message.fromOffset !== undefined) {
+      writer.uint32(40).uint64(message.fromOffset);
+    }
+    if (message.state !== undefined) {
+      writer.uint32(50).string(message.state);
     }
     return writer;
   },
@@ -3114,6 +3123,22 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
             message.maxJobs = reader.uint32();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.fromOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.state = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3135,6 +3160,8 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
     message.topicId = object.topicId ?? "";
     message.partition = object.partition ?? 0;
     message.maxJobs = object.maxJobs ?? 0;
+    message.fromOffset = object.fromOffset ?? undefined;
+    message.state = object.state ?? undefined;
     return message;
   },
 };

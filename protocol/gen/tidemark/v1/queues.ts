@@ -343,6 +343,12 @@ export interface PeekJobsRequest {
   topic: string;
   partition: number;
   maxJobs: number;
+  /** Omit the jobs below this offset. Earlier versions ignore this field and `state`. */
+  fromOffset?:
+    | number
+    | undefined;
+  /** Return only the jobs that are `blocked` by dependencies, `delayed`, `leased`, or still `unread` by the queue. `any` returns all. */
+  state?: string | undefined;
 }
 
 /** The oldest unfinished jobs. */
@@ -355,7 +361,7 @@ export interface PeekJobsResponse {
 export interface PeekedJob {
   offset: number;
   attempts: number;
-  /** ready, delayed, leased or dead. */
+  /** ready, delayed, leased or dead. If the request has a `state`, a job that waits for dependencies is blocked instead of ready. */
   state: string;
   /** The worker that holds the lease, if any. */
   worker: string;
@@ -2381,7 +2387,7 @@ export const QueueWarning: MessageFns<QueueWarning> = {
 };
 
 function createBasePeekJobsRequest(): PeekJobsRequest {
-  return { group: "", topic: "", partition: 0, maxJobs: 0 };
+  return { group: "", topic: "", partition: 0, maxJobs: 0, fromOffset: undefined, state: undefined };
 }
 
 export const PeekJobsRequest: MessageFns<PeekJobsRequest> = {
@@ -2397,6 +2403,12 @@ export const PeekJobsRequest: MessageFns<PeekJobsRequest> = {
     }
     if (message.maxJobs !== 0) {
       writer.uint32(32).uint32(message.maxJobs);
+    }
+    if (message.fromOffset !== undefined) {
+      writer.uint32(40).uint64(message.fromOffset);
+    }
+    if (message.state !== undefined) {
+      writer.uint32(50).string(message.state);
     }
     return writer;
   },
@@ -2446,6 +2458,22 @@ export const PeekJobsRequest: MessageFns<PeekJobsRequest> = {
             message.maxJobs = reader.uint32();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.fromOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.state = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2467,6 +2495,8 @@ export const PeekJobsRequest: MessageFns<PeekJobsRequest> = {
     message.topic = object.topic ?? "";
     message.partition = object.partition ?? 0;
     message.maxJobs = object.maxJobs ?? 0;
+    message.fromOffset = object.fromOffset ?? undefined;
+    message.state = object.state ?? undefined;
     return message;
   },
 };
