@@ -3,7 +3,7 @@ import type { Record as RecordMessage } from '../../protocol/gen/tidemark/v1/que
 import { bytesFrom } from './base64.ts'
 import { httpRequest, type Json } from './call.ts'
 import { reportTruncation } from './gaps.ts'
-import type { Content, SchemaNote } from './records.ts'
+import type { Content, Message, SchemaNote } from './records.ts'
 
 /** A key or a value, and the header that can name its schema, in base64. */
 interface Field {
@@ -23,6 +23,7 @@ export async function withContent<Row extends { readonly record?: Json<RecordMes
   topic: string,
   rows: readonly Row[],
   signal: AbortSignal,
+  lengthMax = CELL_LENGTH,
 ): Promise<WithContent<Row>[]> {
   const fields = rows.flatMap(({ record }) =>
     (['key', 'value'] as const).map((part) => ({
@@ -30,8 +31,12 @@ export async function withContent<Row extends { readonly record?: Json<RecordMes
       header: record?.headers.findLast(({ name }) => name === `__${part}_schema_id`)?.value,
     })),
   )
-  const contents = await contentsOf(topic, fields, signal, CELL_LENGTH)
+  const contents = await contentsOf(topic, fields, signal, lengthMax)
   return rows.map((row, at) => ({ ...row, key: contents[2 * at] as Content, value: contents[2 * at + 1] as Content }))
+}
+
+export function headersOf(record: Json<RecordMessage> | undefined): Message['headers'] {
+  return record?.headers.map(({ name, value }) => [name, storedContent({ bytes: value }, Infinity)] as const) ?? []
 }
 
 /** The node truncates decoded text, but to more than the console shows of it. `lengthMax` truncates the other fields. */

@@ -1,7 +1,8 @@
-/** Reads the queue and the partition from a job id (`protocol/job-ids.ts`). The node validates the rest. */
-export interface JobPlace {
-  readonly topic: string
-  readonly group: string
+/** Reads and builds job ids (`protocol/job-ids.ts`) and job headers (`protocol/job-headers.ts`). The node validates them. */
+import type { QueueName } from './queues.ts'
+import type { Message } from './records.ts'
+
+export interface JobPlace extends QueueName {
   readonly partition: string
 }
 
@@ -13,4 +14,45 @@ export function placeOfJob(id: string): JobPlace | undefined {
   } catch {
     return undefined
   }
+}
+
+type WithHeaders = Pick<Message, 'headers'>
+
+/** The text of the header `tidemark-NAME`, or an empty string. */
+export function headerOf(record: WithHeaders | undefined, name: string): string {
+  return record?.headers.find(([one]) => one === `tidemark-${name}`)?.[1].text ?? ''
+}
+
+/** Undefined if the record was not added as a job of this topic, or was redriven. */
+export function idOfJob(
+  { topic, group }: QueueName,
+  record: WithHeaders & Pick<Message, 'partition'> & Partial<Message>,
+): string | undefined {
+  const [, token = '', owner] = /^((?:a|[dt][\da-z]{9})[\w-]{12})~(.*)$/.exec(headerOf(record, 'job-id')) ?? []
+  const position = token.startsWith('a') ? [record.offset] : []
+  if (owner !== topic || position.includes(undefined) || headerOf(record, 'dead-count') !== '') return undefined
+  const escaped = group.replaceAll(/[^\w-]+/g, (text) =>
+    Array.from(new TextEncoder().encode(text), (byte) => `.${byte.toString(16).padStart(2, '0')}`).join(''),
+  )
+  return ['j', topic, escaped, record.partition, token, ...position].join('~')
+}
+
+/** Undefined unless the job was added with a delay. */
+export function dueMsOf(id: string): number | undefined {
+  const digits = /~d([\da-z]{9})[\w-]{12}$/.exec(id)?.[1]
+  return digits === undefined ? undefined : Number.parseInt(digits, 36)
+}
+
+/** The ids in the job's `after` option. An entry of the header omits its queue if that is the same as in the previous entry. */
+export function dependenciesOf(topic: string, record: WithHeaders): string[] {
+  if ((headerOf(record, 'job-id').split('~')[1] ?? topic) !== topic) return []
+  let queue = ''
+  return headerOf(record, 'job-after')
+    .split(',')
+    .filter(Boolean)
+    .map((entry) => {
+      const id = entry.startsWith('~') ? queue + entry : entry.trim()
+      queue = id.split('~', 3).join('~')
+      return id
+    })
 }

@@ -1,5 +1,6 @@
-/** Lag history of consumer groups and queues over the last hour. */
+/** Lag history of consumer groups and queues, and the jobs per minute of queues, over the last hour. */
 import { httpRequest, pathAt } from './call.ts'
+import { reportTruncation } from './gaps.ts'
 import { queryAllNodes } from './nodes.ts'
 
 /** The lag over time, in records and in milliseconds. Each series has one value per entry of `times`, or null if the value is unknown. */
@@ -20,7 +21,15 @@ interface LagResponse {
   /** Unix time in seconds, on the node's clock. */
   readonly now: number
   readonly curves: readonly LagCurve[]
+  /** Earlier versions do not return it. */
+  readonly rates?: readonly JobRates[]
 }
+
+/** The completions and the failed attempts in the minute before each time. */
+type JobRates = Curve<'completed' | 'failed'>
+type Curve<Series extends string> = Pick<LagCurve, 'times'> & Readonly<Record<Series, readonly (number | null)[]>>
+
+const add = (a: number, b: number): number => a + b
 
 /**
  * Returns the lag history of each consumer group or queue in `readers`. It queries every node, because a queue's partitions are spread over
@@ -33,29 +42,33 @@ export async function lagsOf(readers: readonly Reader[], signal: AbortSignal): P
     query.append('group', group)
     query.append('topic', topic)
   }
-  const responses = await queryAllNodes(
-    signal,
-    async (node, own): Promise<LagResponse> => (await httpRequest(pathAt(node, `/console/lags?${query}`), { signal: own })).json(),
-  )
-  const aheadS = (responses[0]?.now ?? 0) - Date.now() / 1000
-  return readers.map((_, at) => {
-    const { times, ...values } = mergeCurves(responses.flatMap(({ curves }) => curves[at] ?? []))
-    return { ...values, times: times.map((time) => time - aheadS) }
-  })
+  const responses = await historiesOf(query, signal)
+  return readers.map((_, at) => mergeCurves(responses, ({ curves }) => curves[at], { records: add, ms: Math.max }))
 }
 
-/** Merges the curves of several nodes by timestamp. All nodes sample at the same instants. */
-function mergeCurves(curves: readonly LagCurve[]): LagCurve {
-  const points = new Map<number, readonly [records: number | null, ms: number | null]>()
-  for (const { times, records, ms } of curves)
-    times.forEach((time, at) => {
-      const [recordsHere, msHere] = [records[at] ?? null, ms[at] ?? null]
-      const [others, othersMs] = points.get(time) ?? [0, 0]
-      points.set(time, [
-        others === null || recordsHere === null ? null : others + recordsHere,
-        othersMs === null || msHere === null ? null : Math.max(othersMs, msHere),
-      ])
-    })
-  const sorted = [...points].sort(([a], [b]) => a - b)
-  return { times: sorted.map(([time]) => time), records: sorted.map(([, [one]]) => one), ms: sorted.map(([, [, one]]) => one) }
+export async function jobRatesOf(queue: Required<Reader>, signal: AbortSignal): Promise<JobRates> {
+  const responses = await historiesOf(new URLSearchParams({ ...queue, rates: 'true' }), signal)
+  if (responses.some(({ rates }) => rates === undefined)) reportTruncation(signal, 'Nodes of an earlier version report no jobs per minute.')
+  return mergeCurves(responses, ({ rates }) => rates?.[0], { completed: add, failed: add })
+}
+
+function historiesOf(query: URLSearchParams, signal: AbortSignal): Promise<readonly LagResponse[]> {
+  return queryAllNodes(signal, async (node, own) => (await httpRequest(pathAt(node, `/console/lags?${query}`), { signal: own })).json())
+}
+
+/** Merges the curves of several nodes by timestamp, with one operator for each series. All nodes sample at the same instants. */
+function mergeCurves<Series extends string>(
+  responses: readonly LagResponse[],
+  curveOf: (response: LagResponse) => Curve<NoInfer<Series>> | undefined,
+  operators: Record<Series, typeof add>,
+): Curve<Series> {
+  const aheadS = (responses[0]?.now ?? 0) - Date.now() / 1000
+  const curves = responses.map(curveOf).filter((curve) => curve !== undefined)
+  const times = [...new Set(curves.flatMap((curve) => curve.times))].sort((a, b) => a - b)
+  const valueAt = (name: Series, time: number): number | null =>
+    curves
+      .map((curve) => curve[name][curve.times.indexOf(time)])
+      .reduce<number | null>((all, one = 0) => (all === null || one === null ? null : operators[name](all, one)), 0)
+  const series = Object.keys(operators).map((name) => [name, times.map((time) => valueAt(name as Series, time))])
+  return { ...Object.fromEntries(series), times: times.map((time) => time - aheadS) }
 }

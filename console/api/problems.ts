@@ -204,7 +204,7 @@ function deadLetterFindings({ nowMs, queues, groups, deadLetters }: ClusterState
   })
   const counted = new Set<Queue | undefined>()
   const fromTopics = [...deadLetters]
-    .sort(([, a], [, b]) => b - a)
+    .sort(([one, a], [other, b]) => b - a || one.localeCompare(other))
     .map(([topic, letters]) => {
       const [queue, group] = [findQueue(topic), findGroup(topic)]
       counted.add(queue)

@@ -4,6 +4,7 @@ import { numberOf } from '../parts/format.ts'
 import { call, type Json } from './call.ts'
 import { reportGap } from './gaps.ts'
 
+export type QueueName = Pick<Queue, 'topic' | 'group'>
 export type QueuePartition = Json<QueueDescription>
 
 /**
@@ -54,6 +55,12 @@ export async function queuePartitionsOf(
 /** The queues of one topic, or of all topics. */
 export async function queuesOf(signal: AbortSignal, topic = ''): Promise<readonly Queue[]> {
   return [...Map.groupBy(await queuePartitionsOf({ topic }, signal), queueKey).values()].map(sumOf)
+}
+
+/** The number of undelivered delayed records by topic, for one topic or for all. */
+export async function delayedCountsOf(signal: AbortSignal, topic = ''): Promise<ReadonlyMap<string, number>> {
+  const { topics } = await call('Schedules', 'countDelayedRecords', { topic }, { signal })
+  return new Map(topics.map((one) => [one.topic, numberOf(one.waiting) + numberOf(one.due)]))
 }
 
 /** Returns a key that identifies a queue. It is unique, because a topic name contains no space. */

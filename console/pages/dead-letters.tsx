@@ -1,21 +1,28 @@
 /** The dead letters of a queue, by failure reason, with dialogs to redrive and drop them. */
 import { useEffect, useState } from 'preact/hooks'
 import type { SkipReason } from '../../protocol/dead-letters.ts'
-import { type ChangeProgress, changeDeadLetters, type DeadLetter, type DeadLetterChange, listDeadLetters } from '../api/dead-letters.ts'
+import {
+  type ChangeProgress,
+  changeDeadLetters,
+  countDeadLetters,
+  type DeadLetter,
+  type DeadLetterChange,
+  listDeadLetters,
+} from '../api/dead-letters.ts'
+import { isDenied } from '../api/failures.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { KEY_COLUMN } from '../parts/decoded.tsx'
+import { KEY_COLUMN, VALUE_COLUMN } from '../parts/decoded.tsx'
 import { Dialog } from '../parts/dialog.tsx'
-import { count, numberOf, plural, time } from '../parts/format.ts'
-import { Loading, Problem } from '../parts/notices.tsx'
-import { type Column, Table } from '../parts/table.tsx'
-
-/** Number of rows shown initially, and added by each "Show more". */
-const SHOWN_STEP = 500
+import { count, numberOf, plural, timeInSeconds } from '../parts/format.ts'
+import { Problem } from '../parts/notices.tsx'
+import { PagedTable } from '../parts/paged-table.tsx'
+import { hrefOf } from '../parts/route.ts'
+import type { Column } from '../parts/table.tsx'
 
 /** Maximum number of failure reasons that get their own Redrive and Drop buttons. */
 const REASONS_MAX = 20
 
-const SKIPPED: Readonly<Record<SkipReason, string>> = {
+export const SKIPPED: Readonly<Record<SkipReason, string>> = {
   exhausted: 'already redriven three times',
   superseded: 'the key has a newer value or was deleted',
   unverifiable: 'the topic is compacted and the original record is no longer in it',
@@ -27,13 +34,29 @@ const SKIPPED: Readonly<Record<SkipReason, string>> = {
 
 const timeOf = ({ record }: DeadLetter): number => numberOf(record?.timestampMs)
 
-const LETTERS: readonly Column<DeadLetter>[] = [
+const columnsOf = ({ topic, group }: DeadLettersProps['name']): readonly Column<DeadLetter>[] => [
+  {
+    title: 'Job',
+    value: ({ originPartition, originOffset }) => `${originPartition}:${originOffset}`,
+    cell: ({ originPartition: partition, originOffset: offset, ...letter }) => (
+      <a
+        href={hrefOf(['queues', topic, group], {
+          tab: 'job',
+          partition,
+          offset,
+          letter: `${letter.topic}:${letter.partition}:${letter.offset}`,
+        })}
+      >
+        {partition}:{offset}
+      </a>
+    ),
+  },
   { title: 'Reason', isWide: true, value: ({ reason }) => reason, cell: ({ reason }) => <span title={reason}>{reason || '–'}</span> },
   KEY_COLUMN,
-  { title: 'Origin', value: ({ originPartition, originOffset }) => `${originPartition}:${originOffset}` },
+  VALUE_COLUMN,
   { title: 'Attempts', isNumber: true, value: ({ attempts }) => numberOf(attempts) },
   { title: 'Redriven', isNumber: true, value: ({ redriven }) => numberOf(redriven) },
-  { title: 'Dead-lettered', value: timeOf, cell: (letter) => time(timeOf(letter)) },
+  { title: 'Dead-lettered', value: timeOf, cell: (letter) => timeInSeconds(timeOf(letter)) },
 ]
 
 interface Selection extends DeadLetterChange {
@@ -48,15 +71,19 @@ interface DeadLettersProps {
 }
 
 export function DeadLetters({ name, canChange }: DeadLettersProps) {
-  const [shownMax, setShownMax] = useState(SHOWN_STEP)
-  const { value, error, reload } = useLoaded((signal) => listDeadLetters(name, shownMax, signal), [name, shownMax])
+  const [turn, setTurn] = useState(0)
+  const {
+    value = { count: 0, reasons: [], isComplete: false },
+    error,
+    reload,
+  } = useLoaded((signal) => countDeadLetters(name, signal), [name])
   const [selection, setSelection] = useState<Selection>()
   const [result, setResult] = useState<ChangeProgress>()
-  if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
-  const { letters, reasons, isComplete } = value
+  const { reasons, isComplete } = value
   const choices = [...(reasons.length > 1 ? [[undefined, value.count] as const] : []), ...reasons.slice(0, REASONS_MAX)]
   const close = (): void => {
     setSelection(undefined)
+    setTurn(turn + 1)
     reload()
   }
   return (
@@ -83,22 +110,17 @@ export function DeadLetters({ name, canChange }: DeadLettersProps) {
           })}
         </ul>
       )}
-      <Table
-        label="Dead letters"
-        columns={LETTERS}
-        rows={letters}
-        keyOf={({ topic, partition, offset }) => `${topic} ${partition} ${offset}`}
-        empty={isComplete ? 'No dead letters.' : 'No dead letters in the partitions that are available.'}
-      />
-      {letters.length < value.count && (
-        <p>
-          Showing {count(letters.length)} of {isComplete ? '' : 'at least '}
-          {plural(value.count, 'dead letter')}.{' '}
-          <button type="button" class="small" onClick={() => setShownMax(shownMax + SHOWN_STEP)}>
-            Show more
-          </button>
-        </p>
+      {!isDenied(error) && (
+        <PagedTable
+          key={turn}
+          label="Dead letters"
+          columns={columnsOf(name)}
+          load={(cursor, signal) => listDeadLetters(name, cursor, signal)}
+          keyOf={({ topic, partition, offset }) => `${topic} ${partition} ${offset}`}
+          empty="No dead letters."
+        />
       )}
+      {value.count > 0 && <p class="hint">{`${isComplete ? '' : 'At least '}${plural(value.count, 'dead letter')} in total.`}</p>}
       {selection !== undefined && <ChangeDialog selection={selection} onClose={close} onDone={setResult} />}
     </>
   )

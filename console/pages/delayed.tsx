@@ -11,8 +11,9 @@ import { Dialog } from '../parts/dialog.tsx'
 import { TextField } from '../parts/field.tsx'
 import { count, numberOf, plural, time } from '../parts/format.ts'
 import { Figure, Loading, Problem } from '../parts/notices.tsx'
+import { PagedTable } from '../parts/paged-table.tsx'
 import { type Route, setQuery } from '../parts/route.ts'
-import { type Column, Table } from '../parts/table.tsx'
+import type { Column } from '../parts/table.tsx'
 
 type Pending = WithContent<Json<PendingRecord>>
 type Filter = Json<DelayedRecordFilter>
@@ -125,15 +126,15 @@ interface RecordsProps {
 }
 
 function Records({ topic, filter, onCancel }: RecordsProps) {
-  /** The cursors of the pages after the first, up to the current one. */
-  const [cursors, setCursors] = useState<readonly string[]>([])
-  const request = { topic, filter, limit: PAGE_RECORDS, cursor: cursors.at(-1) ?? '' }
-  const load = async (signal: AbortSignal) => {
-    const { records, nextCursor } = await call('Schedules', 'listDelayedRecords', request, { signal })
-    return { records: await withContent(topic, records, signal), nextCursor }
+  const load = async (cursor: string, signal: AbortSignal) => {
+    const { records, nextCursor } = await call(
+      'Schedules',
+      'listDelayedRecords',
+      { topic, filter, limit: PAGE_RECORDS, cursor },
+      { signal },
+    )
+    return { rows: await withContent(topic, records, signal), next: nextCursor }
   }
-  const { value, error } = useLoaded(load, [request])
-  if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const change: Column<Pending> = {
     title: 'Actions',
     value: () => undefined,
@@ -143,30 +144,14 @@ function Records({ topic, filter, onCancel }: RecordsProps) {
       </button>
     ),
   }
-  const isPaged = cursors.length > 0 || value.nextCursor !== ''
-  const isComplete = !isPaged && Object.keys(filter).length === 0
   return (
-    <>
-      <Problem error={error} />
-      {isPaged && (
-        <nav class="bar" aria-label="Pages of delayed records">
-          <button type="button" disabled={cursors.length === 0} onClick={() => setCursors(cursors.slice(0, -1))}>
-            Previous
-          </button>
-          <span class="faint">Page {count(cursors.length + 1)}</span>
-          <button type="button" disabled={value.nextCursor === ''} onClick={() => setCursors([...cursors, value.nextCursor])}>
-            Next
-          </button>
-        </nav>
-      )}
-      <Table
-        label="Delayed records"
-        columns={onCancel === undefined ? COLUMNS : [...COLUMNS, change]}
-        rows={value.records}
-        keyOf={({ id }) => id}
-        empty={isComplete ? 'This topic has no delayed records.' : 'No delayed records match.'}
-      />
-    </>
+    <PagedTable
+      label="Delayed records"
+      columns={onCancel === undefined ? COLUMNS : [...COLUMNS, change]}
+      load={load}
+      keyOf={({ id }) => id}
+      empty={Object.keys(filter).length === 0 ? 'This topic has no delayed records.' : 'No delayed records match.'}
+    />
   )
 }
 

@@ -1,41 +1,35 @@
-/** One job of a queue: its state, its dependencies, its progress or result, and a button that cancels it. */
+/** One job of a queue: its state, error, result, dependencies and record. */
+import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useState } from 'preact/hooks'
-import type { JobStatus } from '../../protocol/gen/tidemark/v1/jobs.ts'
-import { call, type Json } from '../api/call.ts'
 import { contentsOf } from '../api/decoding.ts'
-import { type JobPlace, placeOfJob } from '../api/job-ids.ts'
+import { dependenciesOf, dueMsOf, headerOf, idOfJob, placeOfJob } from '../api/job-ids.ts'
+import {
+  describeJob,
+  type JobName,
+  type JobRecord,
+  type Letter,
+  letterAt,
+  recordOfJob,
+  type Status,
+  stateOf,
+  statesOf,
+} from '../api/jobs.ts'
+import type { QueueName } from '../api/queues.ts'
+import type { Content } from '../api/records.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { SHOWN_MAX, sizeOf, textOf } from '../parts/content.ts'
+import { SHOWN_MAX, shortOf, sizeOf, textOf } from '../parts/content.ts'
 import { SchemaHint } from '../parts/decoded.tsx'
-import { Dialog } from '../parts/dialog.tsx'
 import { TextField } from '../parts/field.tsx'
 import { count, numberOf, timeInSeconds } from '../parts/format.ts'
-import { Loading, Problem, State, type Tone } from '../parts/notices.tsx'
+import { JobState } from '../parts/job-state.tsx'
+import { Details } from '../parts/message.tsx'
+import { Loading, Problem } from '../parts/notices.tsx'
 import { go, hrefOf, type Route, setQuery } from '../parts/route.ts'
+import { JobActions, Redrive } from './job-actions.tsx'
 
-type JobName = JobPlace & ({ readonly id: string } | { readonly offset: string })
+const DEPENDENCIES_STEP = 100
 
-const DEPENDENCIES_SHOWN_MAX = 100
-
-interface JobLookupProps {
-  readonly name: Pick<JobName, 'topic' | 'group'>
-  readonly route: Route
-  readonly canCancel: boolean
-}
-
-const STATES: Readonly<Record<string, readonly [tone: Tone, label: string, isFinal: boolean]>> = {
-  JOB_STATE_WAITING: ['idle', 'waiting', false],
-  JOB_STATE_DELAYED: ['warn', 'delayed', false],
-  JOB_STATE_RUNNING: ['good', 'running', false],
-  JOB_STATE_COMPLETED: ['good', 'completed', true],
-  JOB_STATE_FAILED: ['bad', 'failed', true],
-  JOB_STATE_CANCELLED: ['warn', 'cancelled', true],
-  JOB_STATE_SUPERSEDED: ['idle', 'superseded', true],
-  JOB_STATE_EXPIRED: ['idle', 'result expired', true],
-  JOB_STATE_FINISHED: ['idle', 'finished', true],
-}
-
-export function JobLookup({ name, route: { query }, canCancel }: JobLookupProps) {
+export function JobLookup({ name, route: { query } }: { readonly name: QueueName; readonly route: Route }) {
   const id = query.get('id') ?? ''
   const place = placeOfJob(id)
   const [partition, offset] = [place?.partition ?? query.get('partition') ?? '0', query.get('offset') ?? '']
@@ -44,7 +38,7 @@ export function JobLookup({ name, route: { query }, canCancel }: JobLookupProps)
   const submit = (event: Event): void => {
     event.preventDefault()
     if (typed.id.trim() !== '') go(hrefOfJob(typed.id.trim(), name))
-    else setQuery({ id: undefined, partition: typed.partition.trim(), offset: typed.offset.trim() })
+    else setQuery({ id: undefined, letter: undefined, partition: typed.partition.trim(), offset: typed.offset.trim() })
   }
   const isPosition = id === '' && /^\d{1,9}$/.test(partition) && /^\d{1,15}$/.test(offset)
   const job = isPosition ? { ...name, partition, offset } : place && { ...name, partition, id }
@@ -61,78 +55,100 @@ export function JobLookup({ name, route: { query }, canCancel }: JobLookupProps)
           {id !== '' && 'This is not a job id. '}Enter the id of the job, or the partition and the offset of its record as whole numbers.
         </p>
       ) : (
-        <Job job={job} canCancel={canCancel} />
+        <Job key={String(query)} job={job} letterPosition={query.get('letter') ?? ''} />
       )}
     </>
   )
 }
 
 /** The page of a job, in the queue that its id names. */
-function hrefOfJob(id: string, current: JobLookupProps['name']): string {
+function hrefOfJob(id: string, current: QueueName): string {
   const { topic, group } = placeOfJob(id) ?? current
   return hrefOf(['queues', topic, group], { tab: 'job', id })
 }
 
-function Job({ job, canCancel }: { readonly job: JobName; readonly canCancel: boolean }) {
-  const { topic, group, partition } = job
-  const selection = 'id' in job ? { byId: { ids: [job.id] } } : { offsets: [job.offset] }
-  const request = { topic, group, partition, ...selection, listsDependencies: true }
-  const load = async (signal: AbortSignal) => (await call('Jobs', 'describeJobs', request, { signal })).jobs[0]
-  const { value, error, reload } = useLoaded(load, [job], 1000)
-  const [isCancelling, setCancelling] = useState(false)
-  if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
-  const state = STATES[value.state]
-  if (state === undefined)
+function Job({ job, letterPosition }: { readonly job: JobName; readonly letterPosition: string }) {
+  const { value: status, error, reload } = useLoaded((signal) => describeJob(job, signal), [], 1000)
+  const state = stateOf(status)
+  const stored = useLoaded(async (signal) => status && recordOfJob(job, status, signal), [status?.offset, state === 'unspecified'], 0)
+  const dead = useLoaded((signal) => letterAt(job, letterPosition, signal), [], 0)
+  const [record, letter] = [stored.value, dead.value]
+  if (status === undefined && error === undefined) return <Loading />
+  // If the topic was recreated, the letter's offset belongs to another job.
+  const isOtherJob = record && 'timestampMs' in record && String(record.timestampMs) !== headerOf(letter, 'dead-timestamp')
+  if (letter && (isOtherJob || ['unspecified', 'finished', 'expired'].includes(state))) return <DeadJob job={job} letter={letter} />
+  if (status === undefined) return <Problem error={error} />
+  if (state === 'unspecified')
     return (
-      <p class="hint">{value.reason ? `This job does not exist: ${value.reason}.` : 'This partition has no record at this offset yet.'}</p>
+      <p class="hint">
+        {status.reason ? `This job does not exist: ${status.reason}.` : 'This partition has no record at this offset yet.'}
+      </p>
     )
-  const [tone, label, isFinal] = state
-  const cancel = async (): Promise<void> => {
-    await call('Jobs', 'cancelJob', job)
-    reload()
-  }
   return (
-    <section aria-label="Job">
-      <Problem error={error} />
-      <div class="bar">
-        <State tone={tone}>{label}</State>
-        {canCancel && !isFinal && (
-          <button type="button" onClick={() => setCancelling(true)}>
-            Cancel job …
-          </button>
-        )}
+    <section aria-label="Job" class="job">
+      <div>
+        <Problem error={error ?? stored.error ?? dead.error} />
+        <div class="bar">
+          <JobState state={state} />
+          <JobActions job={job} status={status} onDone={reload} />
+        </div>
+        <JobFacts job={job} status={status} record={record ?? undefined} />
+        {state === 'finished' && <p class="hint">If the job has failed, the Failed tab has its error.</p>}
+        {status.result !== undefined && <Result topic={job.topic} bytes={status.result} />}
       </div>
-      <JobFacts job={job} status={value} />
-      {value.result !== undefined && <Result topic={topic} bytes={value.result} />}
-      {isCancelling && (
-        <Dialog
-          title={'id' in job ? 'Cancel this job' : `Cancel job ${job.offset}`}
-          action="Cancel job"
-          onAction={cancel}
-          onClose={() => setCancelling(false)}
-          isDangerous
-        >
-          <p>The job will not be delivered again. If it is running, its worker is told to stop. This cannot be undone.</p>
-        </Dialog>
-      )}
+      {record !== undefined && <Stored topic={record ? job.topic : (letter?.topic ?? '')} record={record ?? letter} />}
+      <Stack text={status.stack} />
     </section>
   )
 }
 
-function JobFacts({ job, status }: { readonly job: JobName; readonly status: Json<JobStatus> }) {
-  const { attempts, progress, finishedMs, reason, duplicateOf, waitingFor } = status
+/** A failed job of which the queue has no outcome, only the dead letter. */
+function DeadJob({ job, letter }: { readonly job: JobName; readonly letter: Letter }) {
+  return (
+    <section aria-label="Job" class="job">
+      <div>
+        <div class="bar">
+          <JobState state="failed" />
+          <Redrive name={{ topic: job.topic, group: job.group }} letter={letter} />
+        </div>
+        <Facts facts={{ Attempts: headerOf(letter, 'dead-attempts'), Reason: headerOf(letter, 'dead-reason') }} />
+      </div>
+      <Stored topic={letter.topic} record={letter} />
+      <Stack text={headerOf(letter, 'dead-stack')} />
+    </section>
+  )
+}
+
+function JobFacts({ job, status, record }: { readonly job: JobName; readonly status: Status; readonly record: JobRecord | undefined }) {
+  const { attempts, progress, finishedMs, reason, duplicateOf, waitingFor, cause } = status
+  const id = status.id ?? (record && idOfJob(job, record)) ?? ''
+  const dueMs = dueMsOf(id)
+  // Unfinished dependencies come first.
+  const after = [...new Set([...(waitingFor?.ids ?? []), ...(record ? dependenciesOf(job.topic, record) : [])])]
   const facts = {
+    Id: id,
     Attempts: String(attempts),
     Progress: progress,
-    Finished: numberOf(finishedMs) > 0 ? timeInSeconds(finishedMs) : '',
+    Due: dueMs && stateOf(status) === 'delayed' && attempts === 0 && timeInSeconds(dueMs),
+    Finished: numberOf(finishedMs) > 0 && timeInSeconds(finishedMs),
     Reason: reason,
-    'Duplicate of': duplicateOf && (
+    'Caused by': cause && (
+      <>
+        <a href={hrefOfJob(cause.id, job)}>{cause.reason || cause.id}</a>
+        <div class="hint">Retry that job to resume this one.</div>
+      </>
+    ),
+    'Duplicate of, or redriven as': duplicateOf && (
       <a href={hrefOf(['queues', job.topic, job.group], { tab: 'job', ...duplicateOf })}>
         partition {duplicateOf.partition}, offset {duplicateOf.offset}
       </a>
     ),
-    'Waiting for': waitingFor && <Dependencies job={job} ids={waitingFor.ids} />,
+    Dependencies: after.length > 0 && <Dependencies key={status.state} job={job} ids={after} />,
   }
+  return <Facts facts={facts} />
+}
+
+function Facts({ facts }: { readonly facts: Readonly<Record<string, ComponentChildren>> }) {
   return (
     <dl class="facts">
       {Object.entries(facts).map(
@@ -149,36 +165,79 @@ function JobFacts({ job, status }: { readonly job: JobName; readonly status: Jso
 }
 
 function Dependencies({ job, ids }: { readonly job: JobName; readonly ids: readonly string[] }) {
+  const [shownMax, setShownMax] = useState(DEPENDENCIES_STEP)
+  const shown = ids.slice(0, shownMax)
+  const { value: states, error } = useLoaded((signal) => statesOf(shown, signal), [shown])
   return (
     <>
-      {ids.slice(0, DEPENDENCIES_SHOWN_MAX).map((id) => (
+      <Problem error={error} />
+      {shown.map((id) => (
         <div key={id}>
-          <a href={hrefOfJob(id, job)}>{id}</a>
+          <a href={hrefOfJob(id, job)}>{id}</a> <span class="faint">{states && `(${states.get(id) ?? 'unknown'})`}</span>
         </div>
       ))}
-      {ids.length > DEPENDENCIES_SHOWN_MAX && (
-        <p class="hint">
-          And {count(ids.length - DEPENDENCIES_SHOWN_MAX)} more. <code>tidemark queue status</code> lists all of them.
-        </p>
+      {ids.length > shownMax && (
+        <button type="button" class="small" onClick={() => setShownMax(2 * shownMax)}>
+          And {count(ids.length - shownMax)} more
+        </button>
       )}
     </>
+  )
+}
+
+function Stack({ text }: { readonly text: string | undefined }) {
+  return text ? (
+    <div class="stack">
+      <Block label="Stack trace" content={{ kind: 'text', text }} />
+    </div>
+  ) : null
+}
+
+/** The job's record, without the headers that the rest of the page shows. */
+function Stored({ topic, record }: { readonly topic: string; readonly record: JobRecord | undefined }) {
+  if (record === undefined) return <p class="hint">The topic does not have the record of this job.</p>
+  const headers = record.headers.filter(([name]) => !/^tidemark-(dead-|job-(id|after)$)/.test(name))
+  return (
+    <div>
+      <h2>{'offset' in record ? `Record in ${topic}` : 'Delayed record'}</h2>
+      {'offset' in record ? (
+        <Details topic={topic} message={{ ...record, headers }} />
+      ) : (
+        <>
+          <Facts
+            facts={Object.fromEntries([['Key', record.key] as const, ...headers].map(([name, content]) => [name, shortOf(content)]))}
+          />
+          <Block label="Value" content={record.value} />
+        </>
+      )}
+    </div>
   )
 }
 
 function Result({ topic, bytes }: { readonly topic: string; readonly bytes: string }) {
   const { value: [content] = [], error } = useLoaded((signal) => contentsOf(topic, [{ bytes }], signal), [topic, bytes], 0)
   if (content === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
+  return (
+    <Block label="Result" content={content}>
+      <code>tidemark queue result</code> prints all of it.
+    </Block>
+  )
+}
+
+/** `children` is shown if the content is truncated. */
+function Block({ label, content, children }: { readonly label: string; readonly content: Content; readonly children?: ComponentChildren }) {
   const text = textOf(content, content.kind === 'binary' ? 'Hex' : 'JSON')
   const isWhole = text.length <= SHOWN_MAX && sizeOf(content) <= (content.kind === 'binary' ? SHOWN_MAX / 4 : SHOWN_MAX)
   return (
     <>
-      <pre tabIndex={0} aria-label="Result">
+      <h2>{label}</h2>
+      <pre tabIndex={0} aria-label={label}>
         {text.slice(0, SHOWN_MAX)}
       </pre>
       <SchemaHint content={content} />
       {!isWhole && (
         <p class="hint">
-          The result is truncated. <code>tidemark queue result</code> prints all of it.
+          The {label.toLowerCase()} is truncated. {children}
         </p>
       )}
     </>

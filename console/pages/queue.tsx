@@ -1,42 +1,47 @@
-/** One queue: its backlog per partition, its next jobs and its dead letters. */
+/** One queue: its backlog per partition, and its jobs by state. */
 import { useState } from 'preact/hooks'
-import type { PeekedJob, QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
+import type { QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { call, checked, type Json } from '../api/call.ts'
-import { type WithContent, withContent } from '../api/decoding.ts'
-import { queuePartitionsOf, sumOf } from '../api/queues.ts'
+import { delayedCountsOf, type QueueName, queuePartitionsOf, sumOf } from '../api/queues.ts'
 import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { KEY_COLUMN, VALUE_COLUMN } from '../parts/decoded.tsx'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, span } from '../parts/format.ts'
 import { LagCharts } from '../parts/lag.tsx'
-import { Figure, Head, Loading, type Tone, Problem, State, Tabs } from '../parts/notices.tsx'
+import { Figure, Head, Loading, Problem, State, Tabs } from '../parts/notices.tsx'
 import { QueueTotals } from '../parts/queue-totals.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { DeadLetters } from './dead-letters.tsx'
 import { JobLookup } from './job.tsx'
+import { JobList } from './job-list.tsx'
 import { Pause } from './pause.tsx'
 
-interface QueueName {
-  readonly topic: string
-  readonly group: string
+const TABS = {
+  jobs: 'Next jobs',
+  waiting: 'Waiting',
+  blocked: 'Blocked',
+  delayed: 'Delayed',
+  running: 'In flight',
+  retrying: 'Retrying',
+  completed: 'Completed',
+  dead: 'Failed',
+  cancelled: 'Cancelled',
+  finished: 'All finished',
+  job: 'Job status',
+  partitions: 'Partitions',
 }
 
 export function QueuePage({ topic, group, route }: QueueName & { readonly route: Route }) {
   const name = { topic, group }
   const { value, error, reload } = useLoaded((signal) => queuePartitionsOf(name, signal), [name], 2000)
+  const delayed = useLoaded((signal) => delayedCountsOf(signal, topic), [topic]).value
   const { canChange } = usePermissions(name)
   const [isPurging, setPurging] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const sum = sumOf(value)
   const tab = route.query.get('tab') ?? 'jobs'
-  const tabs = [
-    { name: 'jobs', title: 'Next jobs', href: hrefOf(['queues', topic, group]) },
-    { name: 'job', title: 'Job status', href: hrefOf(['queues', topic, group], { tab: 'job' }) },
-    { name: 'dead', title: 'Dead letters', href: hrefOf(['queues', topic, group], { tab: 'dead' }) },
-    { name: 'partitions', title: 'Partitions', href: hrefOf(['queues', topic, group], { tab: 'partitions' }) },
-  ]
+  const tabs = Object.entries(TABS).map(([one, title]) => ({ name: one, title, href: hrefOf(['queues', topic, group], { tab: one }) }))
   const purge = async (): Promise<void> => {
     for (const result of (await call('Queues', 'purgeQueues', name)).partitions) checked(result)
     reload()
@@ -57,15 +62,16 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
       <dl class="figures">
         <Figure label="Ready">{count(sum.ready)}</Figure>
         <Figure label="In flight">{count(sum.leased)}</Figure>
-        <Figure label="Delayed">{count(sum.delayed)}</Figure>
+        <Figure label="Retrying">{count(sum.delayed)}</Figure>
+        <Figure label="Delayed">{delayed === undefined ? '–' : count(delayed.get(topic))}</Figure>
         <Figure label="Oldest">{span(sum.oldestAgeMs)}</Figure>
         <BacklogFigures name={name} />
       </dl>
       <QueueTotals queue={sum} />
-      <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} pollResult={value} label="Ready" />
+      {tab !== 'job' && <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} pollResult={value} label="Ready" />}
       <Tabs tabs={tabs} current={tab} />
-      {tab === 'jobs' && <Jobs name={name} partitions={value} />}
-      {tab === 'job' && <JobLookup name={name} route={route} canCancel={canChange('read', 'group')} />}
+      <JobList key={tab} name={name} tab={tab} />
+      {tab === 'job' && <JobLookup name={name} route={route} />}
       {tab === 'dead' && <DeadLetters name={name} canChange={canChange('read', 'group')} />}
       {tab === 'partitions' && (
         <Table
@@ -79,8 +85,8 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
       {isPurging && (
         <Dialog title={`Purge ${topic}`} action="Purge" onAction={purge} onClose={() => setPurging(false)} isDangerous confirmName={topic}>
           <p>
-            {plural(sum.ready + sum.delayed, 'job')} will be marked as done for {group} and will not be delivered. Jobs in flight are not
-            affected. This cannot be undone.
+            {plural(sum.ready + sum.delayed, 'job')} will be marked as done for {group} and will not be delivered. Delayed jobs and jobs in
+            flight are not affected. This cannot be undone.
           </p>
         </Dialog>
       )}
@@ -107,7 +113,7 @@ const PARTITIONS: readonly Column<Json<QueueDescription>>[] = [
   { title: 'Partition', isNumber: true, value: ({ partition }) => numberOf(partition) },
   { title: 'Ready', isNumber: true, value: ({ ready }) => numberOf(ready), cell: ({ ready }) => count(ready) },
   { title: 'In flight', isNumber: true, value: ({ leased }) => numberOf(leased), cell: ({ leased }) => count(leased) },
-  { title: 'Delayed', isNumber: true, value: ({ delayed }) => numberOf(delayed), cell: ({ delayed }) => count(delayed) },
+  { title: 'Retrying', isNumber: true, value: ({ delayed }) => numberOf(delayed), cell: ({ delayed }) => count(delayed) },
   {
     title: 'Start offset',
     isNumber: true,
@@ -116,78 +122,3 @@ const PARTITIONS: readonly Column<Json<QueueDescription>>[] = [
   },
   { title: 'Oldest', isNumber: true, value: ({ oldestAgeMs }) => numberOf(oldestAgeMs), cell: ({ oldestAgeMs }) => span(oldestAgeMs) },
 ]
-
-/** Maximum number of jobs shown per partition. */
-const PEEKED = 50
-
-interface Job {
-  readonly href: string
-  readonly partition: number
-  readonly about: Json<PeekedJob>
-}
-
-const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
-  ready: ['good', 'ready'],
-  leased: ['good', 'in flight'],
-  delayed: ['warn', 'delayed'],
-  dead: ['bad', 'dead'],
-}
-
-const JOBS: readonly Column<WithContent<Job>>[] = [
-  { title: 'Partition', isNumber: true, value: ({ partition }) => partition },
-  {
-    title: 'Offset',
-    isNumber: true,
-    value: ({ about }) => numberOf(about.offset),
-    cell: ({ about, href }) => <a href={href}>{count(about.offset)}</a>,
-  },
-  {
-    title: 'State',
-    value: ({ about }) => about.state,
-    cell: ({ about: { state } }) => {
-      const [tone, word] = STATES[state] ?? ['idle', state]
-      return <State tone={tone}>{word}</State>
-    },
-  },
-  { title: 'Attempts', isNumber: true, value: ({ about }) => numberOf(about.attempts) },
-  KEY_COLUMN,
-  VALUE_COLUMN,
-  { title: 'Worker', value: ({ about }) => about.worker, cell: ({ about }) => <code class="cut">{about.worker || '–'}</code> },
-]
-
-interface JobsProps {
-  readonly name: QueueName
-  readonly partitions: readonly Json<QueueDescription>[]
-}
-
-function Jobs({ name, partitions }: JobsProps) {
-  const numbers = partitions.map(({ partition }) => numberOf(partition))
-  const load = async (signal: AbortSignal): Promise<readonly WithContent<Job>[]> => {
-    const peeked = await Promise.all(
-      numbers.map(async (partition) => {
-        const { jobs } = checked(await call('Queues', 'peekJobs', { ...name, partition, maxJobs: PEEKED }, { signal }))
-        return jobs.map((about) => ({
-          partition,
-          about,
-          record: about.record,
-          href: hrefOf(['queues', name.topic, name.group], { tab: 'job', partition, offset: about.offset }),
-        }))
-      }),
-    )
-    return withContent(name.topic, peeked.flat(), signal)
-  }
-  const { value, error } = useLoaded(load, [name, numbers])
-  if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
-  return (
-    <>
-      <Problem error={error} />
-      <Table
-        label="Next jobs"
-        columns={JOBS}
-        rows={value}
-        keyOf={({ partition, about }) => `${partition} ${about.offset}`}
-        empty="No unfinished jobs."
-      />
-    </>
-  )
-}

@@ -1,7 +1,7 @@
 /** All queues, with their backlog and totals. */
 import { clusterNow } from '../api/clock.ts'
 import { backlogFinding } from '../api/problems.ts'
-import { type Queue, queueKey, queuesOf } from '../api/queues.ts'
+import { delayedCountsOf, type Queue, queueKey, queuesOf } from '../api/queues.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Filter, matches } from '../parts/filter.tsx'
 import { count, span } from '../parts/format.ts'
@@ -47,7 +47,7 @@ export const BACKLOG_COLUMNS: readonly Column<Queue>[] = [
   },
   countColumn('Ready', ({ ready }) => ready),
   countColumn('In flight', ({ leased }) => leased),
-  countColumn('Delayed', ({ delayed }) => delayed),
+  countColumn('Retrying', ({ delayed }) => delayed),
   { title: 'Oldest', isNumber: true, value: ({ oldestAgeMs }) => oldestAgeMs, cell: ({ oldestAgeMs }) => span(oldestAgeMs) },
 ]
 
@@ -94,13 +94,15 @@ export function TopicQueues({ topic }: { readonly topic: string }) {
 
 function Queues({ searchText }: { readonly searchText: string }) {
   const { value, error } = useLoaded(queuesOf, [])
+  const delayed = useLoaded(delayedCountsOf, []).value
+  const columns = delayed?.size ? [...COLUMNS, countColumn('Delayed', ({ topic }) => delayed.get(topic) ?? 0)] : COLUMNS
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
     <>
       <Problem error={error} />
       <Table
         label="Queues"
-        columns={value.some(({ expired }) => expired > 0) ? [...COLUMNS, EXPIRED] : COLUMNS}
+        columns={value.some(({ expired }) => expired > 0) ? [...columns, EXPIRED] : columns}
         rows={value.filter(({ topic, group }) => matches(`${topic} ${group}`, searchText))}
         keyOf={queueKey}
         sortedBy="-Ready"

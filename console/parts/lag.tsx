@@ -1,6 +1,6 @@
 /** Lag history of a group or queue: charts for its page, and a sparkline for a table row. */
 import { useRef } from 'preact/hooks'
-import { type LagCurve, lagsOf, type Reader } from '../api/lags.ts'
+import { jobRatesOf, type LagCurve, lagsOf, type Reader } from '../api/lags.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Chart } from './chart.tsx'
 import { count, preciseSpan } from './format.ts'
@@ -50,10 +50,20 @@ export function LagCharts({ reader, records, ms, pollResult, label }: LagChartsP
     reader.topic === undefined ? ['Unread records', 'Age of the oldest unread record'] : ['Ready jobs', 'Age of the oldest unfinished job']
   return (
     <div class="charts">
+      {reader.topic !== undefined && <JobRateChart topic={reader.topic} group={reader.group} />}
       <Chart label={label} times={times} curves={[{ label: unit, values: valuesOf('records') }]} format={count} />
       <Chart label="Time lag" times={times} curves={[{ label: age, values: valuesOf('ms') }]} format={preciseSpan} />
     </div>
   )
+}
+
+function JobRateChart(queue: Required<Reader>) {
+  const { value } = useLoaded((signal) => jobRatesOf(queue, signal), [queue], 10_000)
+  const curves = [
+    { label: 'Completions', values: value?.completed ?? [] },
+    { label: 'Failures', values: value?.failed ?? [] },
+  ]
+  return <Chart label="Jobs per minute" times={value?.times ?? []} curves={curves} format={count} />
 }
 
 const [WIDTH, HEIGHT] = [100, 20]

@@ -81,7 +81,7 @@ interface ValueProps extends DetailsProps {
   readonly isRaw: boolean
 }
 
-function Details({ topic, message }: DetailsProps) {
+export function Details({ topic, message }: DetailsProps) {
   const { partition, offset, timestampMs, key, headers } = message
   const [isRaw, setRaw] = useState(false)
   return (

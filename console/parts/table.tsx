@@ -18,7 +18,7 @@ export interface Column<Row> {
   readonly isProse?: boolean
 }
 
-interface TableProps<Row> {
+export interface TableProps<Row> {
   /** The accessible name, for screen readers. */
   readonly label: string
   readonly columns: readonly Column<Row>[]

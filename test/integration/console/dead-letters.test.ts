@@ -4,7 +4,7 @@ import { forgedLetter, rejectAll, valuesOf } from '../dead-letters/support.ts'
 import { OPEN_NODE } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 
-it('counts all dead letters, shows more on request, and reports redrive progress and skipped records', async (context) => {
+it('counts all dead letters, pages through them, and reports redrive progress and skipped records', async (context) => {
   const cluster = await deployConsole(OPEN_NODE)
   const queue = { topic: 'emails', group: 'mailers' }
   await cluster.createTopic('emails', { partitions: 1 })
@@ -14,9 +14,11 @@ it('counts all dead letters, shows more on request, and reports redrive progress
   await cluster.tm.producer().send('emails.mailers.dead', letters)
 
   const page = await open(context, cluster, '#/queues/emails/mailers?tab=dead')
-  await page.getByText('Showing 500 of 1,201 dead letters.').waitFor()
-  await page.getByRole('button', { name: 'Show more' }).click()
-  await page.getByText('Showing 1,000 of 1,201 dead letters.').waitFor()
+  await page.getByText('1,201 dead letters in total.').waitFor()
+  const rows = page.getByRole('region', { name: 'Dead letters' }).locator('tbody tr')
+  await rows.getByText('first').waitFor()
+  await page.getByRole('button', { name: 'Next' }).click()
+  await expect.poll(() => rows.getByText('timeout', { exact: true }).count()).toBe(50)
 
   const lastPage = Promise.withResolvers<void>()
   await page.route('**/RedriveDeadLetters', async (route) => {

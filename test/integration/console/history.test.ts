@@ -1,5 +1,6 @@
 /** Lag history of groups and queues from before the console was opened. */
 import { describe, expect, it } from 'vitest'
+import { newQueue, startFailingWorker, times } from '../jobs/job-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 
@@ -56,6 +57,13 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       await job.ack()
       break
     }
+    const reports = await newQueue(cluster, 'reports', { partitions: 4 })
+    const runReports = async (): Promise<void> => {
+      const worker = startFailingWorker(reports, ['0'])
+      await Promise.allSettled(times(4, async (partition) => reports.result(await reports.add(String(partition), { partition }))))
+      await worker.stop()
+    }
+    await runReports()
     await sampleSoon(cluster)
 
     const query = [...groups.map((group) => `group=${group}&topic=`), 'group=mailers&topic=orders'].join('&')
@@ -72,6 +80,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       expect(ms).toBeLessThan(720_000)
     }
     await tm.admin.groups.resetOffsets('billing', 'latest')
+    await runReports()
 
     const page = await open(context, cluster, '#/groups/billing')
     await page.getByText('now 0, peak 10').waitFor()
@@ -84,6 +93,11 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       .waitFor()
 
     expect((await cluster.fetch('/console/lags')).status).toBe(400)
-    if (cluster.isSecured) await expectPermissionChecks(cluster)
+    if (!cluster.isSecured) return
+    await expectPermissionChecks(cluster)
+    // This waits for a second sample, so it runs only where the counts of several nodes are added.
+    await page.goto(cluster.url('/#/queues/reports/g'))
+    await page.getByText(/Completions now \d, peak 3/).waitFor({ timeout: 90_000 })
+    await page.getByText(/Failures now \d, peak 1/).waitFor()
   })
 })
