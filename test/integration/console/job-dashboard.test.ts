@@ -59,6 +59,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await page.goBack()
     await page.getByText(`${payment} (completed)`).waitFor()
     expect(await textOn(page, 'Result')).toBe('PARCEL')
+    await page.getByText(/^Completed1$/).waitFor()
     expect([bank.started, warehouse.started]).toEqual([[HTML, HTML], ['parcel']])
     await Promise.all([bank.stop(), warehouse.stop()])
   })
