@@ -1,6 +1,6 @@
 /** The queue coordinator operations of another node. */
 import type { RankedQueue } from '../../protocol/gen/tidemark/v1/queue_records.ts'
-import type { PeekResult, RetentionReport } from './coordinator.ts'
+import type { PeekFilter, PeekResult, RetentionReport } from './coordinator.ts'
 import type { PurgedRange } from './finish-jobs.ts'
 import type { SharedId, SharedRequest, SharedResponse } from './policies/shared-state.ts'
 import type { QueueId } from './queue-state.ts'
@@ -20,6 +20,6 @@ export interface RemoteQueues {
   changeSharedQueue(id: SharedId, request: SharedRequest): Promise<SharedResponse>
   verifyPermits(queueId: QueueId, token: number, pool: RankedQueue | undefined): Promise<void>
   reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
-  peekQueue(queueId: QueueId, max: number): Promise<PeekResult>
+  peekQueue(queueId: QueueId, max: number, filter?: PeekFilter): Promise<PeekResult>
   purgeQueue(topic: string, queueId: QueueId, range: PurgedRange): Promise<number>
 }

@@ -358,6 +358,9 @@ export interface PeekQueueStateRequest {
   topicId: string;
   partition: number;
   maxJobs: number;
+  /** See PeekJobsRequest. */
+  fromOffset?: number | undefined;
+  state?: string | undefined;
 }
 
 /** Unfinished jobs, oldest first. */
@@ -379,7 +382,7 @@ export interface PeekQueueStateResponse {
 export interface KeptJob {
   offset: number;
   attempts: number;
-  /** ready, delayed, leased or dead. */
+  /** See PeekedJob. */
   state: string;
   worker: string;
   reason: string;
@@ -3260,7 +3263,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
 };
 
 function createBasePeekQueueStateRequest(): PeekQueueStateRequest {
-  return { group: "", topicId: "", partition: 0, maxJobs: 0 };
+  return { group: "", topicId: "", partition: 0, maxJobs: 0, fromOffset: undefined, state: undefined };
 }
 
 export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
@@ -3276,6 +3279,12 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
     }
     if (message.maxJobs !== 0) {
       writer.uint32(32).uint32(message.maxJobs);
+    }
+    if (message.fromOffset !== undefined) {
+      writer.uint32(40).uint64(message.fromOffset);
+    }
+    if (message.state !== undefined) {
+      writer.uint32(50).string(message.state);
     }
     return writer;
   },
@@ -3325,6 +3334,22 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
             message.maxJobs = reader.uint32();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.fromOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.state = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3346,6 +3371,8 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
     message.topicId = object.topicId ?? "";
     message.partition = object.partition ?? 0;
     message.maxJobs = object.maxJobs ?? 0;
+    message.fromOffset = object.fromOffset ?? undefined;
+    message.state = object.state ?? undefined;
     return message;
   },
 };
