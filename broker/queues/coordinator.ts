@@ -113,7 +113,7 @@ export interface CoordinatorParts
   /** Does the background work for the queue's job options. */
   readonly serveOptions: (queue: LiveQueue) => void
   /** Selects the rescanned records that a review ignores. */
-  readonly neverRun: (state: QueueState, rescanned: ScannedRange) => Promise<ReadonlySet<number>>
+  readonly neverRun: (state: QueueState, rescanned: ScannedRange) => Promise<ReadonlyMap<number, boolean>>
 }
 
 export class QueueCoordinator {

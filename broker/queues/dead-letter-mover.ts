@@ -33,6 +33,8 @@ interface Progress {
   retryAtMs: number
   /** The jobs that are copied but not marked as finished yet. If that fails, they must not be copied again. */
   unrecorded: DeadJobResult[]
+  /** The offsets of the jobs that a failed attempt or an earlier coordinator may have copied already. */
+  readonly inDoubt: Set<number>
 }
 
 export class DeadLetterMover {
@@ -46,7 +48,7 @@ export class DeadLetterMover {
 
   /** Starts to move the queue's failed jobs, unless that is in progress or must wait. */
   tick(queue: LiveQueue, finish: Finish): void {
-    const progress = this.#progress.get(queue) ?? { isRunning: false, retryAtMs: 0, unrecorded: [] }
+    const progress = this.#progress.get(queue) ?? { isRunning: false, retryAtMs: 0, unrecorded: [], inDoubt: new Set(queue.state.dead) }
     this.#progress.set(queue, progress)
     if (progress.isRunning || this.#runningCount >= CONCURRENT_MAX || this.#parts.runtime.clock.monotonic() < progress.retryAtMs) return
     void this.#move(queue, progress, finish)
@@ -77,6 +79,7 @@ export class DeadLetterMover {
       progress.isRunning = false
       this.#runningCount--
     }
+    for (const offset of progress.inDoubt) if (!state.dead.has(offset)) progress.inDoubt.delete(offset)
     failures.retain((offset) => state.dead.has(offset))
     if (!wasBlocked && failures.problem !== undefined)
       runtime.log.warn('queue.dead-letters-blocked', { ...fields, error: failures.problem })
@@ -106,9 +109,11 @@ export class DeadLetterMover {
     const missing = config !== undefined && isCompacted(config) ? 'compacted' : 'expired'
     for (const job of jobs) {
       const result = results.get(job.offset)
+      const mayHaveDuplicates = progress.inDoubt.has(job.offset)
       if (TidemarkError.is(result)) failures.refused(job.offset, result, runtime.clock.monotonic())
-      else if (result !== undefined) progress.unrecorded.push({ ...job, fate: 'deadLettered', letter: result })
+      else if (result !== undefined) progress.unrecorded.push({ ...job, fate: 'deadLettered', letter: { ...result, mayHaveDuplicates } })
       else if (error === undefined) progress.unrecorded.push({ ...job, fate: missing })
+      else progress.inDoubt.add(job.offset)
     }
     return error
   }

@@ -23,8 +23,8 @@ export interface RoundContext extends IntakeLimits, LeaseContext {
   readonly partitionCount: number
   /** The jobs below this offset are older than `jobs.retention.ms`. */
   readonly cutoffOffset?: number
-  /** The rescanned records that a review ignores. */
-  readonly neverRun?: ReadonlySet<number> | undefined
+  /** Whether a review ignores a rescanned record, by offset. */
+  readonly neverRun?: ReadonlyMap<number, boolean> | undefined
 }
 
 export interface WorkerResult {

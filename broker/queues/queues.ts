@@ -192,6 +192,7 @@ export class Queues {
         time: this.#broker.time,
         isEnabled: () => view.image.featureLevel >= levelOf('job-options'),
         enable: () => enableFeature(this.#broker, 'job-options'),
+        allowsCopyTokens: () => allNodesSupport(view.image, 'job-retries'),
         claim: (call) => this.#claim(queueId, partition, call),
       },
       // A queue has no owner, and its filter must give the same result for all workers.
@@ -206,10 +207,10 @@ export class Queues {
     return queue
   }
 
-  async #neverRun(jobs: JobRequests, state: QueueState, rescanned: ScannedRange): Promise<ReadonlySet<number>> {
+  async #neverRun(jobs: JobRequests, state: QueueState, rescanned: ScannedRange): Promise<ReadonlyMap<number, boolean>> {
     const [place, offsets] = [await placeById(this.#broker, state.queueId), doubtfulOffsets(state, rescanned)]
     const statuses = place === undefined || offsets.length === 0 ? [] : await jobs.stored(place, offsets)
-    return new Set(statuses.filter(hasNeverRun).map(({ offset }) => offset))
+    return new Map(statuses.map((status) => [status.offset, hasNeverRun(status)]))
   }
 
   /** A queue stops reading while its claims fail, so that is reported. */

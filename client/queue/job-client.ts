@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobState, type JobStatus as JobStatusMessage } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import { parseJobId } from '../../protocol/job-ids.ts'
-import { JOB_STATE_NAMES, type JobStateName, missingResultError, reasonWithCause } from '../../protocol/job-states.ts'
+import { isFinalState, JOB_STATE_NAMES, type JobStateName, missingResultError, reasonWithCause } from '../../protocol/job-states.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -72,6 +72,9 @@ export interface CancelJobOptions extends Pick<ResultOptions, 'onWarning' | 'sig
 const KNOWN_RESULT: KnownOptions<ResultOptions> = { timeout: true, onProgress: true, onWarning: true, signal: true }
 const KNOWN_CANCEL: KnownOptions<CancelJobOptions> = { onWarning: true, signal: true, freeDedupe: true }
 
+/** How long a handler first waits for a dependency's result before it checks whether that job was retried. */
+const DEPENDENCY_WAIT_MS = 5000
+
 export class JobClient<Result> {
   readonly #client: ClusterClient
   readonly #queue: QueueName
@@ -109,6 +112,24 @@ export class JobClient<Result> {
     const error = missingResultError(id ?? { ...this.#queue, partition, offset }, { state, reason: decoded.reason })
     if (error !== undefined) throw error
     return decoded.result as Result
+  }
+
+  /**
+   * The result of a dependency that may have failed. Rejects if it was retried and stays unfinished, because it may need the caller's key or
+   * worker. That takes two lookups, since a deposed coordinator can report a completed job as running.
+   */
+  async resultUnlessRetried(id: string): Promise<Result> {
+    for (let timeout = DEPENDENCY_WAIT_MS, unfinishedCount = 0; unfinishedCount < 2; timeout *= 2) {
+      try {
+        return await this.result(id, { timeout })
+      } catch (error) {
+        if (TidemarkError.from(error).code !== 'REQUEST_TIMED_OUT') throw error
+      }
+      // The next wait reports an error that persists.
+      const status = await this.status(id, {}).catch(() => undefined)
+      if (status !== undefined && !isFinalState(status.state)) unfinishedCount++
+    }
+    throw new TidemarkError('JOB_FAILED', `the job ${id} has failed, and its retry has not finished yet`)
   }
 
   async cancel(job: JobId | string, options: CancelJobOptions): Promise<boolean> {

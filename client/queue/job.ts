@@ -46,7 +46,8 @@ export class DeliveredJob<K, V> extends StoredMessage<K, V> implements RunningJo
     return async <Result>(queue: object) => {
       const jobs = JOB_CLIENTS.get(queue)
       if (jobs === undefined) throw new TidemarkError('USAGE', 'resultsOf requires a queue from tm.queue()')
-      return Promise.all(this.after.filter((id) => jobs.owns(id)).map((id) => jobs.result(id, {}) as Promise<Result>))
+      const resultOf = (id: string) => (this.#lease.options?.runsAfterFailure === true ? jobs.resultUnlessRetried(id) : jobs.result(id, {}))
+      return Promise.all(this.after.filter((id) => jobs.owns(id)).map((id) => resultOf(id) as Promise<Result>))
     }
   }
 }

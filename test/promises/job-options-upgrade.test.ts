@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { usePlace } from '../faults/support.ts'
+import { lettersOf, startFailingWorker, textQueue, times } from '../integration/jobs/job-support.ts'
 import { errorOf, sqsAt } from '../support/sqs.ts'
 import { extractVersion } from './history.ts'
 
@@ -34,4 +35,30 @@ it('adds no job, cancels no other job and stores no setting or access key throug
     expect(await queue.status(receipt)).toMatchObject({ state: 'waiting' })
     expect(await tm.admin.offsets(topic)).toMatchObject([{ highWatermark: 1n }])
   }
+})
+
+it('refuses a retry next to version 0.3.0, and runs redriven jobs that have dependencies', async (context) => {
+  const directory = await place.directory()
+  const old = await place.node(join(directory, 'old'), ['--node-id', '1'])
+  old.sources = extractVersion(context, 'version-0.3.0')
+  await old.start()
+  const tm = await place.connect(old.address)
+  // The old node coordinates all queues, because it is alone when the first one is created.
+  await tm.admin.createTopic('parts', { partitions: 1, replicas: 1 })
+  const [parts, joins] = [textQueue(tm, 'parts'), textQueue(tm, 'joins')]
+  const first = startFailingWorker(parts, [])
+  const part = await parts.add('part')
+  await parts.result(part)
+  await first.stop()
+  const current = await place.node(join(directory, 'current'), ['--node-id', '2', '--set', `join=${old.address}`, '--set', 'roles=broker'])
+  await current.start()
+  await tm.admin.createTopic('joins', { partitions: 2, replicas: 1 })
+  const worker = startFailingWorker(joins, ['join'])
+  const [id = ''] = await Promise.all(times(2, (partition) => joins.add('join', { partition, after: [part] })))
+  await expect.poll(() => lettersOf(tm, 'joins')).toHaveLength(2)
+  await expect(joins.retry(id)).rejects.toMatchObject({ code: expect.stringMatching(/UPGRADE_REQUIRED|UNSUPPORTED/) })
+  worker.failing.clear()
+  await tm.admin.queues.deadLetters.redrive({ topic: 'joins', group: 'g' })
+  expect(await Promise.all(times(2, (partition) => joins.result({ partition, offset: 1n })))).toEqual(['JOIN', 'JOIN'])
+  await worker.stop()
 })

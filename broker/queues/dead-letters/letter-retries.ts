@@ -5,11 +5,15 @@
  * these steps, the next request about the partition's letters repeats the last two.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { FailedJobs, RetryRefusal } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import type { FailedJob, FailedJobs, RetryRefusal } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
 import { gapAt } from '../../../protocol/offset-gaps.ts'
 import type { JobRetries } from '../retries/job-retries.ts'
 import { checkIdle, type LetterQueue } from './letter-queue.ts'
-import type { Letter } from './page.ts'
+import { type Letter, PAGE_SIZE_MAX } from './page.ts'
+
+/** How many offsets before and after a letter are searched for its duplicates, and with how many scans at most. */
+const DUPLICATE_DISTANCE_MAX = 10_000
+const DUPLICATE_SCANS_MAX = 16
 
 export async function retryLetters(retries: JobRetries, queue: LetterQueue, failed: FailedJobs): Promise<RetryRefusal[]> {
   const letters = await unresolvedLetters(queue, failed)
@@ -22,7 +26,10 @@ export async function retryLetters(retries: JobRetries, queue: LetterQueue, fail
     return false
   })
   if (jobs.length === 0) return refusals
-  const retrying = { ...failed, jobs }
+  const inDoubt = jobs.filter(({ letterOffset, mayHaveDuplicates }) => mayHaveDuplicates === true && letters.has(letterOffset))
+  const duplicates = await duplicateLetters(queue, { ...failed, jobs: inDoubt })
+  for (const { letterOffset } of duplicates) letters.add(letterOffset)
+  const retrying = { ...failed, jobs: [...jobs, ...duplicates] }
   await queue.commit(
     (journal) => {
       checkIdle(journal)
@@ -51,7 +58,8 @@ async function complete(
         journal.retrying?.jobs.map(({ letterOffset }) => letterOffset).join() === failed.jobs.map(({ letterOffset }) => letterOffset).join()
       return { offsets, journal: isOwn ? { ...journal, retrying: undefined } : journal }
     })
-  const refusals = await retries.requestRevival(failed).catch(async (error: unknown) => {
+  const jobs = [...new Map(failed.jobs.map((job) => [job.offset, job])).values()]
+  const refusals = await retries.requestRevival({ ...failed, jobs }).catch(async (error: unknown) => {
     // No job was revived, and a full node must not block the other requests about these letters.
     if (TidemarkError.from(error).code === 'LIMIT_EXCEEDED') await finish([])
     throw error
@@ -59,6 +67,27 @@ async function complete(
   const refused = new Set(refusals.map(({ offset }) => offset))
   await finish(failed.jobs.flatMap(({ offset, letterOffset }) => (letters.has(letterOffset) && !refused.has(offset) ? letterOffset : [])))
   return refusals
+}
+
+/** One entry for each further unresolved letter of the jobs. Call it before the revival, after which a letter can be that of a new failure. */
+async function duplicateLetters(queue: LetterQueue, { jobs, topicId, partition }: FailedJobs): Promise<FailedJob[]> {
+  if (jobs.length === 0) return []
+  const byOffset = new Map(jobs.map((job) => [job.offset, job]))
+  const known = new Set(jobs.map(({ letterOffset }) => letterOffset))
+  const upTo = Math.min(Math.max(...known) + DUPLICATE_DISTANCE_MAX, queue.log.stableOffset)
+  const isWanted = (letter: Letter): boolean => {
+    const { record, origin } = letter
+    const isOfJob = origin.topicId === topicId && origin.partition === partition && byOffset.has(origin.offset)
+    return isOfJob && queue.isOwn(letter) && !known.has(record.offset)
+  }
+  const duplicates: FailedJob[] = []
+  for (let from = Math.min(...known) - DUPLICATE_DISTANCE_MAX, count = 0; from < upTo && count < DUPLICATE_SCANS_MAX; count++) {
+    const scan = await queue.scan({ from, upTo, maxLetters: PAGE_SIZE_MAX, maxBytes: Number.POSITIVE_INFINITY, isWanted })
+    for (const { record, origin } of scan.letters)
+      duplicates.push({ ...(byOffset.get(origin.offset) as FailedJob), letterOffset: record.offset })
+    from = scan.upTo
+  }
+  return duplicates
 }
 
 /** The offsets of the jobs' letters that exist and are unresolved. */

@@ -30,6 +30,8 @@ export interface LeaderOptionsParts {
   readonly isEnabled: () => boolean
   /** Raises the feature level, because an earlier coordinator would ignore the options. */
   readonly enable: () => Promise<void>
+  /** False while a node of an earlier version could be the coordinator. See `withoutCopyToken`. */
+  readonly allowsCopyTokens: () => boolean
   readonly claim: (call: ClaimCall) => Promise<ClaimResult>
 }
 
@@ -128,7 +130,7 @@ export class LeaderOptions {
       const problem = `a worker may not read the dependency ${formatJobId(hidden)}: it needs read on that topic and describe on that group`
       return { ...job, options: { ...job.options, problem } }
     })
-    return { ...range, jobs }
+    return { ...range, jobs: this.#parts.allowsCopyTokens() ? jobs : jobs.map(withoutCopyToken) }
   }
 
   async #claim(claims: readonly Buffer[]): Promise<ClaimResult> {
@@ -141,6 +143,11 @@ export class LeaderOptions {
 
 export function mayReadQueue(access: Access, { topic, group }: LeaderOptionsParts['name']): boolean {
   return access.allows('read', 'topic', topic) && access.allows('describe', 'group', group)
+}
+
+/** An earlier coordinator derives no token from a redriven record, so it would fail a blocked job that has one as deleted. */
+function withoutCopyToken(job: ScannedJob): ScannedJob {
+  return job.options?.isCopy === true && job.options.hasDependencies ? { ...job, options: { ...job.options, token: '' } } : job
 }
 
 function isRunnable({ options }: ScannedJob, nowMs: number): boolean {

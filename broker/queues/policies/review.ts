@@ -17,24 +17,26 @@ export function reviewIfOutdated(draft: Draft, offset: number): void {
   draft.review = { offset: Math.min(from, draft.review?.offset ?? from), upTo: draft.nextOffset }
 }
 
-/** Continues the review with rescanned records. `ignored` has the offsets of those that never were jobs that could run. */
-export function review(draft: Draft, range: ScannedRange, logStartOffset: number, ignored: ReadonlySet<number> | undefined): void {
+/** Continues the review with rescanned records. `neverRun` has the result of `hasNeverRun` for their `doubtfulOffsets`. */
+export function review(draft: Draft, range: ScannedRange, logStartOffset: number, neverRun?: ReadonlyMap<number, boolean>): void {
   if (draft.review === undefined || range.from > Math.max(draft.review.offset, logStartOffset)) return
   const upTo = Math.min(draft.review.upTo, draft.nextOffset)
   const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
   let next = Math.max(draft.review.offset, range.upTo)
-  for (const { offset, digest, redriveDistance = 0 } of range.jobs) {
+  for (const { offset, digest, redriveDistance = 0, options } of range.jobs) {
     // A tracked job supersedes the others itself.
-    if (digest === undefined || offset >= upTo || ignored?.has(offset) === true || draft.job(offset) !== undefined) continue
-    if (draft.changedBlockCount >= blocksMax) {
+    if (digest === undefined || offset >= upTo || neverRun?.get(offset) === true || draft.job(offset) !== undefined) continue
+    const outdated = draft.offsetsOfDigest(digest).filter((other) => {
+      const job = draft.job(other)
+      return job?.state === 'ready' && mayBeOutdated(job) && originalOffset(draft, other) < offset - redriveDistance
+    })
+    // A job can be retried or finish while the outcomes are read. The next round then reads the missing one.
+    const lacksOutcome = outdated.length > 0 && options !== undefined && neverRun?.has(offset) !== true
+    if (lacksOutcome || draft.changedBlockCount >= blocksMax) {
       next = offset
       break
     }
-    for (const other of draft.offsetsOfDigest(digest)) {
-      const job = draft.job(other)
-      if (job?.state === 'ready' && mayBeOutdated(job) && originalOffset(draft, other) < offset - redriveDistance)
-        draft.finish(other, 'superseded')
-    }
+    for (const other of outdated) draft.finish(other, 'superseded')
   }
   draft.review = next < upTo ? { offset: next, upTo } : undefined
 }
@@ -43,7 +45,7 @@ export function review(draft: Draft, range: ScannedRange, logStartOffset: number
 export function doubtfulOffsets(state: QueueState, { jobs }: ScannedRange): number[] {
   const concerns = ({ digest = '', options }: ScannedJob): boolean =>
     options !== undefined && state.offsetsOfDigest(digest).some((offset) => mayBeOutdated(state.job(offset)))
-  return jobs.filter(concerns).map(({ offset }) => offset)
+  return jobs.filter((job) => state.job(job.offset) === undefined && concerns(job)).map(({ offset }) => offset)
 }
 
 /** Whether the job was a duplicate, or was cancelled or failed before its first attempt. */

@@ -16,12 +16,14 @@ import type {
   RetryLettersRequest,
   RetryRefusal,
 } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import { validJobHeaders } from '../../../protocol/job-headers.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { type RoutedCall, type Router, THIS_NODE } from '../../records/router.ts'
 import { withDigest } from '../job-reader.ts'
 import type { OptionDeps } from '../options/option-services.ts'
 import { optionsOf } from '../options/record-options.ts'
 import { recordsAt } from '../options/token-search.ts'
+import { leadershipProof } from '../pending-acks.ts'
 import { JOB } from '../queue-memory.ts'
 import { type QueueId, type QueueRecord, type QueueState } from '../queue-state.ts'
 import { placeById, type QueuePlace } from '../results/job-queries.ts'
@@ -47,6 +49,12 @@ export interface JobRetriesParts {
   readonly wakeLeader: (queueId: QueueId) => void
 }
 
+interface FoundRecord extends Omit<Revival, 'attempts' | 'wasOrdered'> {
+  readonly problem: string | undefined
+  /** A redriven copy may have been admitted without its token during an upgrade. */
+  readonly isCopy: boolean
+}
+
 export class JobRetries {
   readonly #broker: JobRetriesDeps
   readonly #parts: JobRetriesParts
@@ -66,7 +74,12 @@ export class JobRetries {
       return []
     })
     for (const some of Map.groupBy(known, ({ letter }) => `${letter?.topicId} ${letter?.partition}`).values()) {
-      const jobs = some.map(({ offset, failedMs, letter }) => ({ offset, failedMs, letterOffset: letter?.offset ?? 0 }))
+      const jobs = some.map(({ offset, failedMs, letter }) => ({
+        offset,
+        failedMs,
+        letterOffset: letter?.offset ?? 0,
+        mayHaveDuplicates: letter?.mayHaveDuplicates,
+      }))
       const [failed, letter] = [{ ...queueId, jobs, isResumption }, some[0]?.letter]
       const dead = letter && (await placeById(this.#broker, { ...queueId, ...letter }))
       refusals.push(...(await (dead === undefined ? this.requestRevival(failed) : this.#retryLetters(source.name, dead, failed))))
@@ -101,9 +114,17 @@ export class JobRetries {
         if (current === 'expired' || current === 'unknown') refuse('its outcome has been removed; redrive its dead letter instead')
         else if (current !== 'failed' || finishedMs !== failedMs) continue
         else if (isResumption && state.options.causes.get(offset)?.failedMs !== failedMs) refuse('it was cancelled')
-        else if (found?.token !== token) refuse('retention or compaction has removed its record; redrive its dead letter instead')
+        else if (found === undefined || (found.token !== token && !(found.isCopy && token === '')))
+          refuse('retention or compaction has removed its record; redrive its dead letter instead')
         else if (found.problem !== undefined) refuse(found.problem)
-        else revivals.push({ ...found, attempts, wasOrdered: parseRetryInfo(retryInfo).key !== 0 })
+        else
+          revivals.push({
+            ...found,
+            token,
+            expiresMs: isResumption ? found.expiresMs : 0,
+            attempts,
+            wasOrdered: parseRetryInfo(retryInfo).key !== 0,
+          })
       }
       if (revivals.length > 0) this.#broker.stateMemory.checkNeeded('retry jobs', revivals.length * JOB.bytes)
       return revive(state, revivals, nowMs)
@@ -140,12 +161,20 @@ export class JobRetries {
   async #readRecords(place: QueuePlace, jobs: readonly FailedJob[]) {
     const { name: topic, config } = place.source
     const oldestMs = this.#broker.time.atMost() - config.jobRetentionMs
-    const found = new Map<number, Pick<Revival, 'record' | 'token' | 'hasDependencies'> & { readonly problem: string | undefined }>()
+    const found = new Map<number, FoundRecord>()
     const offsets = jobs.map(({ offset }) => offset)
     for await (const records of recordsAt(this.#broker, place, offsets))
       for (const record of records) {
-        const { token = '', hasDependencies = false, problem } = optionsOf(record, { topic, config }) ?? {}
-        if (record.timestampMs >= oldestMs) found.set(record.offset, { record: withDigest(record), token, hasDependencies, problem })
+        const {
+          token = '',
+          hasDependencies = false,
+          expiresMs = 0,
+          dropsOverdue = false,
+          problem,
+        } = optionsOf(record, { topic, config }) ?? {}
+        const { runsAfterFailure = false, originalToken } = validJobHeaders(record.headers, topic) ?? {}
+        const options = { token, hasDependencies, expiresMs, dropsOverdue, runsAfterFailure, problem, isCopy: originalToken !== undefined }
+        if (record.timestampMs >= oldestMs) found.set(record.offset, { record: withDigest(record), ...options })
       }
     return found
   }
@@ -164,7 +193,9 @@ export class JobRetries {
       const statuses = new Map((await this.#parts.jobs.stored(place, offsets)).map((status) => [status.offset, status]))
       isDecided = await coordinator.change(place.source.name, place.queueId, (state, nowMs) => {
         const isValid = versionOf(state) === version
-        return { records: isValid ? decide(state, statuses, nowMs) : [], respond: () => isValid }
+        const records = isValid ? decide(state, statuses, nowMs) : []
+        // The caller resolves dead letters next, so a deposed coordinator must not report that there is nothing to do.
+        return { records: records.length > 0 || state.isGone ? records : leadershipProof(state), respond: () => isValid }
       })
     }
   }

@@ -15,19 +15,23 @@ export interface Revival {
   readonly attempts: number
   readonly wasOrdered: boolean
   readonly hasDependencies: boolean
+  readonly runsAfterFailure: boolean
+  /** 0 if the job no longer expires. */
+  readonly expiresMs: number
+  readonly dropsOverdue: boolean
 }
 
 /**
- * Tracks failed jobs again at their offsets. Their attempt numbers continue, so that a delayed settlement cannot end a new lease. They no
- * longer expire, and those that never ran wait for their dependencies again.
+ * Tracks failed jobs again at their offsets. Their attempt numbers continue, so that a delayed settlement cannot end a new lease. They wait
+ * for their dependencies again, unless an earlier start proves that those have completed.
  */
 export function revive(state: QueueState, revivals: readonly Revival[], nowMs: number): QueueRecord[] {
   if (revivals.length === 0) return []
   const draft = new Draft(state)
-  for (const { record, token, attempts, wasOrdered, hasDependencies } of revivals) {
+  for (const { record, token, attempts, wasOrdered, hasDependencies, runsAfterFailure, expiresMs, dropsOverdue } of revivals) {
     const { offset, digest } = record
-    const blockedSinceMs = hasDependencies && attempts === 0 ? nowMs : 0
-    const options = { token, expiresMs: 0, dropsOverdue: false, blockedSinceMs, firstAttempt: attempts + 1 }
+    const blockedSinceMs = hasDependencies && (attempts === 0 || runsAfterFailure) ? nowMs : 0
+    const options = { token, expiresMs, dropsOverdue: dropsOverdue && expiresMs > 0, blockedSinceMs, firstAttempt: attempts + 1 }
     const isKeyed = wasOrdered || draft.keying !== undefined || state.trackedCountOf(record.key) > 0
     const latest = draft.keying?.isLatest === true && digest !== undefined ? latestKeyOf(digest, offset, record.redriveDistance) : undefined
     draft.revive(offset, { ...NEW_JOB, attempts, key: isKeyed ? record.key : 0, latest, options })

@@ -4,6 +4,8 @@ export interface LetterPosition {
   readonly topicId: string
   readonly partition: number
   readonly offset: number
+  /** An interrupted attempt may have written another letter for the same failure. */
+  readonly mayHaveDuplicates?: boolean
 }
 
 export interface RetryInfo {
@@ -13,10 +15,12 @@ export interface RetryInfo {
 }
 
 export function formatRetryInfo({ key, letter }: RetryInfo): string {
-  return letter === undefined ? String(key) : [key, letter.topicId, letter.partition, letter.offset].join('.')
+  if (letter === undefined) return String(key)
+  return [key, letter.topicId, letter.partition, letter.offset, ...(letter.mayHaveDuplicates === true ? ['d'] : [])].join('.')
 }
 
 export function parseRetryInfo(text: string): RetryInfo {
-  const [key, topicId, partition, offset] = text.split('.')
-  return { key: Number(key), letter: topicId === undefined ? undefined : { topicId, partition: Number(partition), offset: Number(offset) } }
+  const [key, topicId, partition, offset, flags] = text.split('.')
+  if (topicId === undefined) return { key: Number(key) }
+  return { key: Number(key), letter: { topicId, partition: Number(partition), offset: Number(offset), mayHaveDuplicates: flags === 'd' } }
 }

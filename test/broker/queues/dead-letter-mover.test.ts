@@ -24,7 +24,10 @@ function failedJobs(count: number, write: (offset: number) => 'copied' | Tidemar
     view: { image: { topicNamesById: new Map(), topics: new Map() } } as unknown as MetadataView,
     deadLetters: {
       async copy({ jobs }, results) {
-        for (const { offset } of jobs) if (results.set(offset, write(offset)).get(offset) === 'copied') world.letters.push(offset)
+        for (const { offset } of jobs) {
+          const result = write(offset)
+          results.set(offset, result === 'copied' ? { topicId: 'dead', partition: 0, offset: world.letters.push(offset) - 1 } : result)
+        }
       },
     },
   })

@@ -60,6 +60,7 @@ function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = []
       time: { now: () => 0 },
       isEnabled: () => false,
       enable: () => Promise.resolve(),
+      allowsCopyTokens: () => true,
       claim: () => Promise.resolve({ count: 0, duplicates: [] }),
     },
     mixedOrdering: '',

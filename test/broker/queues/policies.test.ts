@@ -113,9 +113,12 @@ describe("ordering: 'latest'", () => {
       played.redriveDistances = [0, 0, ...distances]
       played.count = 2
       drain(played, { leader: { epoch: 1 } })
+      // Otherwise the review would supersede a redriven copy of offset 0 before it is leased.
+      if (before === 'leased') played.compacted.add(1)
       if (before === 'ordered by key') played.policy = { ordering: 'key', perKey: 0 }
       played.count = 3
-      played.work('w', before === 'leased' ? 1 : 0, [], { leader: { epoch: 1 } })
+      if (before === 'leased') lease(played, 1, { leader: { epoch: 1 } })
+      else played.work('w', 0, [], { leader: { epoch: 1 } })
       played.reload()
       played.count = before === 'truncated' ? 5 : 4
       played.work('w', 0, [], { leader: { epoch: 1 } })
@@ -125,6 +128,18 @@ describe("ordering: 'latest'", () => {
       played.policy = { ordering: 'latest', perKey: 0 }
       expect(drain(played, { leader: { epoch: 2 } }), before).toEqual([newest])
     }
+  })
+
+  it('lets a finished record with options supersede a redriven job only once its outcome is known', () => {
+    const played = latestQueue('aaa')
+    played.redriveDistances = [0, 0, 2]
+    played.count = 2
+    drain(played)
+    played.count = 3
+    played.work('w', 0)
+    const options = { token: 'x', expiresMs: 0, dropsOverdue: false, hasDependencies: false, duplicateOf: undefined }
+    played.work('w', 0, [], { rescanned: { from: 1, upTo: 2, jobs: [{ offset: 1, key: 1, digest: 'a', options }] } })
+    expect([played.state.job(2)?.state, played.state.progress?.review]).toEqual(['ready', { offset: 1, upTo: 3 }])
   })
 
   it('keeps the place of a key that changes while it waits', () => {

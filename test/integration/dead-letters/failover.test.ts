@@ -33,11 +33,14 @@ it('each dead letter is redriven once when the coordinator, and then the leader,
     const leader = await cluster.leaderOf('orders')
     const stopped = Promise.withResolvers<TestNode>()
     appends.mockImplementationOnce(async function (this: Originals, ...request) {
-      await append.apply(this, request)
+      const offset = await append.apply(this, request)
       const node = role === 'leader' ? leader : coordinator()
       stopped.resolve(node.stop().then(() => node))
       const broker = (pages.mock.contexts.at(-1) as DeadLetterPages).broker as Broker
-      if (role === 'coordinator') return expect.poll(() => broker.isStopping, { interval: 5 }).toBe(true)
+      if (role === 'coordinator') {
+        await expect.poll(() => broker.isStopping, { interval: 5 }).toBe(true)
+        return offset
+      }
       await expect.poll(() => broker.view.image.topics.get('orders')?.partitions[0]?.leader, { interval: 5 }).not.toBe(leader.nodeId)
       throw new TidemarkError('UNAVAILABLE', 'connection lost', { outcome: 'indeterminate' })
     })

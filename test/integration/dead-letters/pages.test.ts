@@ -159,7 +159,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await tm.admin.deleteRecords('table', 0, 1n)
     vi.spyOn(Originals.prototype, 'append').mockImplementationOnce(async function (this: Originals, ...request) {
       await producer.send('table', { key: 'k3', value: 'just in time' })
-      await append.apply(this, request)
+      return append.apply(this, request)
     })
     expect(await letters.redrive(queue)).toMatchObject({ count: 1, skipped: { superseded: 3, unverifiable: 2, 'no-key': 1 } })
     expect((await valuesOf(tm, 'table')).slice(4)).toEqual(['newer', 'null', 'just in time', '4'])
@@ -271,7 +271,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     vi.spyOn(Originals.prototype, 'append').mockImplementationOnce(async function (this: Originals, ...request) {
       await cluster.admin.admin.rules.remove([{ user: 'operator', ...write }])
       await cluster.untilInSync()
-      await append.apply(this, request)
+      return append.apply(this, request)
     })
     await expect(operator.redrive(queue)).rejects.toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
     expect(await operator.drop(queue)).toMatchObject({ count: 2 })

@@ -1,5 +1,6 @@
 /** Retrying and redriving failed jobs under their ids. */
 import { describe, expect, it, vi } from 'vitest'
+import { DeadLetterWriter } from '../../../broker/queues/dead-letters.ts'
 import { JobRetries } from '../../../broker/queues/retries/job-retries.ts'
 import { TidemarkError } from '../../../client/index.ts'
 import { SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
@@ -91,6 +92,42 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(cleaner.started).not.toContain('cleanup')
     startWorker(queue)
     await cleanups.result(cleanup)
+  })
+
+  it('makes a retried job that tolerates failures wait for a dependency that was retried too', async () => {
+    const { queue, worker, id } = await failedJob('first')
+    await worker.stop()
+    const cleanup = await failedJob('second', { after: [id], ifDependencyFails: 'run' })
+    await queue.retry(id)
+    await cleanup.queue.retry(cleanup.id)
+    await cleanup.queue.result(await cleanup.queue.add('later'))
+    expect(cleanup.worker.started).toEqual(['a', 'later'])
+    startWorker(queue)
+    expect(await cleanup.queue.result(cleanup.id)).toBe('A')
+  })
+
+  it('keeps the expiry time of a job that resumes, but not of one that is retried itself', async () => {
+    const { queue, id } = await failedJob('expiring')
+    const offer = await queue.add('offer', { after: [id], expires: '2s' })
+    await failureOf(queue.result(offer))
+    await queue.result(await queue.add('after the expiry', { delay: 2200 }))
+    await queue.retry(id)
+    expect(await failureOf(queue.result(offer))).toContain('overdue')
+    expect([await queue.retry(offer), await queue.result(offer)]).toEqual([true, 'OFFER'])
+  })
+
+  it('resolves both letters of a job that was dead-lettered twice', async () => {
+    const { queue, worker } = await failedJob('twice')
+    using copy = vi.spyOn(DeadLetterWriter.prototype, 'copy')
+    copy.mockImplementationOnce(async function (this: DeadLetterWriter, dead) {
+      await this.copy(dead, new Map())
+      throw new TidemarkError('UNAVAILABLE', 'the response was lost')
+    })
+    worker.failing.add('b')
+    const id = await queue.add('b')
+    await expect.poll(() => letters('twice')).toEqual(['a', 'b', 'b'])
+    worker.failing.clear()
+    expect([await queue.retry(id), await queue.result(id), await letters('twice')]).toEqual([true, 'B', ['a']])
   })
 
   it('makes the id follow a redriven job, also twice, so that its flow can be redriven', async () => {

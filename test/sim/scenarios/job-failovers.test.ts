@@ -1,5 +1,6 @@
 /** Job ids, deduplication and dependencies across failovers and unclean elections. */
 import { describe, expect, it } from 'vitest'
+import { Reject } from '../../../client/index.ts'
 import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
 import { SIM_CONFIG } from '../cluster.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
@@ -204,3 +205,34 @@ describe('a failover', () => {
       expect(await s.cluster.run(status)).toMatchObject({ state: 'waiting' })
     }))
 })
+
+it('a deposed coordinator does not confirm the retry of a failure that it has not seen', () =>
+  withJobs({}, async (s, jobs) => {
+    jobs.work(TOPIC, () => new Promise(() => {}))
+    await jobs.add('running', { partition: 0 })
+    await s.until('the job has started', () => jobs.started.length > 0)
+    const { nodeId = 0, life } = s.cluster.leaderOf(STATE) ?? {}
+    const others = [1, 2, 3].filter((other) => other !== nodeId)
+    await jobs.place(TOPIC, 0, [nodeId, ...others])
+    await s.advance(1000)
+    s.cut(nodeId, others)
+    const queueId = { group: 'g', topicId: s.cluster.image.topics.get(TOPIC)?.topicId ?? '', partition: 0 }
+    const failed = { ...queueId, jobs: [{ offset: 0, failedMs: 1, letterOffset: 0 }], isResumption: false }
+    // A response without a refusal would resolve the dead letter, although the job stays failed.
+    await expect(s.cluster.run(Promise.resolve(life?.inside?.broker()?.queues.retries.revive(failed)))).rejects.toMatchObject({
+      retriable: true,
+    })
+  }))
+
+it('`resultsOf` does not wait forever for a retried dependency that needs the key of its job', () =>
+  withJobs({ nodeCount: 1, replicas: 1, configs: { 'min.insync.replicas': '1' } }, async (_, jobs) => {
+    const queue = openQueue(jobs.app.tm, TOPIC)
+    const part = await jobs.add('part', { key: 'k' })
+    const cleanup = await jobs.add('cleanup', { key: 'k', after: [part], ifDependencyFails: 'run' })
+    jobs.work(TOPIC, async ({ value, attempt, resultsOf }) => {
+      if (value === 'part') return attempt === 1 ? Promise.reject(new Reject('down')) : undefined
+      await queue.retry(part)
+      return resultsOf(queue).catch(({ code }) => code)
+    })
+    expect([await jobs.result(cleanup), await jobs.result(part)]).toEqual(['JOB_FAILED', 'part'])
+  }))

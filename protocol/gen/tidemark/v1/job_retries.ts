@@ -24,6 +24,8 @@ export interface FailedJob {
   /** In milliseconds since 1970. It distinguishes the failures of a job, so that each is retried once. */
   failedMs: number;
   letterOffset: number;
+  /** An interrupted attempt may have written further letters. In a journal, the job is listed once for each. */
+  mayHaveDuplicates?: boolean | undefined;
 }
 
 /** Failed jobs whose dead letters are in one partition. */
@@ -217,7 +219,7 @@ export const FailedJobs: MessageFns<FailedJobs> = {
 };
 
 function createBaseFailedJob(): FailedJob {
-  return { offset: 0, failedMs: 0, letterOffset: 0 };
+  return { offset: 0, failedMs: 0, letterOffset: 0, mayHaveDuplicates: undefined };
 }
 
 export const FailedJob: MessageFns<FailedJob> = {
@@ -230,6 +232,9 @@ export const FailedJob: MessageFns<FailedJob> = {
     }
     if (message.letterOffset !== 0) {
       writer.uint32(24).uint64(message.letterOffset);
+    }
+    if (message.mayHaveDuplicates !== undefined) {
+      writer.uint32(32).bool(message.mayHaveDuplicates);
     }
     return writer;
   },
@@ -271,6 +276,14 @@ export const FailedJob: MessageFns<FailedJob> = {
             message.letterOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.mayHaveDuplicates = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -291,6 +304,7 @@ export const FailedJob: MessageFns<FailedJob> = {
     message.offset = object.offset ?? 0;
     message.failedMs = object.failedMs ?? 0;
     message.letterOffset = object.letterOffset ?? 0;
+    message.mayHaveDuplicates = object.mayHaveDuplicates ?? undefined;
     return message;
   },
 };

@@ -405,7 +405,10 @@ export interface QueueOutcome {
   stack?:
     | string
     | undefined;
-  /** FAILED: `KEY_HASH`, followed by `.TOPIC_ID.PARTITION.OFFSET` if the job has a dead letter. Earlier versions do not set it. */
+  /**
+   * FAILED: `KEY_HASH`, followed by `.TOPIC_ID.PARTITION.OFFSET` if the job has a dead letter, and by `.d` if it may have several.
+   * Earlier versions do not set it.
+   */
   retryInfo?: string | undefined;
 }
 
