@@ -1,6 +1,6 @@
 /** Fuzz targets for the records of `__queue_state`. */
 import { decodeJournal } from '../../../broker/queues/dead-letters/letter-queue.ts'
-import { claimOf } from '../../../broker/queues/options/claim-table.ts'
+import { type ClaimRecord, ClaimTable, claimOf } from '../../../broker/queues/options/claim-table.ts'
 import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
 import { BLOCK_OFFSETS, QueueState } from '../../../broker/queues/queue-state.ts'
 import { type IndexPage, PAGE_OFFSETS, positionIn, withEntries } from '../../../broker/queues/results/index-page.ts'
@@ -50,7 +50,12 @@ function validBlock(chance: Chance): Buffer {
         tokens: each('', 'aAAAAAAAAAAAA', 'd000000001AAAAAAAAAAAA').join(),
         expiriesMs: each(0, 5, -5),
         blockedSinceMs: each(0, 9),
+        firstAttempts: each(0, 1, 6),
       },
+    ]),
+    stacks: pick(chance, [
+      [],
+      [{ text: 'Error: \0\n    at run', offsets: offsets.filter((_, at) => states[at] === QueueRecordState.DEAD) }],
     ]),
   }
   return asBuffer(QueueBlockValue.encode(value).finish())
@@ -66,6 +71,16 @@ function validClaims(chance: Chance): Buffer {
   return encodeRecord({ ...QUEUE, kind: 'claims', slot: 1, value: { partition: 0, leaderEpoch: 1, claimedMs: 5, claims } }).value as Buffer
 }
 
+function validWaiver(chance: Chance): Buffer {
+  const [record] = new ClaimTable().waive(claimOf(Buffer.from(pick(chance, ['a', 'b'])), 1, 5), 1_700_000_000_000)
+  return encodeRecord({ ...QUEUE, ...(record as ClaimRecord) }).value as Buffer
+}
+
+function validCause(chance: Chance): Buffer {
+  const id = pick(chance, ['j~t~g~0~aAAAAAAAAAAAA~7', 'j~t~g~1~d000000001AAAAAAAAAAAA'])
+  return encodeRecord({ ...QUEUE, kind: 'cause', offset: 3, value: { id, partition: 1, offset: 7, failedMs: 5 } }).value as Buffer
+}
+
 const KINDS: readonly (readonly [QueueRecordKey['subject'], ValueGenerator])[] = [
   [{ $case: 'whole', value: true }, sampleOf('QueueProgressValue')],
   [{ $case: 'block', value: 0 }, sampleOf('QueueBlockValue')],
@@ -76,6 +91,9 @@ const KINDS: readonly (readonly [QueueRecordKey['subject'], ValueGenerator])[] =
   [{ $case: 'resultPage', value: 1 }, validPage],
   [{ $case: 'claims', value: 0 }, sampleOf('QueueClaimsValue')],
   [{ $case: 'claims', value: 1 }, validClaims],
+  [{ $case: 'claims', value: 2 }, validWaiver],
+  [{ $case: 'cause', value: 0 }, sampleOf('QueueFailureCause')],
+  [{ $case: 'cause', value: 3 }, validCause],
   [{ $case: 'holds', value: true }, sampleOf('QueueHoldsValue')],
   [{ $case: 'cancelledToken', value: 'd000000001AAAAAAAAAAAA' }, sampleOf('QueueCancellationValue')],
 ]
@@ -111,6 +129,7 @@ export const queueTargets: readonly Target[] = [
       for (const offset of state.available(BLOCK_OFFSETS)) must(state.job(offset)?.state === 'ready', 'an available job is ready')
       state.apply({ ...record, value: null })
       must(state.available(1).length + state.due(Number.MAX_VALUE, 1).length === 0, 'a tombstone removes all jobs of its record')
+      must(state.stackBytes + state.options.causes.bySource.size === 0, 'a tombstone removes the stack traces and failure causes')
     },
   },
   {

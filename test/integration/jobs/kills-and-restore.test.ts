@@ -5,13 +5,13 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
-import type { Tidemark } from '../../../client/index.ts'
+import { Reject, type Tidemark } from '../../../client/index.ts'
 import { usePlace } from '../../faults/support.ts'
 import { outOfSync } from '../../promises/stored-nodes.ts'
 import { type SecuredProcesses, startSecuredProcesses } from '../secured-processes.ts'
 import { authority } from '../tls-support.ts'
 import { eventually } from '../topologies.ts'
-import { failureOf, textQueue, times } from './job-support.ts'
+import { failureOf, lettersOf, startWorker, textQueue, times } from './job-support.ts'
 
 const GRAPHS_PER_ROUND = 9
 const place = usePlace()
@@ -76,10 +76,7 @@ async function check(tm: Tidemark, graphs: readonly Graph[], log: string): Promi
   }
 }
 
-it('no duplicate runs, no job starts before its dependencies, and none stays blocked', { timeout: 300_000 }, async () => {
-  const directory = await place.directory()
-  const log = join(directory, 'runs')
-  writeFileSync(log, '')
+async function startArchivedCluster(directory: string) {
   const settings = {
     TIDEMARK_ARCHIVE_URL: pathToFileURL(join(directory, 'store')).href,
     TIDEMARK_ARCHIVE_EVERY: '1h',
@@ -94,6 +91,14 @@ it('no duplicate runs, no job starts before its dependencies, and none stays blo
   ])
   const token = await admin.users.createToken('app', 'test')
   for (const name of ['gates', 'parts', 'joins']) await admin.createTopic(name, { partitions: 2 })
+  return { original, settings, token }
+}
+
+it('no duplicate runs, no job starts before its dependencies, and none stays blocked', { timeout: 300_000 }, async () => {
+  const directory = await place.directory()
+  const log = join(directory, 'runs')
+  writeFileSync(log, '')
+  const { original, settings, token } = await startArchivedCluster(directory)
   await using tm = await original.connect({ token })
   // These graphs stay blocked until after the restore.
   const gate = await textQueue(tm, 'gates').add('gate')
@@ -113,7 +118,7 @@ it('no duplicate runs, no job starts before its dependencies, and none stays blo
     await eventually(async () => expect(await outOfSync(original.tm)).toEqual([]))
   }
   await check(tm, graphs, log)
-  await admin.archive.createPoint()
+  await original.tm.admin.archive.createPoint()
   const lost = await Promise.all(times(3, (at) => submit(tm, 200 + at, 0, [gate])))
   await Promise.all([tm.close(), killWorker()])
   await Promise.all(original.nodes.map((node) => node.stop('SIGKILL')))
@@ -132,4 +137,86 @@ it('no duplicate runs, no job starts before its dependencies, and none stays blo
   for (const id of lost.flatMap((graph) => graph.parts))
     for (const failure of [parts.status(id), parts.result(id), parts.cancel(id), parts.add('x', { after: [id] })].map(failureOf))
       expect(await failure).toMatch(/^UNKNOWN_JOB/)
+})
+
+/** The queues of a flow. Each has one of its jobs, which depends on the previous one. */
+const STAGES = ['gates', 'parts', 'joins']
+
+interface Flow {
+  readonly name: string
+  readonly ids: readonly string[]
+}
+
+async function failedFlow(tm: Tidemark, name: string): Promise<Flow> {
+  const ids: string[] = []
+  for (const topic of STAGES) ids.push(await textQueue(tm, topic).add(name, { key: name, after: ids.slice(-1) }))
+  expect(await failureOf(textQueue(tm, 'joins').result(ids[2] as string))).toContain('not repaired')
+  return { name, ids }
+}
+
+/** Rejects the flows that are not `repaired`, and adds the dependency's state at each start to `states`. Returns the function that stops. */
+function workOnFlows(tm: Tidemark, repaired: ReadonlySet<string>, states: Set<string>): () => Promise<unknown> {
+  const workers = STAGES.map((topic, at) =>
+    startWorker(textQueue(tm, topic), { concurrency: 4, lease: '3s', retry: { attempts: 100, backoff: 100 } }, async ({ value, after }) => {
+      for (const id of after) states.add((await textQueue(tm, STAGES[at - 1] as string).status(id)).state)
+      if (!repaired.has(String(value))) throw new Reject('not repaired')
+    }),
+  )
+  return () => Promise.all(workers.map(({ stop }) => stop()))
+}
+
+/** A kill can cause a redelivery, so this counts completions. It requests no status, because that would itself resume a job. */
+async function untilCompleted(tm: Tidemark, count: number): Promise<void> {
+  for (const topic of STAGES)
+    await eventually(async () => {
+      const queues = await tm.admin.queues.describe({ topic, group: 'g' })
+      expect(
+        queues.reduce((sum, { completed }) => sum + completed, 0),
+        topic,
+      ).toBe(count)
+      expect(queues.filter(({ ready, blocked, delayed, leased, dead }) => ready + blocked + delayed + leased + dead > 0)).toEqual([])
+    })
+}
+
+it('concurrent retries complete a job once, its dependents resume after it, and no letter remains', { timeout: 300_000 }, async () => {
+  const { original, settings, token } = await startArchivedCluster(await place.directory())
+  const [repaired, states] = [new Set<string>(), new Set<string>()]
+  const retry = (client: Tidemark, some: readonly Flow[]): Promise<boolean>[] =>
+    some.flatMap(({ name, ids }) => {
+      repaired.add(name)
+      return times(2, () => textQueue(client, 'gates').retry(ids[0] as string))
+    })
+  await using tm = await original.connect({ token })
+  const stop = workOnFlows(tm, repaired, states)
+  const flows = await Promise.all(times(36, (at) => failedFlow(tm, `flow ${at}`)))
+  for (const [round, node] of original.nodes.entries()) {
+    const retries = retry(tm, flows.slice(8 * round, 8 * round + 8))
+    await Promise.race(retries)
+    await Promise.all([node.stop('SIGKILL'), ...retries])
+    node.launch()
+    await node.untilReady()
+    await eventually(async () => expect(await outOfSync(original.tm)).toEqual([]))
+  }
+  await untilCompleted(tm, 24)
+  await stop()
+  // These retries are before, during and after the restore point.
+  await Promise.all(retry(tm, flows.slice(24, 28)))
+  await Promise.all([original.tm.admin.archive.createPoint(), ...retry(tm, flows.slice(28, 32))])
+  await Promise.all(retry(tm, flows.slice(32)))
+  await tm.close()
+  await Promise.all(original.nodes.map((node) => node.stop('SIGKILL')))
+
+  const restored = await startSecuredProcesses(settings)
+  await restored.tm.admin.archive.restoreCluster()
+  await using next = await restored.connect({ token })
+  expect(await Promise.all(retry(next, flows.slice(0, 28)))).not.toContain(true)
+  const stopNext = workOnFlows(next, repaired, states)
+  expect(await Promise.all(retry(next, flows.slice(28)))).toContain(true)
+  await untilCompleted(next, flows.length)
+  for (const [at, topic] of STAGES.entries()) {
+    for (const { name, ids } of flows) expect(await textQueue(next, topic).result(ids[at] as string)).toBe(name.toUpperCase())
+    await expect.poll(() => lettersOf(next, topic)).toEqual([])
+  }
+  expect([...states]).toEqual(['completed'])
+  await stopNext()
 })

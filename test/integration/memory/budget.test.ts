@@ -4,7 +4,7 @@ import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import { COUNT_LIMITS } from '../../../broker/monitoring/count-limits.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { streamOf } from '../../support/random.ts'
-import { fromAllNodes, startWorker, textQueue, times, warningsOf } from '../jobs/job-support.ts'
+import { failureOf, fromAllNodes, newQueue, startFailingWorker, startWorker, textQueue, times, warningsOf } from '../jobs/job-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { GROWTHS, postJson, prepareHealthyQueue, type Target } from './growth.ts'
 
@@ -69,4 +69,20 @@ it('a full queue stays full after a failover, and takes its waiting jobs when an
   await tm.admin.deleteTopic('mails')
   await expect.poll(() => new Set(worker.started).size).toBe(301)
   await expect.poll(() => warningsOf(tm, 'later')).toBe('[]')
+})
+
+it('a queue remembers only as many failed dependent jobs as fit, and can still resume them', async () => {
+  const cluster = await SECURED_CLUSTER.deploy(OPTIONS)
+  const [roots, leaves] = [await newQueue(cluster, 'roots'), await newQueue(cluster, 'leaves')]
+  const worker = startFailingWorker(roots, ['root'])
+  const root = await roots.add('root')
+  await failureOf(roots.result(root))
+  const ids = await Promise.all(times(400, (at) => leaves.add(`${at}`, { after: [root] })))
+  startWorker(leaves, { concurrency: 100 })
+  const reasons = await Promise.all(ids.map((id) => failureOf(leaves.result(id))))
+  const remembered = ids.filter((_, at) => !reasons[at]?.includes('must be retried separately'))
+  expect(remembered.length).toSatisfy((count: number) => count > 0 && count < ids.length)
+  worker.failing.clear()
+  await roots.retry(root)
+  await Promise.all(remembered.map((id) => leaves.result(id)))
 })

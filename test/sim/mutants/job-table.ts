@@ -1,8 +1,9 @@
-/** Deliberate bugs (mutants) in job ids, deduplication and dependencies. */
+/** Deliberate bugs (mutants) in job ids, deduplication, dependencies and retries. */
 import type { Mutant } from './mutant.ts'
 
 const OPTIONS = 'broker/queues/options'
 const FAILOVERS = ['test/sim/scenarios/job-failovers.test.ts']
+const RETRIES = ['test/sim/pipelines/jobs/retries.test.ts']
 const WAITS = ['test/sim/scenarios/job-waits.test.ts']
 
 export const JOB_MUTANTS: readonly Mutant[] = [
@@ -50,8 +51,32 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     id: 'JB06',
     what: 'a job starts when the first of its dependencies has completed',
     file: `${OPTIONS}/dependents.ts`,
-    find: 'else if (open.size === 0) decide',
-    replace: 'else decide',
+    find: 'else if (open.size === 0) waitFor(failures.takeUnconfirmed())',
+    replace: 'else decide(undefined)',
     tests: ['test/sim/pipelines/jobs/jobs.test.ts'],
+  },
+  {
+    id: 'JB07',
+    what: 'a resumed job does not wait for its dependencies again',
+    file: 'broker/queues/retries/retry-decisions.ts',
+    find: '? nowMs : 0',
+    replace: '? 0 : 0',
+    tests: RETRIES,
+  },
+  {
+    id: 'JB08',
+    what: 'a failed dependent job resumes only if its status is requested',
+    file: 'broker/queues/retries/failed-dependents.ts',
+    find: 'counts.get(key) !== before.get(key)',
+    replace: 'false',
+    tests: RETRIES,
+  },
+  {
+    id: 'JB09',
+    what: 'a retry leaves the dead letter unresolved',
+    file: 'broker/queues/dead-letters/letter-retries.ts',
+    find: 'return { offsets, journal: isOwn',
+    replace: 'return { offsets: [], journal: isOwn',
+    tests: RETRIES,
   },
 ]

@@ -1,6 +1,9 @@
 /** Applies a plan of jobs and the simulation's faults to a cluster, waits for the queues to drain, and collects the outcome. */
+import type { QueueCoordinator } from '../../../../broker/queues/coordinator.ts'
+import type { QueueState } from '../../../../broker/queues/queue-state.ts'
 import type { QueueSummary } from '../../../../broker/queues/queue-summary.ts'
 import type { Tidemark } from '../../../../client/index.ts'
+import { parseJobId } from '../../../../protocol/job-ids.ts'
 import { between, streamOf } from '../../../support/random.ts'
 import type { SimCluster } from '../../cluster.ts'
 import { FAULT_NAMES, Faults } from '../../faults.ts'
@@ -19,7 +22,7 @@ const POLL_MS = 500
 const FAULTS = FAULT_NAMES.filter((name) => name !== 'clock')
 
 export class JobsDriver {
-  readonly outcome: JobsOutcome = { submissions: new Map(), summaries: new Map() }
+  readonly outcome: JobsOutcome = { submissions: new Map(), summaries: new Map(), retryCounts: new Map() }
   readonly #cluster: SimCluster
   readonly #plan: JobsPlan
   readonly #verdict: Verdict
@@ -103,24 +106,51 @@ export class JobsDriver {
       for (const { partition, highWatermark } of await admin.offsets(topic))
         if ((this.#summariesOf(topic).find((one) => one.partition === partition)?.startOffset ?? 0) < highWatermark) return false
     }
-    return true
+    return this.#plan.queues.every(({ topic }) =>
+      this.#statesOf(topic).every((state) => state.trackedCount === 0 && !this.#mustResume(state)),
+    )
+  }
+
+  /** Whether a job's cause has completed after a retry. This reads the state, because a status request would itself resume the job. */
+  #mustResume({ options: { causes } }: QueueState): boolean {
+    const completed = [...this.outcome.submissions.values()].filter(({ retry, awaited }) => retry && !awaited?.text.startsWith('JOB_'))
+    return [...causes.of(causes.offsets()).values()].some(({ id, partition, offset }) =>
+      completed.some(
+        ({ plan, rejection }) => plan.topic === parseJobId(id).topic && rejection?.partition === partition && rejection.offset === offset,
+      ),
+    )
+  }
+
+  get #coordinators(): QueueCoordinator[] {
+    return this.#cluster.nodes.flatMap(({ life, isUp }) => (isUp && life?.inside?.broker()?.lazyQueues.present?.coordinator) || [])
+  }
+
+  #statesOf(topic: string): QueueState[] {
+    const topicId = this.#cluster.image.topics.get(topic)?.topicId
+    return this.#coordinators.flatMap((one) => one.states().flatMap(({ state }) => (state.queueId.topicId === topicId ? state : [])))
   }
 
   #summariesOf(topic: string): QueueSummary[] {
-    const { image, nodes } = this.#cluster
-    const coordinators = nodes.map(({ life, isUp }) => (isUp ? life?.inside?.broker()?.lazyQueues.present?.coordinator : undefined))
-    return coordinators.flatMap((coordinator) => coordinator?.list({ topicId: image.topics.get(topic)?.topicId }).queues ?? [])
+    const topicId = this.#cluster.image.topics.get(topic)?.topicId
+    return this.#coordinators.flatMap((coordinator) => coordinator.list({ topicId }).queues)
   }
 
   async #collect(topic: string): Promise<void> {
-    const { submissions, summaries } = this.outcome
+    const { submissions, summaries, retryCounts } = this.outcome
     summaries.set(topic, this.#summariesOf(topic))
+    retryCounts.set(
+      topic,
+      this.#statesOf(topic).reduce((sum, { progress }) => sum + (progress?.retryCount ?? 0), 0),
+    )
+    const letters = new Set<string>()
+    await this.#tm.admin.queues.deadLetters.list({ topic, group: 'g' }, { onLetter: ({ value }) => void letters.add(String(value)) })
     await using consumer = this.#tm.consumer(textTopic(topic), { start: 'earliest', end: 'now' })
     const seen = new Set<Submission>()
     for await (const { value, partition, offset, timestamp } of consumer) {
       const job = submissions.get(String(value)) as Submission
       if (seen.has(job)) this.#verdict.fail('written-twice', job.name)
       seen.add(job)
+      job.hasLetter = letters.has(job.name)
       job.record = { partition, offset: Number(offset), timestamp }
     }
     const queue = openQueue(this.#tm, topic)

@@ -23,7 +23,7 @@ export class JobsModel {
 
   judge(): void {
     for (const job of this.#jobs) {
-      const { record, status, runs, write, awaited } = job
+      const { record, status, runs, write } = job
       this.#check(write !== (record ? 'failed' : 'acknowledged'), record ? 'failed-but-written' : 'job-lost', job)
       if (record === undefined) {
         this.#check(status === undefined && runs.length === 0, 'unwritten-job-exists', job)
@@ -31,8 +31,7 @@ export class JobsModel {
       } else if (textOf(job) === undefined) this.#check(false, 'job-unfinished', job)
       else
         this.#verdict.compare('jobs', () => {
-          this.#check(write !== 'acknowledged' || awaited?.text === textOf(job), 'result-changed', job)
-          this.#check(typeof job.cancellation !== 'boolean' || job.cancellation === (status?.state === 'cancelled'), 'cancel-wrong', job)
+          this.#checkResponses(job)
           const cause = this.#causeOf(job)
           this.#check(cause !== undefined, `${status?.duplicateOf ? 'duplicate' : status?.state}-without-cause`, job)
           this.#verdict.count(`jobs ${cause}`)
@@ -59,17 +58,45 @@ export class JobsModel {
       // A delayed job has no record while its stopped partition is at the backlog limit.
       const summaries = this.#outcome.summaries.get(plan.topic)?.filter(({ partition }) => partition === (record?.partition ?? partition))
       return (summaries ?? []).some(
-        ({ blocked, warnings }) => blocked === this.#plan.unfinished && warnings.some(({ code }) => code === 'QUEUE_LIMIT_REACHED'),
+        ({ blocked = 0, warnings }) => blocked >= this.#plan.unfinished && warnings.some(({ code }) => code === 'QUEUE_LIMIT_REACHED'),
       )
     }
     const runnable = unfinished.filter(({ after }) => after.every((dependency) => textOf(dependency) !== undefined))
     return runnable.length > 0 && runnable.every(isFull)
   }
 
+  /** Only a retry can outdate a response, and only one that has reported a failure. */
+  #checkResponses(job: Submission): void {
+    const { write, awaited, cancellation, status, retry } = job
+    const mayHaveFailed = this.#retriedCausesOf(job).length > 0
+    const isResumed = mayHaveFailed && retry === undefined && awaited?.text === 'JOB_FAILED'
+    this.#check(write !== 'acknowledged' || awaited?.text === textOf(job) || isResumed, 'result-changed', job)
+    if (cancellation === true || (cancellation === false && !mayHaveFailed))
+      this.#check(cancellation === (status?.state === 'cancelled'), 'cancel-wrong', job)
+    if (status?.state !== 'completed' || status.duplicateOf !== undefined) return
+    if (retry !== undefined || isResumed) this.#verdict.count(isResumed ? 'resumed jobs completed' : 'retried jobs completed')
+  }
+
+  /** The retried jobs whose failures may have made this job fail for a while, including itself. */
+  #retriedCausesOf(job: Submission): Submission[] {
+    const reached = new Set([this.#firstOf(job)])
+    for (const { plan, after } of reached) if (plan.ifDependencyFails === 'fail') for (const one of after) reached.add(this.#firstOf(one))
+    return [...reached].filter(({ retry }) => retry !== undefined)
+  }
+
+  /** Whether the job may have started at this time because of a failure of the dependency that a retry has undone since. */
+  #toleratesRetried(job: Submission, dependency: Submission, startMs: number): boolean {
+    const waitingSinceMs = job.retry !== undefined && startMs >= job.retry.startMs ? job.retry.startMs : job.addedMs
+    if (job.plan.ifDependencyFails === 'fail' || Number(this.#firstOf(dependency).retry?.endMs) < waitingSinceMs) return false
+    return this.#retriedCausesOf(dependency).some(({ rejection }) => Number(rejection?.atMs) <= startMs)
+  }
+
   /** Why the job has its final state. Undefined if nothing justifies it. */
   #causeOf(job: Submission): string | undefined {
     const { plan, status, runs, after } = job
-    const { state, reason = '', result, attempts, finishedAt = 0 } = status ?? {}
+    const { state, result, attempts, finishedAt = 0 } = status ?? {}
+    // Omit the error of the job that failed first.
+    const reason = status?.reason.replace(/(did not complete)(:|, because) .*/, '$1') ?? ''
     const given = (isJustified: boolean, cause: string): string | undefined => (isJustified ? cause : undefined)
     if (status?.duplicateOf !== undefined) {
       const first = this.#firstOf(job)
@@ -82,19 +109,25 @@ export class JobsModel {
         runs.some((run) => run.result === result && run.attempt === attempts),
         'completed',
       )
+    if (state === 'failed' && job.retry !== undefined) return undefined
     if (state === 'cancelled')
       return given(
         this.#jobs.some((one) => one.cancellation && this.#firstOf(one) === job),
         'cancelled',
       )
     if (reason.includes('rejected as planned')) return given(plan.handler === 'rejects' && runs.length > 0, 'rejected')
+    // The caller of a resumed job may have seen its earlier failure.
+    const awaitedMs = this.#retriedCausesOf(job).length > 0 ? undefined : job.awaited?.atMs
     // A rate-limited run uses no attempt, so its job can still become overdue.
     if (reason.startsWith('overdue') && runs.every(({ isRateLimited }) => isRateLimited))
-      return given(Math.min(finishedAt, job.awaited?.atMs ?? finishedAt) >= job.expiresAtMs - CLOCK_ERROR_MS, 'overdue')
+      return given(Math.min(finishedAt, awaitedMs ?? finishedAt) >= job.expiresAtMs - CLOCK_ERROR_MS, 'overdue')
     if (runs.length > 0) return undefined
     const named = after.find(({ id }) => reason.includes(`${id} `))
     if (named === undefined) return undefined
     if (reason.includes('cycle')) return given(this.#leadsTo(named, job), 'failed in a cycle')
+    const isCancelled = this.#jobs.some((one) => one.cancellation !== undefined && this.#firstOf(one) === job)
+    if ((isCancelled || reason.includes('must be retried separately')) && this.#retriedCausesOf(named).length > 0)
+      return given(plan.ifDependencyFails === 'fail', 'not resumed')
     return given(plan.ifDependencyFails === 'fail' && named.status?.state !== 'completed', 'failed by a dependency')
   }
 
@@ -111,11 +144,13 @@ export class JobsModel {
           ? runs.find(({ result }) => result === status.result)?.endMs
           : (status?.finishedAt ?? startMs) - CLOCK_ERROR_MS
         const isOver = endMs !== undefined && endMs <= startMs && (isCompleted || job.plan.ifDependencyFails === 'run')
-        this.#check(isOver, 'started-before-dependency', job, dependency)
+        this.#check(isOver || this.#toleratesRetried(job, dependency, startMs), 'started-before-dependency', job, dependency)
         this.#verdict.count('dependencies of started jobs')
       }
       for (const [topic, input] of inputs) {
-        const texts = job.after.filter(({ plan }) => plan.topic === topic).map(textOf)
+        const dependencies = job.after.filter(({ plan }) => plan.topic === topic)
+        if (input === 'JOB_FAILED' && dependencies.some((one) => this.#toleratesRetried(job, one, startMs))) continue
+        const texts = dependencies.map(textOf)
         const codes = texts.filter((text) => text?.startsWith('JOB_'))
         this.#check(codes.length > 0 ? codes.includes(input) : input === texts.join(), 'results-of-wrong', job)
       }
@@ -131,7 +166,7 @@ export class JobsModel {
     for (const one of a.runs)
       for (const other of b.runs) {
         this.#check(one === other || one.endMs <= other.startMs || other.endMs <= one.startMs, 'key-overlap', a, b)
-        this.#check(!mustPrecede || one.startMs <= other.startMs, 'key-order', a, b)
+        this.#check(!mustPrecede || one.startMs <= other.startMs || one.startMs >= Number(a.retry?.startMs), 'key-order', a, b)
       }
   }
 
@@ -165,9 +200,11 @@ export class JobsModel {
       if (status?.state !== 'failed') return String(status?.state)
       return dropsOverdue && status.reason.startsWith('overdue') ? 'overdue' : 'deadLettered'
     })
+    for (const job of jobs)
+      this.#check(job.hasLetter === (byTotal['deadLettered'] ?? []).includes(job), job.hasLetter ? 'letter-unresolved' : 'letter-lost', job)
     for (const name of ['completed', 'cancelled', 'duplicates', 'overdue', 'deadLettered', 'expired', 'compacted', 'purged'] as const) {
       const total = this.#outcome.summaries.get(topic)?.reduce((sum, { totals }) => sum + totals[name], 0)
-      const expected = byTotal[name]?.length ?? 0
+      const expected = (byTotal[name]?.length ?? 0) + (name === 'deadLettered' ? (this.#outcome.retryCounts.get(topic) ?? 0) : 0)
       if (total !== expected) this.#verdict.fail('totals-wrong', `${topic} counts ${total} as ${name}, expected ${expected}`)
     }
   }

@@ -9,6 +9,7 @@ export interface Submission {
   readonly name: string
   readonly plan: JobPlan
   readonly after: readonly Submission[]
+  readonly addedMs: number
   readonly expiresAtMs: number
   readonly dueMs: number
   readonly runs: Run[]
@@ -16,9 +17,15 @@ export interface Submission {
   id?: string
   /** The response to `cancel`. */
   cancellation?: boolean | 'unknown'
-  /** The result or the error code from a call of `result` that began right after `add`. */
+  /** The result or the error code from a call of `result` that began right after `add`, or after `retry`. */
   awaited?: { readonly text: string; readonly atMs: number }
   record?: { readonly partition: number; readonly offset: number; readonly timestamp: number }
+  /** The first rejection by a handler. */
+  rejection?: { readonly partition: number; readonly offset: number; readonly atMs: number }
+  /** When the first call of `retry` began, and when the last one had succeeded. */
+  retry?: { readonly startMs: number; endMs: number }
+  /** Whether it has an unresolved dead letter at the end of the run. */
+  hasLetter?: boolean
   /** The status at the end of the run. */
   status?: JobStatus<string>
 }
@@ -39,6 +46,8 @@ export interface JobsOutcome {
   readonly submissions: Map<string, Submission>
   /** The partitions of each queue at the end of the run, by topic. */
   readonly summaries: Map<string, readonly QueueSummary[]>
+  /** How many jobs each queue has retried or resumed, by topic. */
+  readonly retryCounts: Map<string, number>
 }
 
 export const LEASE_MS = 2000

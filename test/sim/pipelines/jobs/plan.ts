@@ -28,6 +28,8 @@ export interface JobPlan {
   readonly isRateLimited: boolean
   readonly runMs: number
   readonly cancelAfterMs: number | undefined
+  /** If set, the rejected job is retried under its id, and then completes. Each entry is the delay of one request. */
+  readonly retryAfterMs?: readonly number[]
 }
 
 export interface TransactionPlan {
@@ -59,6 +61,7 @@ const STEP_COUNT = 70
 export function jobsPlanOf(seed: number): JobsPlan {
   const chance = streamOf(seed, 'jobs')
   const limits = streamOf(seed, 'limits')
+  const retries = streamOf(seed, 'retries')
   const some = <Item>(max: number, itemAt: (at: number) => Item): Item[] =>
     Array.from({ length: 1 + Math.floor(chance() * max) }, (_, at) => itemAt(at))
   const queues = Array.from({ length: pick(chance, [1, 2, 2, 3]) }, (_, at) => ({
@@ -69,6 +72,7 @@ export function jobsPlanOf(seed: number): JobsPlan {
   const job = (mayDelay: boolean): JobPlan => ({
     ...jobOf(chance, jobCount++, pick(chance, queues).topic, mayDelay),
     isRateLimited: limits() < 0.03,
+    ...(seed % 4 === 0 && retries() < 0.2 && retryOf(retries)),
   })
   const transaction = (): TransactionPlan => ({
     jobs: some(6, () => job(false)),
@@ -94,6 +98,11 @@ export function jobsPlanOf(seed: number): JobsPlan {
     steps,
     backlogMax: pick(streamOf(seed, 'backlog'), [undefined, undefined, 5, 20]),
   }
+}
+
+function retryOf(chance: Chance): Pick<JobPlan, 'handler' | 'retryAfterMs'> {
+  const delayMs = pick(chance, [0, 300, 2000, 5000])
+  return { handler: 'rejects', retryAfterMs: [delayMs, delayMs, delayMs + pick(chance, [0, 10, 200])] }
 }
 
 function queueOf(chance: Chance, topic: string): Omit<QueuePlan, 'concurrency'> {

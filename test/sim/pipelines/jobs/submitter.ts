@@ -1,4 +1,4 @@
-/** Adds, awaits and cancels the jobs of a plan through the real client. */
+/** Adds, awaits, cancels and retries the jobs of a plan through the real client. */
 import type { AddOptions, Tidemark } from '../../../../client/index.ts'
 import type { Transaction } from '../../../../client/transactions/types.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
@@ -72,6 +72,7 @@ export class Submitter {
       name: submissions.has(plan.name) ? `${plan.name}.${submissions.size}` : plan.name,
       plan,
       after: plan.after.flatMap((age) => known.at(-1 - age) ?? []),
+      addedMs: nowMs,
       expiresAtMs: nowMs + (plan.expiresMs ?? Number.POSITIVE_INFINITY),
       dueMs: nowMs + (plan.delayMs ?? 0),
       runs: [],
@@ -94,18 +95,43 @@ export class Submitter {
   }
 
   async #follow(job: Submission): Promise<void> {
-    const { time, trace } = this.#cluster
-    trace.say('app', `added ${job.name} as ${job.id}`)
+    this.#cluster.trace.say('app', `added ${job.name} as ${job.id}`)
     job.write = 'acknowledged'
     this.#acknowledged.push(job)
     const cancelled = this.#cancel(job)
+    await this.#awaitResult(job)
+    const { retryAfterMs } = job.plan
+    if (retryAfterMs !== undefined && job.rejection !== undefined && job.awaited?.text === 'JOB_FAILED') {
+      await Promise.all(retryAfterMs.map((delayMs) => this.#retry(job, delayMs)))
+      if (job.retry !== undefined) job.retry.endMs = this.#cluster.time.nowMs
+      delete job.awaited
+      await this.#awaitResult(job)
+    }
+    await cancelled
+  }
+
+  async #retry(job: Submission, delayMs: number): Promise<void> {
+    const { time, trace } = this.#cluster
+    await sleep(delayMs, time)
+    job.retry ??= { startMs: time.nowMs, endMs: Number.POSITIVE_INFINITY }
+    for (;;) {
+      try {
+        return trace.say('app', `retried ${job.name}: ${await openQueue(this.#nextClient(), job.plan.topic).retry(job.id as string)}`)
+      } catch (error) {
+        if (!TidemarkError.from(error).retriable) return this.#verdict.fail('retry-refused', `${job.name}: ${reasonOf(error)}`)
+        await sleep(100, time)
+      }
+    }
+  }
+
+  async #awaitResult(job: Submission): Promise<void> {
+    const { time, trace } = this.#cluster
     while (job.awaited === undefined) {
       const result = openQueue(this.#nextClient(), job.plan.topic).result(job.id as string, { onWarning() {} })
       const text = await result.catch(finalCodeOf).catch(() => sleep(100, time))
       if (typeof text === 'string') job.awaited = { text, atMs: time.nowMs }
     }
     trace.say('app', `${job.name} has ended with ${job.awaited.text}`)
-    await cancelled
   }
 
   async #cancel(job: Submission): Promise<void> {

@@ -68,7 +68,8 @@ export class Workers {
 
   async #run({ tm, process }: SimClient, job: TextJob, signal: AbortSignal): Promise<string> {
     const { time, trace } = this.#cluster
-    const { name, plan, after, runs } = this.#outcome.submissions.get(String(job.value)) as Submission
+    const submission = this.#outcome.submissions.get(String(job.value)) as Submission
+    const { name, plan, after, runs } = submission
     const run: Run = { attempt: job.attempt, id: job.id, startMs: time.nowMs, endMs: Number.POSITIVE_INFINITY, inputs: new Map() }
     const end = (): void => void (run.endMs = Math.min(run.endMs, time.nowMs))
     const number = runs.push(run)
@@ -82,9 +83,16 @@ export class Workers {
         run.isRateLimited = true
         throw new RateLimited(PAUSE_MS)
       }
-      if (plan.handler === 'rejects') throw new Reject('rejected as planned')
+      if (plan.handler === 'rejects' && submission.retry === undefined) {
+        submission.rejection ??= { partition: job.partition, offset: Number(job.offset), atMs: time.nowMs }
+        throw new Reject('rejected as planned')
+      }
       if (plan.handler === 'retries once' && number === 1) throw new Error('failed as planned')
       return (run.result = `${name}#${number}`)
+    } catch (error) {
+      // The stack trace is sent and stored, so its frames would make the run depend on the checkout and on `--trace`.
+      if (error instanceof Error) error.stack = error.stack?.split('\n')[0] ?? ''
+      throw error
     } finally {
       end()
     }
