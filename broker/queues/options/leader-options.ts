@@ -33,6 +33,8 @@ export interface LeaderOptionsParts {
   readonly isEnabled: () => boolean
   /** Raises the feature level, because an earlier coordinator would ignore the options. */
   readonly enable: () => Promise<void>
+  /** False while a node of an earlier version could be the coordinator. See `withoutCopyToken`. */
+  readonly allowsCopyTokens: () => boolean
   readonly claim: (call: ClaimCall) => Promise<ClaimResult>
   /** Returns those of the offsets whose jobs have finished. */
   readonly finishedAmong: (offsets: readonly number[]) => Promise<readonly number[]>
@@ -91,7 +93,7 @@ export class LeaderOptions {
 
   /** Returns the part of the scan that can be admitted, with its duplicates marked. */
   async prepare(range: ScannedRange, requests: readonly JobRequest[]): Promise<ScannedRange> {
-    const jobs = [...range.jobs]
+    const jobs = this.#parts.allowsCopyTokens() ? [...range.jobs] : range.jobs.map(withoutCopyToken)
     const firstIndex = jobs.findIndex(({ options }) => options !== undefined)
     // The position of the queue can still change until the coordinator has accepted this leader.
     if (this.#epoch === undefined || this.#clock.monotonic() < (this.#stall?.untilMs ?? 0)) return cut(range, jobs, firstIndex)
@@ -164,6 +166,11 @@ function missingPermission({ options }: ScannedJob, workers: readonly Access[]):
     if (worker !== undefined) return `${worker.principal} needs read on topic ${queue.topic} and describe on group ${queue.group}`
   }
   return undefined
+}
+
+/** An earlier coordinator derives no token from a redriven record, so it would fail a blocked job that has one as deleted. */
+function withoutCopyToken(job: ScannedJob): ScannedJob {
+  return job.options?.isCopy === true && job.options.hasDependencies ? { ...job, options: { ...job.options, token: '' } } : job
 }
 
 function isRunnable({ options }: ScannedJob, nowMs: number): boolean {
