@@ -131,7 +131,12 @@ export class Queues {
     this.search = new TokenSearch(broker)
     const jobs: JobRequests = new JobRequests(broker, this.coordinator, resultsTopic, (queue, causes) => failed.explain(queue, causes))
     this.jobs = new JobResolver(broker, jobs, this.search, ({ queueId }) => wakeLeader(queueId))
-    this.retries = new JobRetries(broker, { jobs, wakeLeader, retryLetters: (request) => broker.retryLetters(request) })
+    this.retries = new JobRetries(broker, {
+      jobs,
+      wakeLeader,
+      pinRecords: (request) => this.retentionGuard.pin(request),
+      retryLetters: (request) => broker.retryLetters(request),
+    })
     const retryCountOf = async (queueId: QueueId): Promise<number> => (await this.#peek(queueId)).retryCount ?? 0
     const failed = new FailedDependents(broker, {
       jobs,

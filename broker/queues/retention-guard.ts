@@ -4,19 +4,22 @@
  * jobs are reported to the coordinator.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { PinRecordsRequest } from '../../protocol/gen/tidemark/v1/job_retries.ts'
 import { gapAt } from '../../protocol/offset-gaps.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
+import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { RetentionReport } from './coordinator.ts'
 import { JobCutoffs } from './job-retention.ts'
 import { listQueues } from './list-queues.ts'
 import type { ResultHolds } from './options/result-holds.ts'
 import type { SharedCallDeps } from './policies/shared-calls.ts'
+import { RetentionPins } from './retries/retention-pins.ts'
 import { type PartitionSummary, unstartedPartitions, unstartedSqsQueues } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
 
-export type RetentionGuardDeps = SharedCallDeps & Pick<NodeServices, 'config' | 'time'>
+export type RetentionGuardDeps = SharedCallDeps & Pick<NodeServices, 'config' | 'time'> & { readonly partitions: PartitionRegistry }
 
 /** A job counts as at risk of deletion once its record has reached this fraction of the topic's time or size retention limit. */
 const RISK_SHARE = 0.75
@@ -36,6 +39,9 @@ export class RetentionGuard {
   readonly #broker: RetentionGuardDeps
   readonly #holds: ResultHolds
   readonly #cutoffs = new JobCutoffs()
+  readonly #pins = new RetentionPins()
+  /** The last deletion of each partition. */
+  readonly #deletions = new WeakMap<Partition, Promise<number>>()
   /** The log start offset that was last reported to the coordinators. */
   readonly #reportedStart = new WeakMap<Partition, number>()
   /** When (monotonic) each condition was logged. */
@@ -51,7 +57,16 @@ export class RetentionGuard {
   beginPass(): void {
     const nowMs = this.#broker.runtime.clock.monotonic()
     this.#listed = undefined
+    this.#pins.expire(nowMs)
     for (const [condition, ms] of this.#loggedMs) if (nowMs - ms > LOG_AGAIN_MS) this.#loggedMs.delete(condition)
+  }
+
+  /** Runs on the partition leader. Once this resolves, retention deletes no record from `offset` on for `PIN_MS`. */
+  async pin({ topic, partition: index, offset }: PinRecordsRequest): Promise<void> {
+    const partition = this.#broker.partitions.find(topic, index, undefined)
+    partition.checkLeadership(undefined)
+    this.#pins.add(partitionKey(partition), offset)
+    await Promise.allSettled([this.#deletions.get(partition)])
   }
 
   /** Applies retention to one partition, taking its unfinished jobs into account. Returns how many segments were deleted. */
@@ -105,7 +120,9 @@ export class RetentionGuard {
     if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
     const limit = isHeld ? this.#holdOffset(partition, listed && queues, atRiskOffset) : highWatermark
     const origins = { added: 0, earliest: records.logStartOffset, unknown: undefined }
-    const deletedCount = await records.applyRetention(Math.min(highWatermark, limit, resultsLimit))
+    const deletion = records.applyRetention(Math.min(highWatermark, limit, resultsLimit, this.#pins.limitOf(partitionKey(partition))))
+    this.#deletions.set(partition, deletion)
+    const deletedCount = await deletion
     const { logStartOffset } = records
     const report = { logStartOffset, atRiskOffset: isHeld ? 0 : atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
     const affected = queues.filter(({ startOffset }) => startOffset < Math.max(logStartOffset, report.atRiskOffset))

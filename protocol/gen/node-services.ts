@@ -20,7 +20,7 @@ export const NODE_SERVICES = {
     load: async (): Promise<typeof ControllerService> => (await import('./tidemark/v1/controller.ts')).ControllerService,
   },
   QueueCoordinator: {
-    calls: ['decide', 'list', 'peek', 'purge', 'reset', 'reportRetention', 'refresh', 'changeShared', 'verifyPermits', 'claimIds', 'holdResults', 'freeIds', 'reviveJobs', 'linkCopies', 'endBackoff', 'findDelayedJob', 'releaseHolds'],
+    calls: ['decide', 'list', 'peek', 'purge', 'reset', 'reportRetention', 'refresh', 'changeShared', 'verifyPermits', 'claimIds', 'holdResults', 'freeIds', 'reviveJobs', 'linkCopies', 'endBackoff', 'pinRecords', 'findDelayedJob', 'releaseHolds'],
     streams: [],
     load: async (): Promise<typeof QueueCoordinatorService> => (await import('./tidemark/v1/queue_coordinator.ts')).QueueCoordinatorService,
   },

@@ -12,6 +12,7 @@ import type {
   EndBackoffRequest,
   FailedJob,
   FailedJobs,
+  PinRecordsRequest,
   RedrivenJobs,
   RetryLettersRequest,
   RetryRefusal,
@@ -29,6 +30,7 @@ import { type QueueId, type QueueRecord, type QueueState } from '../queue-state.
 import { placeById, type QueuePlace } from '../results/job-queries.ts'
 import type { JobRequests } from '../results/job-requests.ts'
 import type { JobStatus } from '../results/job-status.ts'
+import { PIN_MS } from './retention-pins.ts'
 import { endBackoff, linkCopies, type Revival, revive } from './retry-decisions.ts'
 import { parseRetryInfo } from './retry-info.ts'
 
@@ -39,6 +41,7 @@ export interface RemoteJobRetries {
   reviveJobs(request: FailedJobs): Promise<RetryRefusal[]>
   linkCopies(request: RedrivenJobs): Promise<void>
   endBackoff(request: EndBackoffRequest): Promise<void>
+  pinRecords(request: PinRecordsRequest): Promise<void>
 }
 
 export type JobRetriesDeps = { readonly router: Router<RemoteJobRetries> } & OptionDeps & Pick<NodeServices, 'stateMemory'>
@@ -46,6 +49,7 @@ export type JobRetriesDeps = { readonly router: Router<RemoteJobRetries> } & Opt
 export interface JobRetriesParts {
   readonly jobs: JobRequests
   readonly retryLetters: RemoteJobRetries['retryLetters']
+  readonly pinRecords: RemoteJobRetries['pinRecords']
   readonly wakeLeader: (queueId: QueueId) => void
 }
 
@@ -103,9 +107,11 @@ export class JobRetries {
   async revive({ jobs, isResumption, ...queueId }: FailedJobs): Promise<RetryRefusal[]> {
     const place = await placeById(this.#broker, queueId)
     if (place === undefined) return jobs.map(({ offset }) => ({ offset, reason: 'its topic was deleted' }))
+    const deadlineMs = await this.#pinRecords(place, jobs)
     const records = await this.#readRecords(place, jobs)
     const refusals: RetryRefusal[] = []
     await this.#changeFinished(place, jobs, (state, statuses, nowMs) => {
+      if (this.#broker.runtime.clock.monotonic() > deadlineMs) throw new TidemarkError('BUSY', 'reading the failed jobs took too long')
       const revivals: Revival[] = []
       for (const { offset, failedMs } of jobs) {
         const { state: current, finishedMs, attempts, token = '', retryInfo = '' } = statuses.get(offset) as JobStatus
@@ -155,6 +161,20 @@ export class JobRetries {
       respond: () => undefined,
     }))
     this.#parts.wakeLeader(place.queueId)
+  }
+
+  /** Resolves with the time (monotonic) by which the revival must be decided, so that it is committed before the pin expires. */
+  async #pinRecords({ source, queueId }: QueuePlace, jobs: readonly FailedJob[]): Promise<number> {
+    if (!source.config.holdsUnfinished || jobs.length === 0) return Number.POSITIVE_INFINITY
+    const deadlineMs = this.#broker.runtime.clock.monotonic() + PIN_MS / 2
+    const request = { topic: source.name, partition: queueId.partition, offset: Math.min(...jobs.map(({ offset }) => offset)) }
+    await this.#broker.router.toLeader(THIS_NODE, request, {
+      kind: 'idempotent',
+      timeoutMs: TIMEOUT_MS,
+      local: () => this.#parts.pinRecords(request),
+      remote: (node) => node.pinRecords(request),
+    })
+    return deadlineMs
   }
 
   /** Omits the records that are deleted, or older than `jobs.retention.ms`. */

@@ -87,12 +87,15 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
   }
 }
 
-function jobCalls(broker: Broker): Pick<QueueCoordinatorServer, 'freeIds' | 'reviveJobs' | 'linkCopies' | 'endBackoff' | 'findDelayedJob'> {
+function jobCalls(
+  broker: Broker,
+): Pick<QueueCoordinatorServer, 'freeIds' | 'reviveJobs' | 'linkCopies' | 'endBackoff' | 'pinRecords' | 'findDelayedJob'> {
   const { deduplicator, retries } = broker.queues
   return {
     freeIds: unary((request) => deduplicator.free(request)),
     reviveJobs: unary(async (request) => ({ refusals: await retries.revive(request) })),
     linkCopies: unary((request) => retries.link(request).then(() => ({}))),
+    pinRecords: unary((request) => broker.queues.retentionGuard.pin(request).then(() => ({}))),
     endBackoff: unary((request) => retries.endBackoff(request).then(() => ({}))),
     findDelayedJob: unary(async (request) => (await broker.lazySchedules.load()).findJob(request, { ...THIS_NODE, isForwarded: true })),
   }

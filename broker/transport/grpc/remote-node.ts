@@ -176,6 +176,7 @@ function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals & 
     retryLetters: async (request) => (await call('Redrive', 'retryLetters', request)).refusals,
     reviveJobs: async (request) => (await call('QueueCoordinator', 'reviveJobs', request)).refusals,
     linkCopies: async (request) => void (await call('QueueCoordinator', 'linkCopies', request)),
+    pinRecords: async (request) => void (await call('QueueCoordinator', 'pinRecords', request)),
     endBackoff: async (request) => void (await call('QueueCoordinator', 'endBackoff', request)),
     updateMoveTasks: (request) => call('Redrive', 'updateMoveTasks', request),
     moveMessages: (request) => call('Redrive', 'moveMessages', request),

@@ -84,7 +84,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await listed(page, 'Completed')).toEqual(done)
 
     await cluster.tm.admin.groups.pause('g')
-    context.onTestFinished(async () => void (await cluster.tm.admin.groups.resume('g')))
+    context.onTestFinished(() => cluster.tm.admin.groups.resume('g'))
     await cluster.untilInSync()
     await addAll(fresh)
     await queue.cancel(await queue.add('unwanted'))

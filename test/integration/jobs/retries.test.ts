@@ -1,6 +1,7 @@
 /** Retrying and redriving failed jobs under their ids. */
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { DeadLetterWriter } from '../../../broker/queues/dead-letters.ts'
+import { ResultHolds } from '../../../broker/queues/options/result-holds.ts'
 import { JobRetries } from '../../../broker/queues/retries/job-retries.ts'
 import { TidemarkError } from '../../../client/index.ts'
 import { SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
@@ -268,4 +269,29 @@ it('shows the original error only to callers that may read its queue, and resume
   worker.failing.clear()
   await hidden.retry(secret)
   await expect.poll(() => joins.status(id)).toMatchObject({ result: 'JOIN' })
+})
+
+it.each(TOPOLOGIES)('holds the record of a job that is retried during a retention pass: $name', async ({ deploy }) => {
+  const cluster = await deploy({ settings: { retentionCheckMs: 100 } })
+  const { admin } = cluster.tm
+  const queue = await newQueue(cluster, 'held', { configs: { 'retention.hold.unfinished': 'true' } })
+  const worker = startFailingWorker(queue, ['a'])
+  const id = await queue.add('a')
+  await expect.poll(() => admin.queues.describe({ topic: 'held' })).toMatchObject([{ deadLettered: 1 }])
+  await admin.groups.pause('g')
+  // A pass makes this call between listing the queues and deleting segments.
+  const retried = Promise.withResolvers<void>()
+  let passCount = 0
+  const spy = vi.spyOn(ResultHolds.prototype, 'limitOf').mockImplementation(async ({ topic, highWatermark }) => {
+    if (topic === 'held' && ++passCount === 1) await retried.promise
+    return highWatermark
+  })
+  onTestFinished(() => spy.mockRestore())
+  await admin.alterConfigs('held', { set: { 'retention.ms': '1' } })
+  await expect.poll(() => passCount).toBe(1)
+  expect(await queue.retry(id).finally(retried.resolve)).toBe(true)
+  await vi.waitUntil(async () => passCount > 1 || (await queue.status(id)).state !== 'waiting', 20_000)
+  worker.failing.clear()
+  await admin.groups.resume('g')
+  expect(await queue.result(id)).toBe('A')
 })

@@ -72,6 +72,17 @@ export interface EndBackoffRequest {
   attempts: number;
 }
 
+/** The first record that retention must keep for a while. */
+export interface PinRecordsRequest {
+  topic: string;
+  partition: number;
+  offset: number;
+}
+
+/** An empty response, sent once no earlier deletion is in progress. */
+export interface PinRecordsResponse {
+}
+
 /** An empty response, sent once the change is committed. */
 export interface JobsChanged {
 }
@@ -793,6 +804,128 @@ export const EndBackoffRequest: MessageFns<EndBackoffRequest> = {
     message.partition = object.partition ?? 0;
     message.offset = object.offset ?? 0;
     message.attempts = object.attempts ?? 0;
+    return message;
+  },
+};
+
+function createBasePinRecordsRequest(): PinRecordsRequest {
+  return { topic: "", partition: 0, offset: 0 };
+}
+
+export const PinRecordsRequest: MessageFns<PinRecordsRequest> = {
+  encode(message: PinRecordsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(24).uint64(message.offset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PinRecordsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePinRecordsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PinRecordsRequest>, I>>(base?: I): PinRecordsRequest {
+    return PinRecordsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PinRecordsRequest>, I>>(object: I): PinRecordsRequest {
+    const message = createBasePinRecordsRequest();
+    message.topic = object.topic ?? "";
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
+    return message;
+  },
+};
+
+function createBasePinRecordsResponse(): PinRecordsResponse {
+  return {};
+}
+
+export const PinRecordsResponse: MessageFns<PinRecordsResponse> = {
+  encode(_: PinRecordsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PinRecordsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePinRecordsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PinRecordsResponse>, I>>(base?: I): PinRecordsResponse {
+    return PinRecordsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PinRecordsResponse>, I>>(_: I): PinRecordsResponse {
+    const message = createBasePinRecordsResponse();
     return message;
   },
 };

@@ -12,6 +12,8 @@ import {
   FreeIdsRequest,
   FreeIdsResponse,
   JobsChanged,
+  PinRecordsRequest,
+  PinRecordsResponse,
   RedrivenJobs,
   RetryRefusals,
 } from "./job_retries.ts";
@@ -5197,6 +5199,16 @@ export const QueueCoordinatorService = {
     responseSerialize: (value: JobsChanged): Buffer => Buffer.from(JobsChanged.encode(value).finish()),
     responseDeserialize: (value: Buffer): JobsChanged => JobsChanged.decode(value),
   },
+  /** Asks a partition leader to keep the records of jobs that are being retried. */
+  pinRecords: {
+    path: "/tidemark.v1.QueueCoordinator/PinRecords" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: PinRecordsRequest): Buffer => Buffer.from(PinRecordsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): PinRecordsRequest => PinRecordsRequest.decode(value),
+    responseSerialize: (value: PinRecordsResponse): Buffer => Buffer.from(PinRecordsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): PinRecordsResponse => PinRecordsResponse.decode(value),
+  },
   /** Finds the delayed record of a job. It is sent to the coordinator of the topic's delayed records. */
   findDelayedJob: {
     path: "/tidemark.v1.QueueCoordinator/FindDelayedJob" as const,
@@ -5254,6 +5266,8 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
   linkCopies: handleUnaryCall<RedrivenJobs, JobsChanged>;
   /** Ends the backoff of one job. */
   endBackoff: handleUnaryCall<EndBackoffRequest, JobsChanged>;
+  /** Asks a partition leader to keep the records of jobs that are being retried. */
+  pinRecords: handleUnaryCall<PinRecordsRequest, PinRecordsResponse>;
   /** Finds the delayed record of a job. It is sent to the coordinator of the topic's delayed records. */
   findDelayedJob: handleUnaryCall<DelayedJobRequest, DelayedJobResponse>;
   /** Removes the holds of a dependent queue from all queues in one partition of `__queue_state`. Requires feature level 8. */
