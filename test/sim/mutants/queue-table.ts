@@ -107,8 +107,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q14',
     what: 'retention ignores retention.hold.unfinished',
     file: 'broker/queues/retention-guard.ts',
-    find: 'Math.min(highWatermark, limit, resultsLimit)',
-    replace: 'Math.min(Math.max(highWatermark, limit), resultsLimit)',
+    find: 'Math.min(highWatermark, limit, resultsLimit,',
+    replace: 'Math.min(Math.max(highWatermark, limit), resultsLimit,',
   },
   {
     id: 'Q15',
