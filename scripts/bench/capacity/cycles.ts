@@ -10,9 +10,10 @@ import { heapKib } from '../heap.ts'
 import { beginReport } from '../report.ts'
 import { Lab, prepareLabs, times } from './lab.ts'
 
-const STEPS = 40
+/** A step adds about 0.25 MiB to the metadata log, which is the error of a period's lowest value. */
+const STEPS = 200
 /** Each period spans more than the 5,000 metadata batches between two snapshots. */
-const PERIOD_STEPS = 12
+const PERIOD_STEPS = 60
 const BYTES_PER_CYCLE_MAX = 200
 
 const { values } = flagsOf({ options: { cycles: { type: 'string', default: '20000' } } })
