@@ -1,6 +1,6 @@
 /**
  * Takes the README's screenshot of the console, on a real node with sample data: `node scripts/run.mjs scripts/console/pictures.ts`.
- * The npm package includes the file, so recompress it losslessly afterwards: `zopflipng -y --filters=0 FILE FILE`.
+ * The npm package includes the file, so reduce it to a palette of 256 colours afterwards.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
