@@ -7,7 +7,7 @@ import { formatAddress } from '../protocol/addresses.ts'
 import { ChangeQueue } from './admin/change-queue.ts'
 import { KnownNodes } from './known-nodes.ts'
 import { LeaderWatch, type WatchedRequests, type Witness } from './leader-watch.ts'
-import { backoffMs, sleep, type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
+import { type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
 import { type AutoCreate, type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata.ts'
 import { Tracing } from './tracing/tracing.ts'
 import type { Connection, Transport, UnaryCalls } from './transport/transport.ts'
@@ -289,11 +289,6 @@ export class ClusterClient {
    */
   recordMetadataProgress(hasNewMetadata: boolean): void {
     this.#nodes.onResponse(hasNewMetadata, this.runtime.clock.monotonic())
-  }
-
-  /** Waits for the backoff of retry number `attempt`. Rejects if the client closes. */
-  backoff(attempt: number, retryAfterMs?: number): Promise<void> {
-    return sleep(backoffMs(attempt, this.runtime.random, retryAfterMs), this.runtime.timers, this.#closed.signal)
   }
 
   close(): void {

@@ -25,12 +25,16 @@ import type { BatchEvents, SentBatch } from './produce-stream.ts'
 import { ProduceStreams } from './produce-streams.ts'
 import type { RecreatedTopics } from './recreated-topics.ts'
 import type { ProducerSettings } from './settings.ts'
+import { SharedBackoffs } from './shared-backoffs.ts'
 
 /** How long past the delivery timeout a batch for a full partition waits for its response, which makes its outcome definite. */
 const BACKLOG_GRACE_MS = 2000
 
 /** Up to this many partitions with batches, every drain visits all of them. Beyond it, only those that have changed. */
 const FULL_DRAIN_QUEUES_MAX = 256
+
+/** Beyond this many partitions with batches, they share their backoffs. */
+const OWN_BACKOFF_QUEUES_MAX = 16
 
 /** Replaces parts of a sender, for the batches of a transaction. */
 export interface SenderOverrides {
@@ -57,6 +61,7 @@ export class Sender {
     lost: (sent, error) => this.#failed(sent, error, true),
   }
   readonly #linger: Linger
+  #backoffs: SharedBackoffs | undefined
   /**
    * The producer id to give to partitions that have none yet. When any partition has to stop using its id, this is cleared so that a new id
    * is requested.
@@ -193,10 +198,16 @@ export class Sender {
         const error = TidemarkError.from(caught)
         for (const batch of queue.waiting) batch.lastError = error
         if (!error.retriable) throw error
-        return this.#client.backoff(++queue.failureCount, error.retryAfterMs)
+        return this.#wait(backoffMs(++queue.failureCount, this.#client.runtime.random, error.retryAfterMs), error.retryAfterMs)
       })
       .catch((caught: unknown) => this.#failAll(queue, TidemarkError.from(caught)))
       .finally(() => this.#resume(queue))
+  }
+
+  #wait(waitMs: number, minMs = 0): Promise<void> {
+    const { runtime, closed } = this.#client
+    if (this.#accumulator.busy.size <= OWN_BACKOFF_QUEUES_MAX) return sleep(waitMs, runtime.timers, closed)
+    return (this.#backoffs ??= new SharedBackoffs(runtime, closed)).wait(waitMs, minMs)
   }
 
   #resume(queue: PartitionQueue): void {
@@ -286,14 +297,14 @@ export class Sender {
       this.#renewIdentity(queue)
     }
     this.#expire(queue)
-    const { random, timers } = this.#client.runtime
-    const waitMs = backoffMs(++queue.failureCount, random, queue.retryAfterMs)
+    const { retryAfterMs } = queue
+    const waitMs = backoffMs(++queue.failureCount, this.#client.runtime.random, retryAfterMs)
     queue.retryAfterMs = 0
     if (queue.waiting.length === 0 || this.#isClosed) return
     queue.pauseCount++
     const early = Promise.withResolvers<void>()
     queue.endBackoff = early.resolve
-    Promise.race([sleep(waitMs, timers, this.#client.closed), early.promise])
+    Promise.race([this.#wait(waitMs, retryAfterMs), early.promise])
       .catch((closed: unknown) => this.#failAll(queue, TidemarkError.from(closed)))
       .finally(() => {
         queue.endBackoff = undefined

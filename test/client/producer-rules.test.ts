@@ -141,6 +141,18 @@ describe('a batch that is rejected', () => {
     expect(visitsAtRetry[700]).toBeLessThan(20 * partitionCount + 256 ** 2)
   })
 
+  it('shares its metadata lookups with the other rejected partitions, if there are many', async () => {
+    const attempts = Array<number>(200).fill(0)
+    broker.createTopic('wide', attempts.length)
+    await using patient = patientClientOf(broker)
+    broker.refuse = ({ partition }) =>
+      (attempts[partition] = (attempts[partition] ?? 0) + 1) <= 5 ? new TidemarkError('LEADER_NOT_AVAILABLE') : undefined
+    const sent = attempts.map((_, partition) => ({ partition, value: 'v' }))
+    const receipts = await patient.producer().send('wide', sent)
+    expect(receipts.map(({ offset }) => offset)).toEqual(attempts.map(() => 0n))
+    expect(broker.calls.filter((name) => name === 'describeTopics').length).toBeLessThan(40)
+  })
+
   it("does not wait for the end of its backoff once another partition's lookup has shown a new leader", async () => {
     broker.createTopic('two', 2)
     await using patient = patientClientOf(broker)
