@@ -7,7 +7,8 @@
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
 import type { DueRecord, FirstRecords, MoverHost } from './partition-mover.ts'
 
-const CACHE_BYTES = 16 * 1024 * 1024
+/** As much as one pass of the dispatcher reads. */
+const CACHE_BYTES = 32 * 1024 * 1024
 
 /** The memory of a decoded record without its key, value and headers. */
 const RECORD_OVERHEAD_BYTES = 512
