@@ -10,11 +10,20 @@ import { derivedGuid, type RegistryState, type Version } from './registry-state.
 const LIST_BYTES_MAX = 32 * 1024 * 1024
 const LIST_ENTRY_BYTES = 150
 
-export function listSubjects(call: RegistryCall): string[] {
+/** A registry with more subjects sorts, filters and serializes them in separate turns. */
+const ONE_TURN_SUBJECTS_MAX = 10_000
+
+export async function listSubjects(call: RegistryCall): Promise<string[]> {
   const { input, state } = call
   const [withDeleted, onlyDeleted] = [input.flag('deleted'), input.flag('deletedOnly')]
   const isLive = (subject: string): boolean => state.findVersion(subject, 'latest', false) !== undefined
-  return input.page(subjectsOf(call, 'describe').filter((subject) => (onlyDeleted ? !isLive(subject) : withDeleted || isLive(subject))))
+  const subjects = subjectsOf(call, 'describe')
+  if (state.subjects.length > ONE_TURN_SUBJECTS_MAX) await call.nextTurn()
+  const exists = (subject: string): boolean => state.versionsOf(subject, true).length > 0
+  const isListed = onlyDeleted ? (subject: string): boolean => exists(subject) && !isLive(subject) : withDeleted ? exists : isLive
+  const page = input.page(subjects.filter(isListed))
+  if (page.length > ONE_TURN_SUBJECTS_MAX) await call.nextTurn()
+  return page
 }
 
 export function listSchemas(call: RegistryCall): SubjectVersion[] {

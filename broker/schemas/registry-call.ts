@@ -24,6 +24,7 @@ export interface RegistryCall {
   readonly access: Access
   /** Outside `change`, it can change at every `await`. */
   readonly state: RegistryState
+  readonly nextTurn: () => Promise<void>
   /** Rejects once the request has used up its time, so call it before each step. */
   readonly parser: () => Promise<SchemaParser>
   /** Runs `decide` while no other change runs, and resolves when its records are committed. */

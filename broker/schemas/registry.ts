@@ -8,6 +8,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEMAS_TOPIC } from '../../protocol/internal-topics.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { invariant } from '../../runtime/invariant.ts'
+import { nextTurn } from '../../runtime/turns.ts'
 import type { RegistryResponse } from '../../schemas/registry-api.ts'
 import { authorize } from '../access/access.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
@@ -131,6 +132,7 @@ export class Registry {
       input: request.input,
       access,
       state,
+      nextTurn: () => nextTurn(runtime.timers),
       parser: async () => {
         checkCurrent()
         return lazySchemaThreads.load()

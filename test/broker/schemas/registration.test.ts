@@ -14,6 +14,7 @@ function registerIn(state: RegistryState, subject: string, schema: string) {
       incompatibilities: async () => [],
       serialized: async () => '',
     }),
+    nextTurn: async () => {},
     reserveId: async () => state.highestId + 1,
     async change(decide) {
       const { records, result } = await decide()
