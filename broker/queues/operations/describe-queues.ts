@@ -190,6 +190,10 @@ export async function peekJobs(
     return [...(await reader.at(matches, PEEKED_BYTES, mayWait)).records.values()].sort((a, b) => a.offset - b.offset)
   }
   const all = await readJobs(reader, jobs, unscanned, max).finally(() => reader.close())
+  // An empty page would end the list, although only the records of these jobs are deleted. An earlier coordinator ignores `fromOffset`.
+  const nextFrom = Math.max(...jobs.map(({ offset }) => offset)) + 1
+  if (all.length === 0 && jobs.length === max && nextFrom > (fromOffset ?? 0))
+    return (await peekJobs(context, broker, { ...request, fromOffset: nextFrom, maxJobs: PEEKED_MAX })).slice(0, max)
   const peeked: PeekedJob[] = []
   let bytes = 0
   for (const job of all.slice(0, max)) {

@@ -95,6 +95,17 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await worker.stop()
   })
 
+  it('lists the jobs that follow a page of jobs whose records are deleted', async (context) => {
+    const cluster = deployment()
+    const queue = await newQueue(cluster, 'trimmed')
+    await Promise.all(times(61, (at) => queue.add(`job ${at}`)))
+    const worker = startWorker(queue, { concurrency: 61 }, () => new Promise(() => {}))
+    await expect.poll(() => worker.started).toHaveLength(61)
+    await cluster.tm.admin.deleteRecords('trimmed', 0, 60n)
+    expect(await listed(await open(context, cluster, '#/queues/trimmed/g'), 'In flight')).toEqual(['job 60'])
+    await worker.stop()
+  })
+
   it('counts and shows delayed jobs, runs one now and cancels another', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('reminders', { partitions: 2 })
