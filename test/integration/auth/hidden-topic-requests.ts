@@ -54,7 +54,8 @@ export function grpcRequest(call: string, target: Target): [Method<object, unkno
   const method = Object.values(CONTRACT[`${service}Service`] as Record<string, Method<object, unknown>>).find(({ path }) =>
     path.endsWith(`.${call}`),
   )
-  const type = CONTRACT[`${name.replace('Stream', '')}Request`] as { fromPartial(partial: object): object }
+  const message = name.replace('Stream', '').replace(/^(RetryJob|RunJobNow)$/, 'RerunJob')
+  const type = CONTRACT[`${message}Request`] as { fromPartial(partial: object): object }
   return [method as Method<object, unknown>, type.fromPartial(grpcFields(name, target))]
 }
 
