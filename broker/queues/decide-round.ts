@@ -110,6 +110,8 @@ function isUpToDate(
   if (draft.recheck !== undefined || before?.recheck !== undefined) return false
   if ((draft.keying?.perKey ?? 0) !== (before?.keying?.perKey ?? 0)) return false
   if (draft.keying?.isLatest !== true || policy?.scanTarget === undefined) return true
+  // A short review ends in the next round, which can then lease the redriven jobs together with the others.
+  if (draft.review !== undefined && before?.review === undefined) return false
   // Newer records may supersede the waiting jobs, so first admit as many as the limit allows.
   const isRefilling = rescanned !== undefined && draft.totals.superseded > (before?.totals.superseded ?? 0) && draft.backlogs.size > 0
   const isAtLimit = draft.trackedCount >= unfinishedMax && draft.nextOffset < scanned.upTo
