@@ -336,7 +336,7 @@ describe('S06 a call', () => {
 
 /** Fills in the default values of a partial request. */
 function completed(call: string, partial: object): object {
-  const name = `${call.split('/')[1]?.replace('Stream', '')}Request`
+  const name = `${call.split('/')[1]?.replace('Stream', '')}Request`.replace(/^(RetryJob|RunJobNow)/, 'RerunJob')
   const modules = [
     access,
     archive,

@@ -26,7 +26,7 @@ const WITHOUT_OBJECT_RESULT = Object.entries({
   producer: 'enqueue ready flush close',
   consumer: 'run seek pause resume',
   member: 'run commit seek pause resume',
-  queue: 'add work workBatch cancel',
+  queue: 'add work workBatch cancel retry runNow',
   table: 'has forEach delete close',
 }).flatMap(([owner, names]) => names.split(' ').map((name) => `${owner}.${name}`))
 
