@@ -162,6 +162,12 @@ export class Draft {
     if (job?.latest !== undefined) this.#addDigest(job.latest.digest, offset)
   }
 
+  /** Lets this decision lease a job that the state holds back for a review. */
+  offer(offset: number): void {
+    const job = this.job(offset)
+    if (mayBeOutdated(job) && isAvailable(job)) this.#fresh.add(offset)
+  }
+
   /** Tracks a job again that had finished. */
   revive(offset: number, job: Job): void {
     this.set(offset, job)

@@ -32,6 +32,7 @@ export function review(draft: Draft, range: ScannedRange, logStartOffset: number
     for (const other of outdated) draft.finish(other, 'superseded')
   }
   draft.review = next < upTo ? { offset: next, upTo } : undefined
+  if (draft.review === undefined) for (const { offset } of range.jobs) draft.offer(offset)
 }
 
 /** The offsets of the rescanned records whose outcomes decide whether a review ignores them. */
