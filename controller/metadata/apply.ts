@@ -297,7 +297,7 @@ class ImageDraft {
     this.#names.set(topicId, undefined)
     this.#removedVersions.delete(name)
     this.#removedVersions.set(name, version)
-    if (restorable !== undefined) this.#setRestorable(topicId, restorable)
+    if (restorable !== undefined) this.#setRestorable(topicId, { ...restorable, topicId })
   }
 
   #setRestorable(topicId: string, topic: RestorableTopic | undefined): void {
