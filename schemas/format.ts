@@ -44,6 +44,11 @@ export interface SchemaFormat {
    * it cannot decode the bytes. It does not validate JSON against its schema.
    */
   jsonDecoder(source: SchemaSource): (payload: Buffer) => string
+  /**
+   * Returns the inverse of `jsonDecoder`: a function that validates JSON text and converts it to the bytes after a record's schema id. That
+   * function throws with the path of a field that does not match. `message` names a Protobuf message, and defaults to the first.
+   */
+  jsonEncoder?(source: SchemaSource): (json: string, message?: string) => Buffer
   /** The result of `format=serialized`, if it differs from the text. */
   serialized?(source: SchemaSource): string
 }
