@@ -43,7 +43,6 @@ it('refuses a retry next to version 0.3.0, and runs redriven jobs that have depe
   old.sources = extractVersion(context, 'version-0.3.0')
   await old.start()
   const tm = await place.connect(old.address)
-  // The old node coordinates all queues, because it is alone when the first one is created.
   await tm.admin.createTopic('parts', { partitions: 1, replicas: 1 })
   const [parts, joins] = [textQueue(tm, 'parts'), textQueue(tm, 'joins')]
   const first = startFailingWorker(parts, [])
@@ -52,7 +51,18 @@ it('refuses a retry next to version 0.3.0, and runs redriven jobs that have depe
   await first.stop()
   const current = await place.node(join(directory, 'current'), ['--node-id', '2', '--set', `join=${old.address}`, '--set', 'roles=broker'])
   await current.start()
+  const leadersOf = async (topic: string) => (await tm.admin.describeTopic(topic)).partitions.map(({ leader }) => leader)
+  const move = async (topic: string, leaders: number[]) => {
+    await Promise.all(leaders.map((leader, partition) => tm.admin.cluster.reassign(topic, partition, [leader])))
+    await expect.poll(() => tm.admin.cluster.reassignments()).toEqual([])
+    expect(await leadersOf(topic)).toEqual(leaders)
+  }
+  // The old node must coordinate all queues. The cluster moves replicas to the new node unless that has its share.
+  await tm.admin.createTopic('share', { partitions: 24, replicas: 1 })
+  await move('share', Array(24).fill(2))
+  await move('__queue_state', Array(12).fill(1))
   await tm.admin.createTopic('joins', { partitions: 2, replicas: 1 })
+  await move('joins', [1, 2])
   const worker = startFailingWorker(joins, ['join'])
   const [id = ''] = await Promise.all(times(2, (partition) => joins.add('join', { partition, after: [part] })))
   await expect.poll(() => lettersOf(tm, 'joins')).toHaveLength(2)
@@ -60,5 +70,6 @@ it('refuses a retry next to version 0.3.0, and runs redriven jobs that have depe
   worker.failing.clear()
   await tm.admin.queues.deadLetters.redrive({ topic: 'joins', group: 'g' })
   expect(await Promise.all(times(2, (partition) => joins.result({ partition, offset: 1n })))).toEqual(['JOIN', 'JOIN'])
+  expect(await leadersOf('__queue_state')).toEqual(Array(12).fill(1))
   await worker.stop()
 })
