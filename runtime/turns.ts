@@ -47,3 +47,29 @@ export function* chunksOf<Item>(items: Iterable<Item>, size: number = ITEMS_PER_
   }
   if (chunk.length > 0) yield chunk
 }
+
+/** Starts at most `perTurn` tasks in each turn, in the order of arrival. It suits tasks whose time is spent in microtasks. */
+export class TurnQuota {
+  readonly #timers: Turns
+  readonly #perTurn: number
+  readonly #waiting: (() => void)[] = []
+  /** While it is above 0, the next turn is scheduled. */
+  #startedCount = 0
+
+  constructor(timers: Turns, perTurn: number) {
+    this.#timers = timers
+    this.#perTurn = perTurn
+  }
+
+  /** `task` must not throw synchronously. */
+  run<Result>(task: () => Promise<Result>): Promise<Result> {
+    if (this.#startedCount >= this.#perTurn) return new Promise((resolve) => this.#waiting.push(() => resolve(this.run(task))))
+    if (this.#startedCount++ === 0) this.#timers.nextTurn(() => this.#beginTurn())
+    return task()
+  }
+
+  #beginTurn(): void {
+    this.#startedCount = 0
+    for (const start of this.#waiting.splice(0, this.#perTurn)) start()
+  }
+}

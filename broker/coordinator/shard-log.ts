@@ -14,7 +14,7 @@ import type { Partition } from '../partitions/partition.ts'
 const COMMIT_TIMEOUT_MS = 10_000
 
 /** The read size during replay. All shards that are loading may apply one read in the same turn. */
-const REPLAY_STEP_BYTES = 128 * 1024
+const REPLAY_STEP_BYTES = 48 * 1024
 
 /** The delay before checking again whether the replayed records are committed. */
 const RETRY_MS = 100

@@ -17,6 +17,9 @@ import { errorBody, httpStatusOf } from './status.ts'
  */
 const LINGER_MS = 5000
 
+/** Longer than clients and load balancers keep an idle connection. Otherwise they could send a request on one that the node is closing. */
+const KEEP_ALIVE_SECONDS = 120
+
 export interface Exchange {
   readonly request: http.IncomingMessage
   readonly response: http.ServerResponse
@@ -63,8 +66,23 @@ export function pathOf({ url = '/' }: http.IncomingMessage): string {
  * Authenticates the caller and returns its permissions. It uses the `Authorization` header, the client certificate, or the identity sent by
  * a node that relayed the request. Rejects with `UNAUTHENTICATED` if authentication fails.
  */
-export async function accessOf({ guard }: Broker, { request, peer }: Exchange): Promise<Access> {
-  if (guard === undefined) return FULL_ACCESS
+export async function accessOf({ guard }: Broker, exchange: Exchange): Promise<Access> {
+  const access = guard === undefined ? FULL_ACCESS : await authenticate(guard, exchange)
+  extendKeepAlive(exchange)
+  return access
+}
+
+/** Keeps the connection of an admitted caller open for longer than the server's default. */
+export function extendKeepAlive({ request: { socket }, response }: Exchange): void {
+  if (!response.shouldKeepAlive || response.headersSent || response.hasHeader('keep-alive')) return
+  response.setHeader('keep-alive', `timeout=${KEEP_ALIVE_SECONDS}`)
+  // The server's own listener, which sets its shorter timeout, runs first. It sets none while a pipelined request is in progress.
+  response.on('finish', () => {
+    if (socket.timeout) socket.setTimeout((KEEP_ALIVE_SECONDS + 1) * 1000)
+  })
+}
+
+function authenticate(guard: Guard, { request, peer }: Exchange): Access | Promise<Access> {
   const { authorization, [CALLER_HEADER]: caller } = request.headers
   if (relayedFor(guard, request) === undefined) return guard.admit(peer, authorization)
   return typeof caller === 'string' ? guard.forwarded(caller) : guard.admit(peer, authorization, peerOf(request.socket))

@@ -8,7 +8,7 @@ import { createRequire } from 'node:module'
 import type net from 'node:net'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
-import { nextTurn } from '../../../runtime/turns.ts'
+import { nextTurn, TurnQuota } from '../../../runtime/turns.ts'
 import { type Access, ANONYMOUS, CLUSTER_NAME, FULL_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
@@ -29,7 +29,10 @@ const { createServer } = createRequire(import.meta.url)('node:http') as typeof h
 
 const HEADERS_MAX_BYTES = 16 * 1024
 const HEADERS_TIMEOUT_MS = 10_000
+/** For callers that were not admitted. See `extendKeepAlive`. */
 const KEEP_ALIVE_MS = 5000
+/** A thousand clients that reconnect together must not delay the node's heartbeats. */
+const REQUESTS_PER_TURN = 100
 /** How often connections are checked for a header timeout. */
 const CHECK_EVERY_MS = 1000
 
@@ -44,6 +47,7 @@ export interface HttpServer {
 export function createHttpServer(node: HttpNode): HttpServer {
   const { broker, timers } = node
   const listenerIndexes = new WeakMap<net.Socket, number>()
+  const quota = new TurnQuota(timers, REQUESTS_PER_TURN)
   const api = new Lazy(async () => {
     const { Api } = await import('./api.ts')
     // Loading the code and parsing the descriptors each take a long turn.
@@ -69,7 +73,7 @@ export function createHttpServer(node: HttpNode): HttpServer {
       if (exchange.peer !== peerOf(request.socket)) response.once('close', () => broker()?.connectionClosed(exchange.peer))
       const handled = HEALTH_PAGES.has(pathOf(request))
         ? serveHealthPage(broker(), exchange)
-        : api.load().then((loaded) => loaded.handle(exchange))
+        : api.load().then((loaded) => quota.run(() => loaded.handle(exchange)))
       handled.catch((error: unknown) => {
         broker()?.runtime.log.error('http.failed', { path: request.url, error })
         if (!response.headersSent) reply(exchange, 500, 'text/plain', 'internal error\n')

@@ -4,7 +4,7 @@ import { SQS_PERMISSIONS } from '../../access/required-permissions.ts'
 import type { Broker } from '../../broker.ts'
 import { RequestCounters } from '../../limits/counters.ts'
 import { stillStarting } from '../grpc/status.ts'
-import { contextOf, type Exchange, reply } from '../http/exchange.ts'
+import { contextOf, type Exchange, extendKeepAlive, reply } from '../http/exchange.ts'
 import { isHostTrusted, unknownHostProblem } from '../http/origins.ts'
 import { type BodyMemory, RequestBody } from '../http/request-body.ts'
 import { authenticate } from './authenticate.ts'
@@ -51,9 +51,6 @@ const TARGETS = new Map(Object.keys(ACTIONS).map((name) => [`AmazonSQS.${name}`,
 /** JSON escapes can make a message of 1 MiB six times as large. */
 const BODY_BYTES_MAX = 8 * 1024 * 1024
 
-/** Longer than SDKs keep an idle connection. Otherwise they could send a request on one that the node is closing. */
-const KEEP_ALIVE_SECONDS = 120
-
 const QUERY_PROTOCOL_ERROR =
   '<ErrorResponse><Error><Type>Sender</Type><Code>AWS.SimpleQueueService.UnsupportedOperation</Code><Message>tidemark supports only ' +
   'the JSON protocol of SQS: upgrade the AWS SDK. Python needs boto3 and botocore 1.34.90 (April 2024) or later. ' +
@@ -98,13 +95,6 @@ async function run(exchange: Exchange, broker: Broker, name: ActionName, request
   extendKeepAlive(exchange)
   const fields = Fields.parse(body, name, ACTIONS[name].parameters, (parameter) => logUnknownParameter(broker, name, parameter))
   return ACTIONS[name].run({ exchange, broker, context: contextOf(exchange, broker, access), fields, permissions: SQS_PERMISSIONS[name] })
-}
-
-function extendKeepAlive({ request: { socket }, response }: Exchange): void {
-  if (!response.shouldKeepAlive) return
-  response.setHeader('keep-alive', `timeout=${KEEP_ALIVE_SECONDS}`)
-  // The server's own listener, which sets its shorter timeout, runs first.
-  response.on('finish', () => socket.setTimeout((KEEP_ALIVE_SECONDS + 1) * 1000))
 }
 
 function unsupported(target: string): SqsError {

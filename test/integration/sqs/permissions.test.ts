@@ -93,13 +93,18 @@ describe('one open node', () => {
     }
   })
 
-  it('keeps an idle connection for longer than the HTTP API does', async () => {
+  it('keeps an idle connection for longer after a request to SQS or the HTTP API than after one that anyone may send', async () => {
     const agent = new http.Agent({ keepAlive: true })
     onTestFinished(() => agent.destroy())
     const { socket } = await list({}, agent)
+    const api = connect(shared.cluster.entry.port, '127.0.0.1')
+    onTestFinished(() => void api.destroy())
+    api.write('GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n')
+    expect(String(await once(api, 'data'))).toMatch(/keep-alive: timeout=120/i)
     const other = connect(shared.cluster.entry.port, '127.0.0.1').resume()
     other.write('GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n')
     await once(other, 'close')
     expect((await list({}, agent)).socket === socket).toBe(true)
+    expect(api.readyState).toBe('open')
   })
 })
