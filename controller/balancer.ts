@@ -10,7 +10,7 @@ import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Log } from '../runtime/runtime.ts'
 import { machineOf } from './machines.ts'
 import { drainReplicas, fillNodes, preferLeaders } from './metadata/balancing.ts'
-import { bypassDegraded } from './metadata/degradation.ts'
+import { BYPASSED_PARTITIONS_MAX, bypassDegraded } from './metadata/degradation.ts'
 import type { MetadataDelta, MetadataImage } from './metadata/image.ts'
 import { cancelMovesOnFullDisks } from './metadata/local-moves.ts'
 import { allBrokers } from './metadata/lookup.ts'
@@ -88,7 +88,15 @@ export class Balancer {
     if (this.#isSettled) return
     // Any change during the round, including its own, makes `follow` reset this.
     this.#isSettled = true
-    for (const step of [bypassDegraded, preferLeaders, drainReplicas, (image: MetadataImage) => this.#fill(image)]) await decide(step)
+    while (await this.#bypassDegraded(decide)) continue
+    for (const step of [preferLeaders, drainReplicas, (image: MetadataImage) => this.#fill(image)]) await decide(step)
+  }
+
+  /** Returns true if more partitions may depend on a degraded node. */
+  async #bypassDegraded(decide: (step: BalancingStep) => Promise<void>): Promise<boolean> {
+    let records: MetadataRecord[] = []
+    await decide((image) => (records = bypassDegraded(image)))
+    return records.length === BYPASSED_PARTITIONS_MAX
   }
 
   /** Returns true if more sessions have expired. One batch for a whole rack of a large cluster would stall every node that applies it. */

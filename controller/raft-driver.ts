@@ -302,6 +302,10 @@ export class RaftDriver implements QuorumReceiver {
     this.#send(ready.messages)
     await this.#persist(ready)
     this.#send(ready.messagesAfterPersist)
+    const appliedBytes = ready.committedEntries.reduce((sum, entry) => sum + payloadBytes(entry), 0)
+    // A long step gets a turn of its own. At start-up, this turn has already loaded the snapshot.
+    const isLong = appliedBytes > LIMITS.maxCommittedBytes / 2
+    if (isLong) await nextTurn(this.#options.runtime.timers)
     if (ready.snapshot !== undefined) this.#install(ready.snapshot.data)
     let isMembershipNew = false
     for (const entry of ready.committedEntries) isMembershipNew = this.#apply(entry) || isMembershipNew
@@ -311,8 +315,7 @@ export class RaftDriver implements QuorumReceiver {
     this.#events.advanced(ready.readStates, this.#appliedIndex)
     // Take a snapshot after a membership change, because a new member ignores a snapshot that does not list it.
     if (isMembershipNew || this.#snapshots.isDue) this.#snapshots.begin(this.#appliedIndex, this.raw.status().confState)
-    const appliedBytes = ready.committedEntries.reduce((sum, entry) => sum + payloadBytes(entry), 0)
-    if (appliedBytes > LIMITS.maxCommittedBytes / 2) await nextTurn(this.#options.runtime.timers)
+    if (isLong) await nextTurn(this.#options.runtime.timers)
   }
 
   async #persist({ hardState, entries, snapshot, mustSync }: Ready): Promise<void> {

@@ -11,6 +11,9 @@ import { isAvailable } from './lookup.ts'
 import { changeEach, stateRecord } from './node-states.ts'
 import { nodeStates } from './partition-change.ts'
 
+/** The partitions that one batch changes. A larger one would stall the healthy nodes that apply it. The balancer changes the rest. */
+export const BYPASSED_PARTITIONS_MAX = 2000
+
 /** The nodes that `node` is compared with, including itself: the brokers for a broker, and the dedicated controllers otherwise. */
 export function peersOf({ nodes }: MetadataImage, node: NodeMetadata): NodeMetadata[] {
   return [...nodes.values()].filter(({ roles }) => roles.includes('broker') === node.roles.includes('broker'))
@@ -28,7 +31,7 @@ export function demotionReasonOf({ degradation }: NodeMetadata): string | undefi
   return degradation && `${degradation.cause}: ${degradation.evidence}`
 }
 
-/** Marks a node as degraded, and moves its leadership and ISR memberships in the same batch. */
+/** Marks a node as degraded, and starts to move its leadership and ISR memberships in the same batch. */
 export function demote(image: MetadataImage, node: NodeMetadata, degradation: Degradation): MetadataRecord[] {
   const demoted = { ...node, degradation }
   return [stateRecord(demoted, node), ...bypassDegraded({ ...image, nodes: new Map(image.nodes).set(node.nodeId, demoted) })]
@@ -43,7 +46,7 @@ export function readmit(node: NodeMetadata): MetadataRecord {
 export function bypassDegraded(image: MetadataImage): MetadataRecord[] {
   const nodes = nodeStates(image)
   if (!image.nodes.keys().some(nodes.isDegraded)) return []
-  return changeEach(image, nodes, ({ isr }) => (isr.some(nodes.isDegraded) ? {} : undefined))
+  return changeEach(image, nodes, ({ isr }) => (isr.some(nodes.isDegraded) ? {} : undefined), BYPASSED_PARTITIONS_MAX)
 }
 
 /** Whether the other nodes ping the node. A degraded one is pinged even while it is fenced, so that it can be readmitted. */

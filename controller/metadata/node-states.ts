@@ -104,13 +104,14 @@ export function changeEach(
   image: MetadataImage,
   nodes: NodeStates,
   changeFor: (partition: PartitionMetadata, topic: TopicMetadata, number: number) => PartitionUpdate | undefined,
+  max: number = Number.POSITIVE_INFINITY,
 ): MetadataRecord[] {
   const records: MetadataRecord[] = []
   for (const topic of image.topics.values()) {
     for (const [number, partition] of topic.partitions.entries()) {
       const change = changeFor(partition, topic, number)
       const record = change && changePartition(topic, number, change, nodes)
-      if (record !== undefined) records.push(record)
+      if (record !== undefined && records.push(record) === max) return records
     }
   }
   return records

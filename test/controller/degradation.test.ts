@@ -1,5 +1,6 @@
 /** What a demotion does to the partitions, and when the controller demotes and readmits a node. */
 import { describe, expect, it } from 'vitest'
+import { Balancer } from '../../controller/balancer.ts'
 import { Demotions, DOUBLINGS_MAX, PROBATION_MS, SLOW_DISK_PROBATION_MS } from '../../controller/demotions.ts'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import { preferLeaders } from '../../controller/metadata/balancing.ts'
@@ -135,6 +136,22 @@ describe('a demotion', () => {
     rig.commit(unfenceNode(rig.image, rig.node(3)))
     expect(rig.propose(2, 1, 3)).toBeUndefined()
     expect(rig.partition.isr).toEqual([2, 3])
+  })
+
+  it('changes thousands of partitions in several batches of one round', async () => {
+    const rig = new Rig()
+    const topics = [...'abcde'].map((name) => ({ name, places: Array(1000).fill([1, 2, 3]), configs: {} }))
+    rig.commit(createTopics(rig.image, { topics, validateOnly: false }, createContext()).records)
+    const sizes: number[] = []
+    const decide = async (step: (image: MetadataImage) => readonly MetadataRecord[]): Promise<void> => {
+      const records = step(rig.image)
+      if (records.length > 0) sizes.push(records.length)
+      rig.commit(records)
+    }
+    await decide((image) => demote(image, rig.node(1), SLOW))
+    await new Balancer({ expired: () => [] } as never, silentLog).run(decide)
+    expect(sizes).toEqual([2001, 2000, 1000])
+    expect(bypassDegraded(rig.image)).toEqual([])
   })
 
   it('applies to topics that are created later, and ends when the node restarts', () => {
