@@ -4,7 +4,7 @@ import { crc32c } from '../protocol/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { Filter, NOT_JSON } from '../protocol/filter.ts'
 import type { Warner } from './arguments.ts'
-import { decodeField, usesContext } from './serialization.ts'
+import { decodeField, placeOf, usesContext } from './serialization.ts'
 import type { ContextCodec, TopicRef } from './topic.ts'
 
 /** Throws `INVALID_REQUEST` for an invalid filter. Repeated warnings are suppressed and counted. */
@@ -25,13 +25,14 @@ export function filterHash(filter: Filter | undefined): number {
 /** Fails like `decodeField`. */
 export type SchemaFilter = (partition: number, record: RecordView) => boolean | Promise<boolean>
 
-/** Replaces `filter.matches` if the filter tests fields that only the value codec can read. Otherwise returns undefined. */
+/** Replaces `filter.matches` if the filter tests fields, which may need a schema. Otherwise returns undefined. */
 export function schemaFilter(
   client: object,
   { name, value }: TopicRef<unknown, unknown, never, never>,
   filter: Filter | undefined,
 ): SchemaFilter | undefined {
-  if (filter?.needsFields !== true || !usesContext(value)) return undefined
+  if (filter?.needsFields !== true) return undefined
+  if (!usesContext(value)) return (partition, record) => filter.evaluate(record) ?? refuseFramed(name, partition, record)
   if (value.jsonText === undefined)
     throw new TidemarkError(
       'USAGE',
@@ -43,4 +44,14 @@ export function schemaFilter(
     const json = others.matches(record) ? decodeField(asJson, record.value, client, name, partition, record, 'value') : null
     return json instanceof Promise ? json.then((text) => filter.matches(record, text)) : json !== null && filter.matches(record, json)
   }
+}
+
+/** A value with a schema id may match, so it must not be skipped. This repeats the test of `frameOf`, which the main entry does not load. */
+function refuseFramed(topic: string, partition: number, { value, headers, offset }: RecordView): false {
+  const hasPrefix = value?.[0] === 0 && value.length >= 5 && value.readInt32BE(1) > 0
+  if (!hasPrefix && !headers.some(([name, id]) => name === '__value_schema_id' && id !== null)) return false
+  const problem = 'it has a schema id, so a filter on its fields needs a schema codec, or the condition value={* to exclude it'
+  throw new TidemarkError('SERIALIZATION_FAILED', `the value of record ${topic}-${partition} at offset ${offset}: ${problem}`, {
+    record: placeOf(topic, partition, offset),
+  })
 }

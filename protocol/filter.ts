@@ -107,12 +107,17 @@ export class Filter {
 
   /** `json` is the value as decoded with its schema. Only the conditions on fields use it. */
   matches(record: Content, json?: string): boolean {
+    return this.evaluate(record, json) === true
+  }
+
+  /** Like `matches`, but returns undefined if the result depends on the fields of a value that is not JSON. */
+  evaluate(record: Content, json?: string): boolean | undefined {
     for (const test of this.#textTests) if (!test(record)) return false
     if (this.#jsonTests.length === 0) return true
     if (record.value === null) return false
     const document = documentOf(json === undefined ? withoutPrefix(record.value) : Buffer.from(json))
     if (document === undefined) this.#onUndecodable()
-    return document !== undefined && this.#jsonTests.every((test) => document.matches(test))
+    return document && this.#jsonTests.every((test) => document.matches(test))
   }
 }
 

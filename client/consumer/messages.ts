@@ -93,7 +93,8 @@ export async function decodeBatch<K, V>(
   scanner: RecordScanner,
   options: DecodingOptions,
 ): Promise<Decoded<K, V>> {
-  if (isPassThrough(ref.key) && isPassThrough(ref.value)) {
+  const matches = schemaFilter(client, ref, options.filter)
+  if (matches === undefined && isPassThrough(ref.key) && isPassThrough(ref.value)) {
     // These codecs neither fail nor wait, so each message is created during the scan, without a second pass.
     const toMessage = (record: RecordView): Message<K, V> =>
       new StoredMessage(ref.name, partition, record, record.key as K | null, record.value as V | null)
@@ -103,7 +104,6 @@ export async function decodeBatch<K, V>(
   const { onDecodeError, slice } = options
   const messages: Message<K, V>[] = []
   const undecodable = new Map<Message<K, V>, UndecodableHandler>()
-  const matches = schemaFilter(client, ref, options.filter)
   const { records, restOffset } = await readPart(scanner, matches ? { ...options, filter: undefined } : options, (record) => record)
   const isSpent = slice.sampler()
   for (const record of records) {
