@@ -1,5 +1,6 @@
 /** Loads a format and its library on first use, and checks the limits that all formats share. */
 import { TidemarkError } from '../protocol/errors.ts'
+import { thrownMessage } from '../runtime/identity.ts'
 import { SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX, type SchemaFormat, type SchemaSource, type SchemaType, SOURCE_BYTES_MAX } from './format.ts'
 
 const LOADERS: Readonly<Record<SchemaType, () => Promise<SchemaFormat>>> = {
@@ -8,11 +9,33 @@ const LOADERS: Readonly<Record<SchemaType, () => Promise<SchemaFormat>>> = {
   PROTOBUF: async () => (await import('./protobuf/format.ts')).protobufFormat,
 }
 
+/** The packages of each format, which are optional peer dependencies of `tidemark-client`. */
+export const FORMAT_PACKAGES: Readonly<Record<SchemaType, readonly string[]>> = {
+  AVRO: ['avsc'],
+  JSON: ['ajv', 'ajv-draft-04'],
+  PROTOBUF: ['@bufbuild/protobuf', 'protobufjs'],
+}
+
+/** How Node.js, Jest and bundles report a missing package. Not all of these errors have a code. */
+const MISSING_PACKAGE = /^(?:Cannot find (?:module|package)|Dynamic require of) ['"]((?:@[\w-]+\/)?[\w-]+)/
+
 /** Strings, comments and brackets. A missing terminator also matches, so that the scan takes linear time. */
 const TOKENS = /"(?:[^"\\\n]|\\.)*"?|'(?:[^'\\\n]|\\.)*'?|\/\/.*|\/\*[\s\S]*?(?:\*\/|$)|([[{])|([\]}])/g
 
 export function loadFormat(type: SchemaType): Promise<SchemaFormat> {
-  return LOADERS[type]()
+  return withPackages(type, LOADERS[type])
+}
+
+/** Runs a function that imports the code of a format. Rejects with `USAGE` if one of the format's packages is not installed. */
+export async function withPackages<Result>(type: SchemaType, load: () => Promise<Result>): Promise<Result> {
+  try {
+    return await load()
+  } catch (cause) {
+    const [name, packages] = [MISSING_PACKAGE.exec(thrownMessage(cause))?.[1] ?? '', FORMAT_PACKAGES[type]]
+    if (!packages.includes(name)) throw cause
+    const advice = `run \`npm install ${packages.join(' ')}\``
+    throw new TidemarkError('USAGE', `${type} schemas need the package ${name}, which is not installed; ${advice}`, { cause })
+  }
 }
 
 export function checkLimits({ text, dependencies }: SchemaSource): void {

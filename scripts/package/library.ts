@@ -6,7 +6,8 @@ import { cpSync, writeFileSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { join } from 'node:path'
 import type { OutputChunk, Plugin } from 'rolldown'
-import { bundle, compiled, licensesOf, output, requireOf, SCHEMA_THREAD } from './bundle.ts'
+import { FORMAT_PACKAGES } from '../../schemas/formats.ts'
+import { bundle, compiled, licensesOf, output, packageOf, requireOf, SCHEMA_THREAD } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
 import { REAL_TIMERS, USE_REAL_TIMERS } from './real-timers.ts'
 
@@ -45,6 +46,17 @@ const PORTABLE_REQUIRES: Plugin = {
     )
     return ENTRIES.includes(name) ? portable.replace('"use strict";', `$&\n${requireOf(VERSION_CHECK, fileName)};`) : portable
   },
+}
+
+/** An application's bundler accepts a package that is not installed only if it is required in a `try` block. */
+const OPTIONAL_REQUIRES: Plugin = {
+  name: 'optional-requires',
+  renderChunk: (code) =>
+    code.replaceAll(/\brequire\("([^"]+)"\)/g, (call, id: string) =>
+      Object.values(FORMAT_PACKAGES).flat().includes(packageOf(id))
+        ? `(() => { try { return ${call} } catch (error) { throw error } })()`
+        : call,
+    ),
 }
 
 /** Exports constants and functions by assignment. The bundler's getters would add 25 kB to an application's minified bundle. */
@@ -110,7 +122,7 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
     entries: [...ENTRIES, SCHEMA_THREAD, VERSION_CHECK, REAL_TIMERS],
     bundled: BUNDLED,
     directory: 'library',
-    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE, SWITCH_ON_TAG],
+    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE, SWITCH_ON_TAG],
     // The server has no group, because that chunk would absorb modules that the client loads lazily.
     groups: (loadedBy) => [
       { name: 'client', priority: 2, test: loadedBy(['client/connect']) },
