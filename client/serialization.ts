@@ -30,8 +30,9 @@ export function prepareCodec(
   client: object,
   topic: string,
   part: Part,
+  group?: string,
 ): Promise<unknown> | undefined {
-  return usesContext(codec) ? codec.prepare?.({ client, topic, part }) : undefined
+  return usesContext(codec) ? codec.prepare?.({ client, topic, part, group }) : undefined
 }
 
 /** Encodes a key or value. Null stays null. Throws `SERIALIZATION_FAILED`, or rejects with it if the codec is asynchronous. */
@@ -42,9 +43,10 @@ export function encodeField<T>(
   topic: string,
   part: Part,
   isReadOnly = false,
+  group?: string,
 ): Buffer | null | Promise<Buffer> {
   if (field === null || field === undefined) return null
-  return isPassThrough(codec) && field instanceof Buffer ? field : runCodec(codec, field, client, topic, part, isReadOnly)
+  return isPassThrough(codec) && field instanceof Buffer ? field : runCodec(codec, field, client, topic, part, isReadOnly, group)
 }
 
 /** Separate from `encodeField`, so that V8 can inline the common cases. */
@@ -55,10 +57,11 @@ function runCodec<T>(
   topic: string,
   part: Part,
   isReadOnly: boolean,
+  group: string | undefined,
 ): Buffer | Promise<Buffer> {
   try {
     const own = typeof field !== 'object' || isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T)
-    const encoded: unknown = usesContext(codec) ? codec.encode(own, { client, topic, part, isReadOnly }) : codec.encode(own)
+    const encoded: unknown = usesContext(codec) ? codec.encode(own, { client, topic, part, isReadOnly, group }) : codec.encode(own)
     warnIfLossy(client.warnings, topic, codec, field, encoded)
     if (encoded instanceof Buffer) return encoded
     if (isPassThrough(codec) && !isUint8Array(encoded) && !isThenable(encoded))

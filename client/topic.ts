@@ -21,6 +21,8 @@ export interface CodecContext {
   readonly client: object
   readonly topic: string
   readonly part: 'key' | 'value' | 'result'
+  /** The group whose job result is being encoded. */
+  readonly group?: string | undefined
   /** The headers of a record that is being decoded. */
   readonly headers?: readonly (readonly [name: string, value: Buffer | null])[] | undefined
   /** True for a lookup or a plan, which must not register a schema. */

@@ -19,6 +19,8 @@ export function httpTransport({ url, headers: given = {}, timeoutMs = 30_000 }: 
   const { base, credentials } = parseRegistryUrl(url)
   return async ({ method, path, body }) => {
     const headers = new Headers({ accept: `${MEDIA_TYPE}, application/json`, 'content-type': MEDIA_TYPE })
+    // Without this header, Confluent's registry omits the fields that its older clients do not know.
+    headers.set('confluent-accept-unknown-properties', 'true')
     if (credentials !== ':') headers.set('authorization', `Basic ${Buffer.from(credentials).toString('base64')}`)
     for (const [name, value] of Object.entries(given)) headers.set(name, value)
     try {

@@ -24,12 +24,27 @@ export interface SchemaReference {
   readonly version: number
 }
 
+export interface SchemaRule {
+  readonly name?: string
+  /** A `CONDITION` validates a value, and a `TRANSFORM` changes it. */
+  readonly kind?: string
+  readonly mode?: string
+  readonly type?: string
+  readonly disabled?: boolean
+}
+
+/** Lists such as `domainRules`, `encodingRules` and `migrationRules`, and the setting `enableAt`. */
+export type RuleSet = Readonly<Record<string, readonly SchemaRule[] | string | null>>
+
 export interface RegistrySchema {
   readonly schema: string
   /** Default: `AVRO`. */
   readonly schemaType?: SchemaType | undefined
   readonly references?: readonly SchemaReference[] | undefined
   readonly guid?: string | undefined
+  readonly subject?: string | undefined
+  readonly version?: number | undefined
+  readonly ruleSet?: RuleSet | null | undefined
 }
 
 export interface SubjectVersion extends RegistrySchema {

@@ -2,11 +2,29 @@
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import { DEPENDENCIES_MAX, type Dependency, SCHEMA_TYPES, type SchemaSource } from './format.ts'
 import type { SchemaId } from './framing.ts'
+import { type ReferenceConflict, type ReferencedSchema, referenceConflict } from './references.ts'
 import type { RegistrySchema, RegistryTransport, SchemaReference } from './registry-api.ts'
+import { checkRules, type RuleOptions } from './rules.ts'
+
+export interface ResolveOptions extends RuleOptions {
+  /** A subject such as `:.staging:orders-value` selects a context of an external registry, which has its own ids and subjects. */
+  readonly subject?: string | undefined
+  /** Called for a name that is referenced with different definitions. Finding these takes additional requests. */
+  readonly onConflict?: (conflict: ReferenceConflict) => void
+}
 
 export function subjectPath(subject: string): string {
   if (/^\.{0,2}$/.test(subject)) throw new TidemarkError('INVALID_REQUEST', `${JSON.stringify(subject)} is not a valid subject`)
   return `/subjects/${encodeURIComponent(subject)}`
+}
+
+/** A subject without a context of its own belongs to that of the schema that references it. */
+export function qualifiedSubject(subject: string, parent: string | undefined): string {
+  return contextOf(subject) === '' ? contextOf(parent) + subject : subject
+}
+
+function contextOf(subject: string | undefined): string {
+  return /^:\.[^:]*:/.exec(subject ?? '')?.[0] ?? ''
 }
 
 export class RegistryClient {
@@ -38,27 +56,56 @@ export class RegistryClient {
     }
   }
 
-  async sourceOf(id: SchemaId): Promise<SchemaSource> {
-    return this.resolve(await this.#schemaAt(typeof id === 'number' ? `/schemas/ids/${id}` : `/schemas/guids/${id}`))
+  /** The version numbers, including soft-deleted ones. Empty if the subject does not exist, or the caller may not list it. */
+  async versionsOf(subject: string): Promise<number[]> {
+    const versions = await this.call<number[]>('GET', `${subjectPath(subject)}/versions?deleted=true`).catch((error: unknown) => {
+      if (!['UNKNOWN_SCHEMA', 'SUBJECT_AUTHORIZATION_FAILED', 'INVALID_REQUEST'].includes(TidemarkError.from(error).code)) throw error
+    })
+    return Array.isArray(versions) ? versions : []
   }
 
-  /** Fetches the schemas that a schema references. A name that is referenced at several versions means the one that the schema lists. */
-  async resolve({ schema: text, schemaType, references }: Omit<RegistrySchema, 'guid'>): Promise<SchemaSource> {
-    const type = schemaType ?? 'AVRO'
+  /** Sends only the context of `subject`, because a topic can have records of other subjects. GUIDs are unique across contexts. */
+  schemaOf(id: SchemaId, subject?: string): Promise<RegistrySchema> {
+    const context = encodeURIComponent(contextOf(subject))
+    return this.#schemaAt(typeof id === 'number' ? `/schemas/ids/${id}${context && `?subject=${context}`}` : `/schemas/guids/${id}`)
+  }
+
+  async sourceOf(id: SchemaId, options: ResolveOptions = {}): Promise<SchemaSource> {
+    return this.resolve(await this.schemaOf(id, options.subject), options)
+  }
+
+  /** Refuses a schema that needs a rule, and fetches the schemas that it references. Pass the registry's whole response. */
+  async resolve(root: RegistrySchema, options: ResolveOptions = {}): Promise<SchemaSource> {
+    const type = root.schemaType ?? 'AVRO'
     if (!SCHEMA_TYPES.includes(type)) throw new TidemarkError('INVALID_SCHEMA', `the schema type '${type}' is not supported`)
+    checkRules(root, 'the schema', options)
+    const direct = referencesOf(root, qualifiedSubject(root.subject ?? '', options.subject))
     const dependencies: Dependency[] = []
-    const names = new Set<string>()
+    const byName = new Map<string, ReferencedSchema>()
     const add = async (listed: SchemaReference): Promise<void> => {
-      const { name, subject, version } = references?.find((direct) => direct.name === listed.name) ?? listed
-      if (names.has(name)) return
-      if (names.add(name).size > DEPENDENCIES_MAX)
-        throw new TidemarkError('INVALID_SCHEMA', `the schema references more than ${DEPENDENCIES_MAX} schemas, directly or indirectly`)
-      const referenced = await this.#schemaAt(`${subjectPath(subject)}/versions/${version}?deleted=${version > 0}`)
-      for (const reference of referenced.references ?? []) await add(reference)
-      dependencies.push({ name, text: referenced.schema })
+      const { name } = listed
+      let used = byName.get(name)
+      if (used === undefined) {
+        if (byName.size >= DEPENDENCIES_MAX)
+          throw new TidemarkError('INVALID_SCHEMA', `the schema references more than ${DEPENDENCIES_MAX} schemas, directly or indirectly`)
+        used = await this.#referenced(direct.find((one) => one.name === name) ?? listed, options)
+        byName.set(name, used)
+        for (const reference of used.references) await add(reference)
+        dependencies.push({ name, text: used.text })
+      }
+      if (options.onConflict === undefined || (used.subject === listed.subject && used.version === listed.version)) return
+      const conflict = referenceConflict(used, await this.#referenced(listed, options), direct)
+      if (conflict !== undefined) options.onConflict(conflict)
     }
-    for (const reference of references ?? []) await add(reference)
-    return { type, text, dependencies }
+    for (const reference of direct) await add(reference)
+    return { type, text: root.schema, dependencies }
+  }
+
+  async #referenced({ name, subject, version }: SchemaReference, options: RuleOptions): Promise<ReferencedSchema> {
+    const found = await this.#schemaAt(`${subjectPath(subject)}/versions/${version}?deleted=${version > 0}`)
+    // Other clients run only the rules of a record's own schema, so those of a reference have not changed any stored record.
+    if (options.mode !== 'READ') checkRules(found, `the reference '${name}'`, options)
+    return { name, subject, version: found.version ?? version, text: found.schema, references: referencesOf(found, subject) }
   }
 
   async #schemaAt(path: string): Promise<RegistrySchema> {
@@ -66,6 +113,10 @@ export class RegistryClient {
     if (typeof found?.schema === 'string') return found
     throw new TidemarkError('REGISTRY_UNAVAILABLE', `the schema registry's response to GET ${path} has no schema`)
   }
+}
+
+function referencesOf({ references }: RegistrySchema, parent: string): SchemaReference[] {
+  return (references ?? []).map((reference) => ({ ...reference, subject: qualifiedSubject(reference.subject, parent) }))
 }
 
 /** A 404 without one of the registry's own numbers comes from a proxy or a wrong URL, and says nothing about the schema. */

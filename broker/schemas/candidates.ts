@@ -1,6 +1,7 @@
 /** Parses a submitted schema together with its references, and compares it with the stored ones. */
 import { createHash } from 'node:crypto'
 import { DEPENDENCIES_MAX, type Dependency, type SchemaSource } from '../../schemas/format.ts'
+import { type ReferencedSchema, referenceConflict } from '../../schemas/references.ts'
 import type { SchemaReference } from '../../schemas/registry-api.ts'
 import type { RegistryCall } from './registry-call.ts'
 import { RegistryError } from './registry-errors.ts'
@@ -28,9 +29,10 @@ export async function candidateOf(call: RegistryCall, submitted: SubmittedSchema
   if (known?.content !== undefined && !isNormalized) return { hash: known.hash, content: known.content }
   const sorted = references.toSorted((a, b) => Number(a.name > b.name) - Number(a.name < b.name))
   const [source, hash, sortedHash] = [sourceOf(state, given), hasher(state, given), hasher(state, { type, references: sorted })]
+  const isSortable = resolvesAlike(state, given, { ...given, references: sorted })
   const { text, normalized } = await (await parser()).prepare(source)
   const normalizedHash = sortedHash(normalized)
-  return isNormalized
+  return isNormalized && isSortable
     ? { hash: normalizedHash, content: { type, text: normalized, references: sorted, normalizedHash } }
     : { hash: hash(text), content: { type, text, references, normalizedHash } }
 }
@@ -40,17 +42,30 @@ export async function candidateOf(call: RegistryCall, submitted: SubmittedSchema
  * an imported text is not that of the application, and a new id would change the bytes of its keys.
  */
 export function findMatch(state: RegistryState, versions: readonly Version[], { hash, content }: Candidate): Version | undefined {
-  const equivalent = versions.filter(({ id }) => state.schema(id).content.normalizedHash === content.normalizedHash)
+  const equivalent = versions.filter(({ id }) => {
+    const other = state.schema(id).content
+    return other.normalizedHash === content.normalizedHash && resolvesAlike(state, other, content)
+  })
   const matches = [...equivalent, ...versions.filter(({ id }) => state.schema(id).hash === hash)]
   return matches.findLast(({ deleted }) => !deleted) ?? matches.at(-1)
 }
 
-/** Why the subject's compatibility level refuses the candidate after `earlier`. It reports the newest version that has problems. */
-export async function incompatibilities(call: RegistryCall, { content }: Candidate, earlier: readonly Version[]): Promise<string[]> {
+/** Compares two orders of the same references. The order matters only if they reach one name at several versions. */
+function resolvesAlike(state: RegistryState, a: Definition, b: Definition): boolean {
+  if (a.references.every(({ name }, at) => name === b.references[at]?.name)) return true
+  const texts = new Map(sourceOf(state, a).dependencies.map(({ name, text }) => [name, text]))
+  return sourceOf(state, b).dependencies.every(({ name, text }) => texts.get(name) === text)
+}
+
+/**
+ * Why the subject's compatibility level refuses the candidate after `earlier`. It reports the newest version that has problems. At any level,
+ * it throws if a schema that has no id yet has conflicting references.
+ */
+export async function incompatibilities(call: RegistryCall, { hash, content }: Candidate, earlier: readonly Version[]): Promise<string[]> {
   const { state, input, parser } = call
   const { level } = state.settingsOf(input.subject)
+  const next = sourceOf(state, content, state.idsWith(hash).length === 0)
   if (level === 'NONE') return []
-  const next = sourceOf(state, content)
   for (const { id, version } of level.endsWith('_TRANSITIVE') ? earlier.toReversed() : earlier.slice(-1)) {
     const old = sourceOf(state, state.schema(id).content)
     if (old.type !== next.type) return [`version ${version} has the type ${old.type}, not ${next.type}`]
@@ -65,20 +80,28 @@ export async function incompatibilities(call: RegistryCall, { content }: Candida
   return []
 }
 
-/** A name that is referenced at several versions means the first one that the schema itself, or else its references, list. */
-export function sourceOf(state: RegistryState, { type, text, references }: Definition): SchemaSource {
+/** See `schemas/references.ts` for a name that is referenced at several versions. */
+export function sourceOf(state: RegistryState, { type, text, references }: Definition, refusesConflicts = false): SchemaSource {
   const dependencies: Dependency[] = []
   const direct = new Map(references.toReversed().map((reference) => [reference.name, reference]))
-  const names = new Set<string>()
+  const byName = new Map<string, ReferencedSchema>()
+  const load = (reference: SchemaReference): ReferencedSchema => {
+    const { content } = state.schema(referencedBy(state, reference).id)
+    if (content.type === type) return { ...reference, ...content }
+    throw new RegistryError('invalidSchema', `The reference '${reference.name}' has the type ${content.type}, not ${type}`)
+  }
   const add = (listed: SchemaReference): void => {
     const { name } = listed
-    if (names.has(name)) return
-    if (names.add(name).size > DEPENDENCIES_MAX)
+    const used = byName.get(name) ?? load(direct.get(name) ?? listed)
+    if (refusesConflicts && (used.subject !== listed.subject || used.version !== listed.version)) {
+      const conflict = referenceConflict(used, load(listed), references)
+      if (conflict !== undefined) throw new RegistryError('invalidSchema', `The reference ${conflict.message}`)
+    }
+    if (byName.has(name)) return
+    if (byName.set(name, used).size > DEPENDENCIES_MAX)
       throw new RegistryError('invalidSchema', `The schema references more than ${DEPENDENCIES_MAX} schemas, directly or indirectly`)
-    const { content } = state.schema(referencedBy(state, direct.get(name) ?? listed).id)
-    if (content.type !== type) throw new RegistryError('invalidSchema', `The reference '${name}' has the type ${content.type}, not ${type}`)
-    content.references.forEach(add)
-    dependencies.push({ name, text: content.text })
+    used.references.forEach(add)
+    dependencies.push({ name, text: used.text })
   }
   references.forEach(add)
   return { type, text, dependencies }

@@ -15,6 +15,7 @@ export interface ImportResult {
 interface Config {
   readonly compatibilityLevel?: string
   readonly normalize?: boolean
+  readonly alias?: string
 }
 
 /** The errors that concern one schema or setting. Any other error ends the import. */
@@ -49,8 +50,8 @@ export async function importRegistry(source: RegistryClient, target: RegistryCli
   }
   for (const one of imported.filter(({ deleted }) => deleted).reverse())
     await attempt(`the deletion of ${nameOf(one)}`, target.find('DELETE', `${subjectPath(one.subject)}/versions/${one.version}`))
-  for (const [path, { compatibilityLevel: compatibility, normalize, ...rest } = {}] of configs) {
-    const body = { ...(!ignoresRules && rest), compatibility, normalize }
+  for (const [path, { compatibilityLevel: compatibility, normalize, alias, ...rest } = {}] of configs) {
+    const body = { ...(!ignoresRules && rest), compatibility, normalize, alias }
     if (JSON.stringify(body) !== '{}') await attempt(path, target.call('PUT', path, body))
   }
   return { subjects: stored.size, versions: imported.length, failures }

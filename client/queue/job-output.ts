@@ -9,20 +9,20 @@ import type { QueueName } from './types.ts'
 
 /** Rejects with `SERIALIZATION_FAILED` or `RESULT_TOO_LARGE`. Null and undefined are stored as no value. */
 export async function encodeResult(
-  { topic, results }: { readonly topic: string; readonly results?: Codec<unknown, unknown> | undefined },
+  { topic, group, results }: QueueName & { readonly results?: Codec<unknown, unknown> | undefined },
   result: unknown,
   client: ClusterClient,
 ): Promise<Buffer | null> {
-  const bytes = await encodeField(results as Codec<unknown, unknown>, result, client, topic, 'result')
+  const bytes = await encodeField(results as Codec<unknown, unknown>, result, client, topic, 'result', false, group)
   checkResultSize(bytes)
   // Copy the application's buffer, which it may reuse before the acknowledgement is sent.
   return bytes !== null && isPassThrough(results) ? Buffer.from(bytes) : bytes
 }
 
 /** Registers the schema of the results before any job runs, so that no finished job fails for lack of it. A missing schema is retriable. */
-export async function prepareResults(client: ClusterClient, topic: string, results: Codec<unknown, unknown>): Promise<void> {
+export async function prepareResults(client: ClusterClient, { topic, group }: QueueName, results: Codec<unknown, unknown>): Promise<void> {
   try {
-    await prepareCodec(results, client, topic, 'result')
+    await prepareCodec(results, client, topic, 'result', group)
   } catch (caught) {
     const cause = TidemarkError.from(caught)
     throw isSchemaMissing(cause) ? new TidemarkError(cause.code, cause.message, { cause, retriable: true }) : cause

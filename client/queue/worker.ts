@@ -100,7 +100,7 @@ export class Worker {
       const info = await this.#client.refresh(this.#settings.topic, 'queue')
       if (this.#settings.results === undefined) return info
       await requireResultSupport(this.#client, this.#settings)
-      await prepareResults(this.#client, this.#settings.topic, this.#settings.results)
+      await prepareResults(this.#client, this.#settings, this.#settings.results)
       return info
     }
     // A worker that starts during an outage waits for its end, as a running one does.

@@ -17,18 +17,24 @@ export type { CodecSchema, Decoder, SchemaImport, SchemaOptions, Serializer } fr
 /** A codec whose schemas are stored in a registry. */
 export type SchemaCodec<T, Written = T> = ContextCodec<T, Written>
 
-const KNOWN_OPTIONS: KnownOptions<SchemaOptions> = { subject: true, references: true, autoRegister: true, registry: true }
+const KNOWN_OPTIONS: KnownOptions<SchemaOptions> = {
+  subject: true,
+  references: true,
+  autoRegister: true,
+  registry: true,
+  ignoreRules: true,
+}
 
 /** Rejects unknown options, so a format removes its own from `options`. The codec is synchronous once the schemas are cached. */
 export function schemaCodec<T, Written = T>(schema: CodecSchema<T, Written>, options: SchemaOptions = {}): SchemaCodec<T, Written> {
   checkOptions(options)
   const [usual, readOnly] = [sessionsOf(schema, options), sessionsOf(schema, { ...options, autoRegister: false })]
   const sessionOf = ({ client, isReadOnly }: CodecContext) => (isReadOnly === true ? readOnly(client) : usual(client))
-  const writerOf = (context: CodecContext) => sessionOf(context).writers[context.part].get(context.topic)
+  const writerOf = (context: CodecContext) => sessionOf(context).writerOf(context)
   return {
     usesContext: true,
     encode: (value, context = missingContext()) => encodeWith(writerOf(context), value),
-    decode: (bytes, context = missingContext()) => decodeFrame(sessionOf(context).decoders, bytes, context),
+    decode: (bytes, context = missingContext()) => decodeFrame(sessionOf(context).decodersOf(context), bytes, context),
     jsonText: (bytes, context) => decodeFrame(sessionOf(context).jsonDecoders, bytes, context),
     prepare(context) {
       const writer = writerOf(context)
@@ -98,13 +104,15 @@ function missingContext(): never {
 
 function checkOptions(options: SchemaOptions): void {
   checkKnown(options, KNOWN_OPTIONS, 'a schema codec')
-  const { subject, references = [], autoRegister = true, registry } = options
+  const { subject, references = [], autoRegister = true, registry, ignoreRules = [] } = options
   if (subject !== undefined && (typeof subject !== 'string' || subject === '')) throw argumentError('subject', subject, 'a name')
   if (typeof autoRegister !== 'boolean') throw argumentError('autoRegister', autoRegister, 'true or false')
   const areValid =
     Array.isArray(references) &&
     references.every((one) => typeof one?.name === 'string' && typeof one.subject === 'string' && Number.isInteger(one.version))
   if (!areValid) throw argumentError('references', references, 'a list of { name, subject, version }')
+  if (!Array.isArray(ignoreRules) || ignoreRules.some((name) => typeof name !== 'string'))
+    throw argumentError('ignoreRules', ignoreRules, 'a list of rule names')
   if (registry === undefined) return
   if (typeof registry?.url !== 'string') throw new TidemarkError('USAGE', 'registry must be an object with a url')
   checkKnown(registry, { url: true, headers: true, timeoutMs: true }, 'an external registry')

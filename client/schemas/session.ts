@@ -2,14 +2,17 @@
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { thrownMessage } from '../../runtime/identity.ts'
 import type { SchemaSource } from '../../schemas/format.ts'
-import { checkLimits, loadFormat } from '../../schemas/formats.ts'
+import { checkLimits, loadFormat, withPackages } from '../../schemas/formats.ts'
 import { framePrefix, type SchemaId } from '../../schemas/framing.ts'
-import type { RegistrySchema, SchemaReference, SubjectVersion } from '../../schemas/registry-api.ts'
-import { type RegistryClient, subjectPath } from '../../schemas/registry-client.ts'
+import { mayLoseFields, type ReferenceConflict } from '../../schemas/references.ts'
+import type { RegistrySchema, SchemaReference, SchemaRule, SubjectVersion } from '../../schemas/registry-api.ts'
+import { qualifiedSubject, type RegistryClient, type ResolveOptions, subjectPath } from '../../schemas/registry-client.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { CodecContext } from '../topic.ts'
 import { LoadingCache } from './loading-cache.ts'
+import { MigrationCheck } from './migrations.ts'
 import { registryOf } from './registry.ts'
+import { withResultSubject } from './result-subject.ts'
 import type { CodecSchema, Decoder, SchemaImport, SchemaOptions, Serializer } from './types.ts'
 
 type Part = CodecContext['part']
@@ -19,12 +22,25 @@ export interface Writer<Written> {
   readonly prefix: Buffer
 }
 
+interface Compiled<T, Written> {
+  readonly serializer: Serializer<T, Written>
+  readonly source: SchemaSource
+  readonly imports: readonly SchemaImport[]
+  readonly conflicts: readonly ReferenceConflict[]
+}
+
+type Decoders<T> = LoadingCache<SchemaId, Decoder<T>>
+
+const TOPICS_MAX = 1000
+
 export class SchemaSession<T, Written> {
-  /** By topic. */
-  readonly writers: Readonly<Record<Part, LoadingCache<string, Writer<Written>>>>
-  readonly decoders: LoadingCache<SchemaId, Decoder<T>>
-  readonly jsonDecoders: LoadingCache<SchemaId, Decoder<string>>
-  readonly #serializer = new LoadingCache<void, Serializer<T, Written>>(() => this.#compile())
+  readonly jsonDecoders: Decoders<string>
+  /** By topic, or by `TOPIC/GROUP` for results. */
+  readonly #writers: Readonly<Record<Part, LoadingCache<string, Writer<Written>>>>
+  readonly #decoders: Decoders<T>
+  /** With an external registry, the rules of a topic's subject decide whether a schema is readable. */
+  readonly #decodersByTopic: Readonly<Record<Part, Map<string, Decoders<T>>>> = { key: new Map(), value: new Map(), result: new Map() }
+  readonly #compiled = new LoadingCache<void, Compiled<T, Written>>(() => this.#compile())
   readonly #client: ClusterClient
   readonly #schema: CodecSchema<T, Written>
   readonly #options: SchemaOptions
@@ -36,21 +52,68 @@ export class SchemaSession<T, Written> {
     this.#options = options
     this.#registry = registryOf(client, options.registry)
     const writersOf = (part: Part) =>
-      new LoadingCache((topic: string) => {
-        const subject = options.subject ?? `${topic}-${part}`
-        return explained(`subject ${subject}`, this.#loadWriter(subject, part))
+      new LoadingCache((key: string) => {
+        const [topic = '', ...group] = key.split('/')
+        const load = (subject: string) => explained(`subject ${subject}`, this.#loadWriter(subject, part))
+        if (options.subject !== undefined || group.length === 0) return load(options.subject ?? `${topic}-${part}`)
+        return explained('the schema of the results', withResultSubject(this.#registry, topic, group.join('/'), load))
       })
-    this.writers = { key: writersOf('key'), value: writersOf('value'), result: writersOf('result') }
-    this.decoders = new LoadingCache((id) => explained(`schema ${id}`, this.#loadDecoder(id)))
+    this.#writers = { key: writersOf('key'), value: writersOf('value'), result: writersOf('result') }
+    this.#decoders = this.#newDecoders(options.subject)
     this.jsonDecoders = new LoadingCache((id) => explained(`schema ${id}`, this.#loadJsonDecoder(id)))
   }
 
-  async #compile(): Promise<Serializer<T, Written>> {
-    const { type, text, imports = [] } = this.#schema
-    const { dependencies } = await this.#registry.resolve({ schema: text, schemaType: type, references: this.#options.references })
+  writerOf({ topic, part, group }: CodecContext): Writer<Written> | Promise<Writer<Written>> {
+    return this.#writers[part].get(group === undefined ? topic : `${topic}/${group}`)
+  }
+
+  decodersOf({ topic, part }: CodecContext): Decoders<T> {
+    if (this.#options.registry === undefined || this.#options.subject !== undefined) return this.#decoders
+    const byTopic = this.#decodersByTopic[part]
+    let decoders = byTopic.get(topic)
+    if (decoders === undefined) {
+      if (byTopic.size >= TOPICS_MAX) byTopic.clear()
+      decoders = this.#newDecoders(`${topic}-${part}`)
+      byTopic.set(topic, decoders)
+    }
+    return decoders
+  }
+
+  #newDecoders(subject: string | undefined): Decoders<T> {
+    const mayHaveRules = this.#options.registry !== undefined && subject !== undefined
+    const migrations = mayHaveRules
+      ? new MigrationCheck(this.#registry, subject, (rule) => this.#ignores(rule, `subject ${subject}`))
+      : undefined
+    return new LoadingCache((id) => explained(`schema ${id}`, this.#loadDecoder(id, migrations)))
+  }
+
+  #resolveOptions(mode: 'READ' | 'WRITE', target: string): ResolveOptions {
+    return { mode, subject: this.#options.subject, ignores: (rule) => this.#ignores(rule, target) }
+  }
+
+  /** A condition changes no value, so it only causes a warning. */
+  #ignores({ name = '', kind }: SchemaRule, target: string): boolean {
+    if (this.#options.ignoreRules?.includes(name)) return true
+    if (kind !== 'CONDITION') return false
+    const problem = `the codec does not check the rule '${name}'; validate values in the application, and add the rule to ignoreRules`
+    this.#client.warnings.warn('TIDEMARK_SCHEMA_RULE', target, problem)
+    return true
+  }
+
+  async #compile(): Promise<Compiled<T, Written>> {
+    const [schema, { references = [], subject }] = [this.#schema, this.#options]
+    const { type } = schema
+    const { text, imports = [] } = 'load' in schema ? await withPackages(type, () => schema.load()) : schema
+    const conflicts: ReferenceConflict[] = []
+    const options: ResolveOptions = { mode: 'READ', subject, onConflict: (conflict) => void conflicts.push(conflict) }
+    const { dependencies } = await this.#registry.resolve({ schema: text, schemaType: type, references }, options)
+    for (const { message } of conflicts) this.#client.warnings.warn('TIDEMARK_SCHEMA_REFERENCE', 'a reference of a schema codec', message)
     const byName = new Map(dependencies.map((dependency) => [dependency.name, dependency]))
+    // Only a direct reference replaces an import, as in the schema that `#loadWriter` registers.
+    const settled = new Set(references.map(({ name }) => name))
     const add = (imported: SchemaImport): void => {
-      if (byName.has(imported.name)) return
+      if (settled.has(imported.name)) return
+      settled.add(imported.name)
       imported.imports.forEach(add)
       byName.set(imported.name, { name: imported.name, text: imported.text })
     }
@@ -58,54 +121,75 @@ export class SchemaSession<T, Written> {
     try {
       const source = { type, text, dependencies: [...byName.values()] }
       checkLimits(source)
-      return await this.#schema.compile(source)
+      return { serializer: await withPackages(type, async () => schema.compile(source)), source, imports, conflicts }
     } catch (error) {
       throw TidemarkError.from(error, 'INVALID_SCHEMA')
     }
   }
 
   async #loadWriter(subject: string, part: Part): Promise<Writer<Written>> {
-    const serializer = await this.#serializer.get()
-    const { type: schemaType, text: schema, imports = [] } = this.#schema
+    const { serializer, source, imports } = await this.#compiled.get()
     const given = this.#options.references ?? []
     const imported = await this.#referencesTo(imports, new Map(given.map((reference) => [reference.name, reference])))
-    const id = await this.#idOf(subject, { schema, schemaType, references: [...new Set([...given, ...imported])] })
+    const found = await this.#register(subject, {
+      schema: source.text,
+      schemaType: source.type,
+      references: [...new Set([...given, ...imported])],
+    })
+    if (this.#options.registry !== undefined) {
+      // A registration can inherit the subject's rules, and still return only an id.
+      const stored = typeof found.schema === 'string' ? (found as RegistrySchema) : await this.#registry.schemaOf(found.id, subject)
+      await this.#registry.resolve(stored, this.#resolveOptions('WRITE', `subject ${subject}`))
+    }
     if (part === 'key') await this.#warnIfEvolved(subject)
-    return { serializer, prefix: framePrefix(id) }
+    return { serializer, prefix: framePrefix(found.id) }
   }
 
   async #referencesTo(imports: readonly SchemaImport[], known: Map<string, SchemaReference>): Promise<SchemaReference[]> {
     for (const { name, text, imports: nested } of imports) {
       if (known.has(name)) continue
       const body = { schema: text, schemaType: this.#schema.type, references: await this.#referencesTo(nested, known) }
-      if (this.#options.autoRegister !== false) await this.#idOf(name, body)
-      const { version } = await this.#registry.call<SubjectVersion>('POST', subjectPath(name), body)
+      const subject = qualifiedSubject(name, this.#options.subject)
+      if (this.#options.autoRegister !== false) await this.#register(subject, body)
+      const { version } = await this.#registry.call<SubjectVersion>('POST', subjectPath(subject), body)
       known.set(name, { name, subject: name, version })
     }
     return imports.map(({ name }) => known.get(name) as SchemaReference)
   }
 
-  async #idOf(subject: string, body: RegistrySchema): Promise<number> {
+  /** With `autoRegister: false`, only looks the schema up. */
+  async #register(subject: string, body: RegistrySchema): Promise<Partial<RegistrySchema> & { readonly id: number }> {
     const path = subjectPath(subject) + (this.#options.autoRegister === false ? '' : '/versions')
-    const id = (await this.#registry.call<Partial<SubjectVersion> | null>('POST', path, body))?.id
-    if (typeof id === 'number' && id > 0) return id
+    const found = await this.#registry.call<Partial<SubjectVersion> | null>('POST', path, body)
+    if (typeof found?.id === 'number' && found.id > 0) return { ...found, id: found.id }
     throw new TidemarkError('REGISTRY_UNAVAILABLE', `the schema registry's response to POST ${path} has no id`)
   }
 
   async #warnIfEvolved(subject: string): Promise<void> {
     // A principal that may only write can still produce.
-    const versions = await this.#registry.call<number[]>('GET', `${subjectPath(subject)}/versions?deleted=true`).catch(() => [])
+    const versions = await this.#registry.versionsOf(subject).catch(() => [])
     const problem = 'a key contains its schema id, so equal keys of different versions are partitioned, compacted and looked up separately'
     if (versions.length > 1) this.#client.warnings.warn('TIDEMARK_KEY_SCHEMA', `subject ${subject}`, `it has several versions; ${problem}`)
   }
 
-  async #loadDecoder(id: SchemaId): Promise<Decoder<T>> {
-    const [serializer, writer] = await Promise.all([this.#serializer.get(), this.#registry.sourceOf(id)])
+  async #loadDecoder(id: SchemaId, migrations: MigrationCheck | undefined): Promise<Decoder<T>> {
+    const [{ serializer, source, conflicts }, stored] = await Promise.all([
+      this.#compiled.get(),
+      this.#registry.schemaOf(id, this.#options.subject),
+    ])
+    const writer = await this.#registry.resolve(stored, this.#resolveOptions('READ', `schema ${id}`))
+    await migrations?.check(source, id, stored)
+    const conflict = conflicts.find((one) => mayLoseFields(one, writer))
+    if (conflict !== undefined)
+      throw new TidemarkError('INVALID_SCHEMA', `the codec could lose fields, because its reference ${conflict.message}`)
     return this.#decoderOf(id, writer, () => serializer.decoderOf(writer))
   }
 
   async #loadJsonDecoder(id: SchemaId): Promise<Decoder<string>> {
-    const [format, writer] = await Promise.all([loadFormat(this.#schema.type), this.#registry.sourceOf(id)])
+    const [format, writer] = await Promise.all([
+      loadFormat(this.#schema.type),
+      this.#registry.sourceOf(id, this.#resolveOptions('READ', `schema ${id}`)),
+    ])
     return this.#decoderOf(id, writer, () => {
       const decode = format.jsonDecoder(writer)
       return (bytes, start) => decode(bytes.subarray(start))

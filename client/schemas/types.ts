@@ -4,7 +4,7 @@ import type { ExternalRegistry } from '../../schemas/http-transport.ts'
 import type { SchemaReference } from '../../schemas/registry-api.ts'
 
 export interface SchemaOptions {
-  /** Default: `TOPIC-key`, `TOPIC-value`, or `TOPIC-result` for the results of jobs. */
+  /** Default: `TOPIC-key`, `TOPIC-value`, or `TOPIC-result-GROUP` for the results of jobs. */
   readonly subject?: string | undefined
   /** The registered schemas that this schema uses. */
   readonly references?: readonly SchemaReference[] | undefined
@@ -12,6 +12,8 @@ export interface SchemaOptions {
   readonly autoRegister?: boolean | undefined
   /** Default: the registry of the cluster. */
   readonly registry?: ExternalRegistry | undefined
+  /** The names of an external registry's rules to proceed without. Ignoring an encryption rule writes plain text and reads ciphertext. */
+  readonly ignoreRules?: readonly string[] | undefined
 }
 
 /** A schema that the application supplies together with the one that uses it. Its name is also its subject. */
@@ -21,12 +23,16 @@ export interface SchemaImport {
   readonly imports: readonly SchemaImport[]
 }
 
-export interface CodecSchema<T, Written = T> {
-  readonly type: SchemaType
+export interface SchemaFiles {
   /** The text to register. */
   readonly text: string
   /** The direct imports. An entry of `references` with the same name replaces one. */
   readonly imports?: readonly SchemaImport[]
+}
+
+/** A schema has `load` if getting its text needs an optional package. */
+export type CodecSchema<T, Written = T> = (SchemaFiles | { load(): Promise<SchemaFiles> }) & {
+  readonly type: SchemaType
   /** Called on first use with each connection. `source` includes the imports and references. An error becomes `INVALID_SCHEMA`. */
   compile(source: SchemaSource): Serializer<T, Written> | Promise<Serializer<T, Written>>
 }
