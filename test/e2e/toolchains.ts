@@ -7,7 +7,9 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { beforeAll, describe, expect, it } from 'vitest'
 import * as library from '../../client/index.ts'
+import { SCHEMA_TYPES } from '../../schemas/format.ts'
 import { startTidemark } from '../../testing/index.ts'
+import { checkOnlyFormat } from './optional-packages.ts'
 import { environmentWithNode, root, run, runOk } from './support.ts'
 
 const PACKAGES = ['tidemark', 'tidemark-client'] as const
@@ -124,6 +126,10 @@ export function describeToolchains(packed: () => Packed): void {
 
     it('has the schema codecs in both packages, and the registry in tidemark/testing', async () => {
       expect(await run('node', ['schemas.mjs'], within('express'))).toEqual({ code: 0, stdout: '', stderr: '' })
+    })
+
+    it.each(SCHEMA_TYPES)('needs only the packages of %s for that codec, and names those that other codecs lack', async (type) => {
+      await checkOnlyFormat(type, path('express/node_modules/tidemark-client'), path(`only-${type}`), tool('esbuild'))
     })
 
     it.each(['commonjs', 'node16'])('type-checks with TypeScript 5.4 and "module": "%s"', async (module) => {

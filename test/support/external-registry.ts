@@ -7,7 +7,7 @@ import type { SubjectVersion } from '../../schemas/registry-api.ts'
 
 export const ENCRYPT = { name: 'hide', kind: 'TRANSFORM', mode: 'WRITEREAD', type: 'ENCRYPT' }
 
-/** Every registration and lookup finds the subject's latest version. A registration returns only its id. */
+/** Every registration and lookup finds the subject's latest version. A registration returns only its id. `aliased` has an alias. */
 export async function externalRegistry(...versions: readonly SubjectVersion[]): Promise<{ url: string }> {
   const contextOf = (subject: string | null) => subject?.split(':')[1]
   function respond(method: string, { pathname, searchParams }: URL): unknown {
@@ -16,6 +16,7 @@ export async function externalRegistry(...versions: readonly SubjectVersion[]): 
       const found = versions.find(({ id, subject }) => id === Number(rest) && contextOf(subject) === contextOf(searchParams.get('subject')))
       return found && { ...found, subject: undefined, version: undefined, id: undefined }
     }
+    if (collection === 'config' && name === 'aliased') return { alias: 'other' }
     if (collection !== 'subjects') return undefined
     if (name === undefined) return [...new Set(versions.map(({ subject }) => subject))]
     const own = versions.filter(({ subject }) => subject === name)

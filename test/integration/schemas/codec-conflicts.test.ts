@@ -1,8 +1,10 @@
 /** References at several versions, groups with different result schemas, and filters that lack a schema codec. */
+import type { DescMessage } from '@bufbuild/protobuf'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { topic } from '../../../client/index.ts'
 import { avro, jsonSchema, protobuf, type SchemaCodec, type SchemaOptions } from '../../../client/schemas/index.ts'
 import { registryOf } from '../../../client/schemas/registry.ts'
+import { compile } from '../../../schemas/protobuf/compiler.ts'
 import { avroRecord, TestRegistry } from '../../support/registry.ts'
 import { captureWarnings } from '../../support/warnings.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
@@ -95,6 +97,22 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(warnings).toEqual([expect.stringMatching(/^TIDEMARK_SCHEMA_REFERENCE .*'Address'/)])
     },
   )
+
+  it('prefers an import of generated code to an older version that a reference reaches', async () => {
+    const { schemaType, leaf, parent } = FORMATS[1] as Format
+    const uses = (name: string) => [{ name, subject: name, version: 1 }]
+    await registry.register('Place', { schemaType, schema: leaf('Place', 'city') })
+    await registry.register('Visit', { schemaType, schema: parent('Visit', 'Place'), references: uses('Place') })
+    const { file } = compile({
+      type: 'PROTOBUF',
+      text: parent('Trip', 'Place'),
+      dependencies: [{ name: 'Place', text: leaf('Place', 'city', 'zip') }],
+    })
+    const Trips = topic('trips', { value: protobuf(file.messages[0] as DescMessage, { references: uses('Visit') }) })
+    await cluster.createTopic('trips', { partitions: 1 })
+    await cluster.tm.producer().send(Trips, { value: { to: { zip: '53111' } } })
+    expect(await valuesOf(cluster.tm, Trips)).toMatchObject([{ to: { zip: '53111' } }])
+  })
 
   async function runJob(name: string, group: string, field: string, tm = cluster.tm): Promise<unknown> {
     const queue = tm.queue(name, { group, results: avro(avroRecord('Result', field).schema) })

@@ -1,9 +1,11 @@
 /** The rules and contexts of an external registry. */
 import { beforeAll, expect, it } from 'vitest'
+import { RecordDecoder } from '../../../cli/records/consume-decode.ts'
 import { importRegistry } from '../../../cli/schemas/schema-import.ts'
 import { type Codec, topic } from '../../../client/index.ts'
 import { avro } from '../../../client/schemas/index.ts'
 import { registryOf } from '../../../client/schemas/registry.ts'
+import { framePrefix } from '../../../schemas/framing.ts'
 import type { RuleSet, SubjectVersion } from '../../../schemas/registry-api.ts'
 import { ENCRYPT, externalRegistry } from '../../support/external-registry.ts'
 import { avroRecord } from '../../support/registry.ts'
@@ -112,4 +114,37 @@ it('reports rules and contexts as failures of an import', async () => {
   const source = await externalRegistry({ ...ITEM, ruleSet: { encodingRules: [ENCRYPT] } }, { ...ITEM, subject: ':.test:items' })
   const { failures } = await importRegistry(registryOf(cluster.tm, source), registryOf(cluster.tm), false)
   expect(failures.toSorted()).toEqual([expect.stringContaining('context'), expect.stringContaining('ruleSet')])
+})
+
+it('does not drop an alias together with the rules of an import', async () => {
+  const source = await externalRegistry({ ...ITEM, subject: 'aliased' })
+  const { failures } = await importRegistry(registryOf(cluster.tm, source), registryOf(cluster.tm), true)
+  expect(failures).toEqual([expect.stringContaining('the field alias')])
+})
+
+it('decodes on a node and in the CLI unless a rule transforms what is read, also for JSON', async () => {
+  const registry = await externalRegistry(
+    { ...ITEM, ruleSet: { domainRules: [ENCRYPT] } },
+    { ...ITEM, id: 2, schemaType: 'JSON', schema: '{}', ruleSet: { domainRules: [ENCRYPT] } },
+    {
+      ...ITEM,
+      id: 3,
+      ruleSet: {
+        domainRules: [
+          { ...ENCRYPT, mode: 'WRITE' },
+          { ...ENCRYPT, kind: 'CONDITION' },
+        ],
+      },
+    },
+  )
+  const node = await OPEN_NODE.deploy({ settings: { schemaRegistryUrl: registry.url } })
+  await node.createTopic('items', { partitions: 1 })
+  for (const value of [framedItem(1, 1), Buffer.concat([framePrefix(2), Buffer.from('{"n":1}')]), framedItem(3, 1)])
+    await node.tm.producer().send('items', { value })
+  const refused = { valueSchema: { error: { code: 'INVALID_SCHEMA' } } }
+  const page = await (await node.fetch('/topics/items/records?from=earliest&decode=true')).json()
+  expect(page).toMatchObject({ records: [refused, refused, { value: { n: 1 } }] })
+  const decoder = new RecordDecoder(node.tm, { registry: registry.url, conditions: ['value.n=1'], printsDecoded: false })
+  const messages = node.tm.consumer('items', { start: 'earliest', end: 'now' })
+  expect(await Array.fromAsync(messages, (message) => decoder.select(message).catch(failure))).toEqual([REFUSED, REFUSED, {}])
 })
