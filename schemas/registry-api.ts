@@ -42,8 +42,6 @@ export interface RegistrySchema {
   readonly schemaType?: SchemaType | undefined
   readonly references?: readonly SchemaReference[] | undefined
   readonly guid?: string | undefined
-  readonly subject?: string | undefined
-  readonly version?: number | undefined
   readonly ruleSet?: RuleSet | null | undefined
 }
 

@@ -3,8 +3,11 @@ import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import { DEPENDENCIES_MAX, type Dependency, SCHEMA_TYPES, type SchemaSource } from './format.ts'
 import type { SchemaId } from './framing.ts'
 import { type ReferenceConflict, type ReferencedSchema, referenceConflict } from './references.ts'
-import type { RegistrySchema, RegistryTransport, SchemaReference } from './registry-api.ts'
+import type { RegistrySchema, RegistryTransport, SchemaReference, SubjectVersion } from './registry-api.ts'
 import { checkRules, type RuleOptions } from './rules.ts'
+
+/** Only some responses name the subject and version. */
+type FetchedSchema = RegistrySchema & Partial<SubjectVersion>
 
 export interface ResolveOptions extends RuleOptions {
   /** A subject such as `:.staging:orders-value` selects a context of an external registry, which has its own ids and subjects. */
@@ -75,7 +78,7 @@ export class RegistryClient {
   }
 
   /** Refuses a schema that needs a rule, and fetches the schemas that it references. Pass the registry's whole response. */
-  async resolve(root: RegistrySchema, options: ResolveOptions = {}): Promise<SchemaSource> {
+  async resolve(root: FetchedSchema, options: ResolveOptions = {}): Promise<SchemaSource> {
     const type = root.schemaType ?? 'AVRO'
     if (!SCHEMA_TYPES.includes(type)) throw new TidemarkError('INVALID_SCHEMA', `the schema type '${type}' is not supported`)
     checkRules(root, 'the schema', options)
@@ -108,7 +111,7 @@ export class RegistryClient {
     return { name, subject, version: found.version ?? version, text: found.schema, references: referencesOf(found, subject) }
   }
 
-  async #schemaAt(path: string): Promise<RegistrySchema> {
+  async #schemaAt(path: string): Promise<FetchedSchema> {
     const found = await this.call<RegistrySchema | null>('GET', path)
     if (typeof found?.schema === 'string') return found
     throw new TidemarkError('REGISTRY_UNAVAILABLE', `the schema registry's response to GET ${path} has no schema`)
