@@ -4,7 +4,7 @@ import type { ExternalRegistry } from '../../schemas/http-transport.ts'
 import type { SchemaReference } from '../../schemas/registry-api.ts'
 
 export interface SchemaOptions {
-  /** Default: `TOPIC-key`, `TOPIC-value`, or `TOPIC-result-GROUP` for the results of jobs. */
+  /** Default: `TOPIC-key`, `TOPIC-value`, or `TOPIC-result` and `TOPIC-result-GROUP` for the results of jobs. */
   readonly subject?: string | undefined
   /** The registered schemas that this schema uses. */
   readonly references?: readonly SchemaReference[] | undefined

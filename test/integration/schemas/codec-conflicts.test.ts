@@ -127,16 +127,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('gives each group its own subject for results, and still checks its compatibility', async () => {
     await cluster.createTopic('uploads', { partitions: 1 })
     expect([await runJob('uploads', 'a', 'x'), await runJob('uploads', 'b', 'y')]).toEqual([{ x: 1 }, { y: 1 }])
-    await registry.register('uploads-result', avroRecord('Result', 'y'))
+    expect(await registry.ok('GET /subjects/uploads-result/versions')).toEqual([1])
     await expect(runJob('uploads', 'a', 'y')).rejects.toMatchObject({ code: 'INCOMPATIBLE_SCHEMA' })
   })
 
   it('keeps using an existing subject that all groups share', async () => {
     await cluster.createTopic('shared', { partitions: 1 })
     await registry.register('shared-result', avroRecord('Result', 'x'))
-    expect(await runJob('shared', 'a', 'x')).toEqual({ x: 1 })
     await expect(runJob('shared', 'a', 'y')).rejects.toThrow(/subject shared-result: .*subject: 'shared-result-a'/)
     expect(await registry.ok('GET /subjects?subjectPrefix=shared')).toEqual(['shared-result'])
+    expect(await runJob('shared', 'a', 'x')).toEqual({ x: 1 })
+    expect(await runJob('shared', 'b', 'y')).toEqual({ y: 1 })
   })
 
   it.runIf(isSecured)("uses the shared subject if the ACLs do not allow the group's", async () => {

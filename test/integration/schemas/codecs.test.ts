@@ -108,7 +108,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     void queue.work(({ value }) => ({ n: 2 * (value?.n ?? 0), note: 'done' }), { onError: () => {} })
     expect(await queue.result(id)).toEqual({ n: 4, note: 'done' })
     await expect(queue.result(invalid)).rejects.toThrow('it has no schema id')
-    expect(await registry.ok('GET /subjects?subjectPrefix=jobs')).toEqual(['jobs-result-jobs', 'jobs-value'])
+    expect(await registry.ok('GET /subjects?subjectPrefix=jobs')).toEqual(['jobs-result', 'jobs-result-jobs', 'jobs-value'])
   })
 
   it('encodes schedules, and registers nothing for a plan', async () => {
