@@ -5,6 +5,7 @@ import { parseExact, sortedJson } from '../exact-json.ts'
 import type { SchemaFormat, SchemaSource } from '../format.ts'
 import { incompatibilities } from './compatibility.ts'
 import { compile, orInvalidSchema } from './compiler.ts'
+import { documentValidator } from './document.ts'
 import { SchemaGraph } from './graph.ts'
 
 export const jsonFormat: SchemaFormat = {
@@ -26,6 +27,14 @@ export const jsonFormat: SchemaFormat = {
     const text = payload.toString()
     JSON.parse(text)
     return compactJson(text)
+  },
+
+  jsonEncoder(source) {
+    const validate = documentValidator(source)
+    return (json) => {
+      validate(JSON.parse(json))
+      return Buffer.from(compactJson(json))
+    }
   },
 }
 
