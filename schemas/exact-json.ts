@@ -14,6 +14,11 @@ export function parseExact(text: string): unknown {
   )
 }
 
+/** Removes a leading byte order mark, which some editors write. */
+export function withoutBom(text: string): string {
+  return text.startsWith('\ufeff') ? text.slice(1) : text
+}
+
 export function parseNumbers(text: string, convert: (rounded: number, source: string) => unknown): unknown {
   return JSON.parse(text, (_name, value: unknown, context?: { readonly source: string }) =>
     typeof value === 'number' ? convert(value, (context as { readonly source: string }).source) : value,
@@ -35,10 +40,6 @@ export function numberText(value: unknown): string | undefined {
 
 export function isJsonObject(value: unknown): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value) && !raw.isRawJSON(value)
-}
-
-export function hasRawNumber(value: unknown): boolean {
-  return raw.isRawJSON(value) || (typeof value === 'object' && value !== null && Object.values(value).some(hasRawNumber))
 }
 
 /** JSON text that does not depend on the order of object members. */

@@ -1,8 +1,9 @@
 /** Decides which of a reader's bounds, patterns and similar keywords follow from those of the writer. */
 import { numberText } from '../exact-json.ts'
-import { NOTHING, type Subschema } from './graph.ts'
 import { compareNumbers, isMultiple } from './numbers.ts'
-import { isNumeric, type Kind, type Variant } from './variants.ts'
+import { NOTHING, type Subschema } from './subschema.ts'
+import { isNumeric, type Kind } from './values.ts'
+import type { Variant } from './variants.ts'
 
 const SIZE_KEYWORDS: Partial<Record<Kind, string>> = { string: 'Length', array: 'Items', object: 'Properties' }
 const [LOWER, UPPER] = [1, -1] as const

@@ -2,11 +2,12 @@
  * A reader is compatible if it accepts every document that the writer accepts. The check looks for a proof of that, keyword by keyword, and
  * reports a problem wherever it finds none. It can therefore refuse a compatible change, such as a rewritten `pattern`.
  */
-import { numberText, sortedJson } from '../exact-json.ts'
 import { hasContradictoryBounds, sizeMax, unmetAssertions } from './assertions.ts'
-import { NOTHING, Subschema } from './graph.ts'
 import { keysOf, type Member, readerSchemas, writerSchemas } from './members.ts'
-import { allowsKind, Budget, excluding, narrow, type Variant, variantsOf } from './variants.ts'
+import { allowsKind, containsRange, dependenciesOf, NOTHING, Subschema } from './subschema.ts'
+import { violationOf } from './validator.ts'
+import { excerpt } from './values.ts'
+import { Budget, excluding, narrow, type Variant, variantsOf } from './variants.ts'
 
 /** Each is a path relative to the current value, a colon and a description. */
 type Problems = readonly string[]
@@ -24,6 +25,7 @@ export function incompatibilities(reader: Subschema, writer: Subschema): string[
   } catch (error) {
     // The budget or the stack is exhausted.
     if (error instanceof RangeError) return [`$: the schemas are too complex to compare (${error.message})`]
+    if (error instanceof SyntaxError) return [`$: the change cannot be checked, because ${error.message}`]
     throw error
   }
 }
@@ -76,9 +78,9 @@ class Comparison {
     if (matched.some((writer) => this.isSame(reader, writer))) return []
     if (reader === NOTHING) return [': the writer allows a value here, but the reader allows none']
     if (!allowsKind(reader, kind)) return [`: the writer allows the type ${kind}, but the reader does not`]
-    const isAccepted = value === undefined ? undefined : isListed(reader, value) || reader.accepts(value)
+    const isAccepted = value === undefined ? undefined : accepts(reader, value)
     if (isAccepted !== undefined) {
-      const isSafe = isAccepted || matched.some((writer) => writer.accepts(value) === false)
+      const isSafe = isAccepted || matched.some((writer) => accepts(writer, value) === false)
       return isSafe ? [] : [`: the writer allows the value ${excerpt(value)}, but the reader does not`]
     }
     return [
@@ -132,7 +134,7 @@ class Comparison {
     this.budget.spend(matched.length)
     const writers = writerSchemas(matched, member)
     const problems = readerSchemas(reader, member).flatMap((schema) => this.compare(schema, writers))
-    const isOpen = typeof member === 'string' && writers.every((writer) => writer.signature === '{}' && writer.children.size === 0)
+    const isOpen = typeof member === 'string' && writers.every((writer) => writer.isUnconstrained)
     const isUndeclared = isOpen && !matched.some((writer) => writer.named('properties').has(member))
     return (problems.length > 0 && isUndeclared ? [OPEN_CONTENT_MODEL] : problems).map((problem) => path + problem)
   }
@@ -184,25 +186,16 @@ class Comparison {
   }
 }
 
-/** Whether the subschema is a plain enum with this value. ajv would scan the list for each value. */
-function isListed({ assertions, children, values }: Subschema, value: unknown): boolean {
-  const isPlain = children.size === 0 && Object.keys(assertions).every((keyword) => keyword === 'enum' || keyword === 'type')
-  return isPlain && values?.has(sortedJson(value)) === true
-}
-
-function containsRange({ assertions: { minContains, maxContains } }: Subschema): [number, number] {
-  return [Number(numberText(minContains) ?? 1), Number(numberText(maxContains) ?? Number.POSITIVE_INFINITY)]
-}
-
-function dependenciesOf(subschema: Subschema): [string, Subschema][] {
-  return ['dependencies', 'dependentSchemas', 'dependentRequired'].flatMap((keyword) => [...subschema.named(keyword)])
+/** Undefined if the result depends on an unsupported pattern. */
+function accepts(subschema: Subschema, value: unknown): boolean | undefined {
+  try {
+    return violationOf(subschema, value) === undefined
+  } catch (error) {
+    if (error instanceof SyntaxError) return undefined
+    throw error
+  }
 }
 
 function unproven(constraint: string): string {
   return `: the writer does not guarantee the reader's ${constraint}`
-}
-
-function excerpt(value: unknown): string {
-  const text = sortedJson(value)
-  return text.length > 80 ? `${text.slice(0, 80)}…` : text
 }

@@ -1,26 +1,51 @@
-/** Validation of documents, for the JSON Schema codec. */
+/** Validation of JSON text, for the codec and the JSON encoder. */
+import { parseExact, parseNumbers } from '../exact-json.ts'
 import type { SchemaSource } from '../format.ts'
-import { compile, orInvalidSchema } from './compiler.ts'
+import { bundleOf, orInvalidSchema } from './bundle.ts'
+import type { Violation } from './constraints.ts'
+import { SchemaGraph } from './graph.ts'
+import { violationOf } from './validator.ts'
 
-/** Returns a function that throws for an invalid document. The error names the field. */
-export function documentValidator(source: SchemaSource): (document: unknown) => void {
-  const { validate } = orInvalidSchema(() => compile(source))
-  return (document) => {
-    const errors = validate(document) ? [] : (validate.errors ?? [])
-    if (errors.length === 0) return
-    // Of the errors for all branches of a union, the deepest is the most specific.
-    const paths = errors.map(({ instancePath, params, message }) => {
-      const name: unknown = params.missingProperty ?? params.additionalProperty ?? params.unevaluatedProperty
-      return {
-        keys: instancePath
-          .split('/')
-          .slice(1)
-          .concat(typeof name === 'string' ? name : []),
-        message,
-      }
-    })
-    const { keys, message } = paths.reduce((deepest, each) => (each.keys.length > deepest.keys.length ? each : deepest))
-    const path = keys.map((key) => (/^\d+$/.test(key) ? `[${key}]` : `.${key.replaceAll('~1', '/').replaceAll('~0', '~')}`))
-    throw new Error(`$${path.join('')}: ${message}`)
+/** A double preserves every number that has at most 15 digits and a two-digit exponent. */
+const MAY_ROUND = /[\d.]{16}|\d[eE][+-]?\d{3}/
+
+/** Both methods throw for an invalid document. The error names the field. */
+export interface DocumentValidator {
+  checkWritten(text: string): void
+  /**
+   * Parses a stored document. It also accepts one that is valid only with `nullable` or at double precision, because producers that
+   * validate with ajv, including tidemark 0.3.0, write those. `convert` is used if a double might change a number.
+   */
+  read(text: string, convert: (rounded: number, source: string) => unknown): unknown
+}
+
+export function documentValidator(source: SchemaSource): DocumentValidator {
+  const bundle = orInvalidSchema(() => bundleOf(source))
+  const exact = orInvalidSchema(() => new SchemaGraph(bundle).forValidation())
+  const lenient = new SchemaGraph(bundle, 'nullable', JSON.parse).forValidation()
+  const exactViolation = (text: string) => violationOf(exact, hasLongNumber(text) ? parseExact(text) : JSON.parse(text))
+  return {
+    checkWritten(text) {
+      const violation = exactViolation(text)
+      if (violation !== undefined) throw errorOf(violation)
+    },
+    read(text, convert) {
+      const rounded: unknown = JSON.parse(text)
+      const violation = violationOf(lenient, rounded)
+      if (violation !== undefined && exactViolation(text) !== undefined) throw errorOf(violation)
+      return hasLongNumber(text) ? parseNumbers(text, convert) : rounded
+    },
   }
+}
+
+/** Whether a double may change a number, or be an unsafe integer. Exact parsing is several times slower than this scan. */
+function hasLongNumber(text: string): boolean {
+  if (!MAY_ROUND.test(text)) return false
+  for (const [, number = ''] of text.matchAll(/(?:^|[[,:\s])-?(\d[\d.eE+-]{4,})/g))
+    if (MAY_ROUND.test(number) && (String(Number(number)) !== number || Number(number) > Number.MAX_SAFE_INTEGER)) return true
+  return false
+}
+
+function errorOf({ path, message }: Violation): Error {
+  return new Error(`$${path.map((key) => (typeof key === 'number' ? `[${key}]` : `.${key}`)).join('')}: ${message}`)
 }

@@ -1,6 +1,6 @@
 /** Finds the subschemas that apply to a property or an item. In doubt, a reader gets more of them and a writer fewer. */
-import { compilePattern } from './compiler.ts'
-import type { Subschema } from './graph.ts'
+import { compilePattern } from './patterns.ts'
+import type { Subschema } from './subschema.ts'
 
 /** A property name, an array index, or any undeclared property that matches `pattern` (if given) and none of `unmatched`. */
 export type Member = string | number | { readonly pattern?: string; readonly unmatched: readonly string[] }

@@ -1,11 +1,7 @@
 /** Splits the values that a writer allows into variants without alternatives. Together they may cover more values, but never fewer. */
-import { numberText } from '../exact-json.ts'
-import type { Subschema } from './graph.ts'
-import { isMultiple } from './numbers.ts'
+import { allowsKind, type Subschema } from './subschema.ts'
+import { KINDS, type Kind, kindOf } from './values.ts'
 
-/** JSON's types, made disjoint. */
-const KINDS = ['null', 'boolean', 'integer', 'non-integer number', 'string', 'array', 'object'] as const
-export type Kind = (typeof KINDS)[number]
 const FINITE_KINDS: Partial<Record<Kind, readonly unknown[]>> = { null: [null], boolean: [true, false] }
 const STEPS_MAX = 2_000_000
 
@@ -32,7 +28,7 @@ export class Budget {
 export function variantsOf(subschemas: readonly Subschema[], budget: Budget): Variant[] {
   const unconstrained = KINDS.map((kind) => ({ kind, matched: [], excluded: [] }))
   return narrow(unconstrained, subschemas, budget).flatMap((variant) => {
-    const listed = variant.matched.flatMap(({ values, hasInexactValues }) => (values === undefined || hasInexactValues ? [] : [values]))
+    const listed = variant.matched.flatMap(({ values }) => values ?? [])
     if (listed[0] === undefined) return FINITE_KINDS[variant.kind]?.map((value) => ({ ...variant, value })) ?? variant
     budget.spend(listed[0].size)
     const common = [...listed[0]].filter(([key, value]) => kindOf(value) === variant.kind && listed.every((values) => values.has(key)))
@@ -63,20 +59,4 @@ function split(variant: Variant, subschema: Subschema, budget: Budget): readonly
 
 export function excluding(variant: Variant, subschemas: readonly Subschema[]): Variant {
   return subschemas.length === 0 ? variant : { ...variant, excluded: [...variant.excluded, ...subschemas] }
-}
-
-export function allowsKind({ assertions }: Subschema, kind: Kind): boolean {
-  const types = assertions.type as readonly string[] | undefined
-  return types === undefined || types.includes(kind) || (isNumeric(kind) && types.includes('number'))
-}
-
-export function isNumeric(kind: Kind): boolean {
-  return kind === 'integer' || kind === 'non-integer number'
-}
-
-function kindOf(value: unknown): Kind {
-  const number = numberText(value)
-  if (number !== undefined) return isMultiple(number, '1') ? 'integer' : 'non-integer number'
-  if (value === null) return 'null'
-  return Array.isArray(value) ? 'array' : (typeof value as Kind)
 }

@@ -1,8 +1,9 @@
-/** Checks the compatibility rules against ajv, with random schemas and small changes to them. */
+/** Checks the compatibility rules against the validator, with random schemas and small changes to them. */
 import { describe, expect, it } from 'vitest'
+import { bundleOf } from '../../../schemas/json/bundle.ts'
 import { incompatibilities } from '../../../schemas/json/compatibility.ts'
-import { compile } from '../../../schemas/json/compiler.ts'
 import { SchemaGraph } from '../../../schemas/json/graph.ts'
+import { violationOf } from '../../../schemas/json/validator.ts'
 import { fc } from '../../support/properties.ts'
 import { DRAFT_2020, source } from './support.ts'
 
@@ -61,8 +62,8 @@ describe('JSON Schema compatibility', () => {
     for (const [base, extra, choices] of fc.sample(families, { seed: SEED, numRuns: FAMILIES })) {
       const relatives = [base, extra, { ...base, ...extra }, ...choices.map((choice): object => JSON.parse(without(base, choice)))]
       const versions = relatives.map((schema) => {
-        const compiled = compile(source({ $schema: DRAFT_2020, ...schema }))
-        return { schema, root: new SchemaGraph(compiled).root, accepted: new Set(samples.filter((each) => compiled.validate(each))) }
+        const { root } = new SchemaGraph(bundleOf(source({ $schema: DRAFT_2020, ...schema })))
+        return { schema, root, accepted: new Set(samples.filter((each) => violationOf(root, each) === undefined)) }
       })
       for (const [reader, writer] of versions.flatMap((one) => versions.map((other) => [one, other] as const))) {
         if (incompatibilities(reader.root, writer.root).length > 0) continue
