@@ -9,7 +9,7 @@ const ESCAPES = words(String.raw`a b A 1 é 😀 \- \' \_ \. \\ \] \[ \# \< \d \
   \p{L} \pL \p{Lu} \p{IsLatin} \p{IsAlphabetic} \p{Alnum} \p{Punct} \p{Digit} \p{XDigit} \p{Space} \p{Blank} \p{Graph} \p{Print} \p{Cntrl}`)
 const ATOMS = [...ESCAPES, ...words(String.raw`. . } ] \P{Alnum} (a|b) (?:\-|1) (?=a) (?<!b)a (?P<x>.)(?P=x) (?<y>.)\k<y> (^a) (a$)`)]
 const UNSUPPORTED = words(String.raw`\h \R \G a++ (?>a) [a-z&&[^b]] [a[b]] [[:alpha:]] []a] \p{InGreek} (?x) [\P{Alnum}]`)
-const CHARACTERS = [..."aaabbAzZp1é😀-'_.\\[]{}#<~` \t\n\x07\x1b"]
+const CHARACTERS = Array.from("aaabbAzZp1é😀-'_.\\[]{}#<~` \t\n\x07\x1b")
 
 export async function comparePattern(seed: number, peers: Peers, report: Report): Promise<void> {
   const choices = new Choices(seed)

@@ -41,7 +41,7 @@ function start([command = '', ...words]: readonly string[]) {
     stdin.write(`${line}\n`)
     const { done, value } = await lines.next()
     if (done) throw new Error(`${words.at(-1)} exited on the request ${line}`)
-    return value === 'refused' ? undefined : [...value].map((digit) => digit === '1')
+    return value === 'refused' ? undefined : Array.from(value, (digit) => digit === '1')
   }
   return { stdin, request }
 }
