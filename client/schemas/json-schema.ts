@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isSameNumber, withoutBom } from '../../schemas/exact-json.ts'
 import type { SchemaSource } from '../../schemas/format.ts'
+import { argumentError } from '../arguments.ts'
 import { JsonNumber, stringifyLossless } from '../lossless-json.ts'
 import { isOpaque } from '../lossy-values.ts'
 import { type SchemaCodec, type SchemaOptions, type Serializer, schemaCodec } from './codec.ts'
@@ -9,22 +10,30 @@ import { schemaText } from './schema-text.ts'
 
 const utf8 = new TextDecoder('utf-8', { fatal: true })
 
+export interface JsonSchemaOptions extends SchemaOptions {
+  /** Whether OpenAPI's `nullable` allows writing null, which validators in other languages refuse. Default: yes, with a warning. */
+  readonly nullable?: boolean | undefined
+}
+
 /**
  * Creates a codec from a JSON Schema or its text. A value that does not match this schema fails with `SERIALIZATION_FAILED` on both produce
  * and consume. An unsafe integer is decoded as a bigint, and any other number that a double would change as a `JsonNumber`.
  */
-export function jsonSchema<T = unknown>(schema: string | object, options?: SchemaOptions): SchemaCodec<T> {
-  return schemaCodec<T>({ type: 'JSON', text: withoutBom(schemaText(schema)), compile: jsonSerializer }, options)
+export function jsonSchema<T = unknown>(schema: string | object, { nullable, ...options }: JsonSchemaOptions = {}): SchemaCodec<T> {
+  if (nullable !== undefined && typeof nullable !== 'boolean') throw argumentError('nullable', nullable, 'true or false')
+  const compile = (source: SchemaSource, warn: (problem: string) => void) =>
+    jsonSerializer<T>(source, nullable === false ? undefined : (problem) => nullable ?? warn(problem))
+  return schemaCodec<T>({ type: 'JSON', text: withoutBom(schemaText(schema)), compile }, options)
 }
 
-export async function jsonSerializer<T>(source: SchemaSource): Promise<Serializer<T>> {
+export async function jsonSerializer<T>(source: SchemaSource, onNullable?: (problem: string) => void): Promise<Serializer<T>> {
   const validator = (await import('../../schemas/json/document.ts')).documentValidator(source)
   return {
     encode(value, prefix) {
       const text: string | undefined = stringifyLossless(value, refuseLossy)
       if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent a value of type ${typeof value}`)
       // Consumers validate the text, in which a Date, for example, is a string.
-      validator.checkWritten(text)
+      validator.checkWritten(text, onNullable)
       return Buffer.concat([prefix, Buffer.from(text)])
     },
     decoderOf: () => (bytes, start) => validator.read(utf8.decode(bytes.subarray(start)), exactNumber) as T,

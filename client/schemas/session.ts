@@ -121,7 +121,8 @@ export class SchemaSession<T, Written> {
     try {
       const source = { type, text, dependencies: [...byName.values()] }
       checkLimits(source)
-      return { serializer: await withPackages(type, async () => schema.compile(source)), source, imports, conflicts }
+      const warn = (problem: string) => this.#client.warnings.warn('TIDEMARK_SCHEMA_VALUE', 'a value that other clients refuse', problem)
+      return { serializer: await withPackages(type, async () => schema.compile(source, warn)), source, imports, conflicts }
     } catch (error) {
       throw TidemarkError.from(error, 'INVALID_SCHEMA')
     }

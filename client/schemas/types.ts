@@ -34,7 +34,7 @@ export interface SchemaFiles {
 export type CodecSchema<T, Written = T> = (SchemaFiles | { load(): Promise<SchemaFiles> }) & {
   readonly type: SchemaType
   /** Called on first use with each connection. `source` includes the imports and references. An error becomes `INVALID_SCHEMA`. */
-  compile(source: SchemaSource): Serializer<T, Written> | Promise<Serializer<T, Written>>
+  compile(source: SchemaSource, warn: (problem: string) => void): Serializer<T, Written> | Promise<Serializer<T, Written>>
 }
 
 /** Decodes the bytes from `start` to the end. They follow the schema id, and include the message indexes of Protobuf. */
