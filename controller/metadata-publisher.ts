@@ -13,6 +13,8 @@ export class MetadataPublisher {
   readonly #followers = new Set<LogFollower>()
   /** The newest snapshot as an encoded `MetadataSnapshot`, which covers the batches below `#snapshotVersion`. */
   #snapshot: Uint8Array = new Uint8Array()
+  /** The decoded `#snapshot`, kept from start-up until the first subscriber has loaded it. */
+  #decoded: MetadataSnapshot | undefined
   #snapshotVersion = 0
   #batches: MetadataBatch[] = []
   /** Offset of the first of `#batches`; not above `#snapshotVersion`. */
@@ -38,9 +40,10 @@ export class MetadataPublisher {
     const follower: LogFollower = takeSnapshot === undefined ? { apply, load } : { apply, load, takeSnapshot }
     let next = fromOffset
     if (!this.reaches(next)) {
-      follower.load(MetadataSnapshot.decode(this.#snapshot))
+      follower.load(this.#decoded ?? MetadataSnapshot.decode(this.#snapshot))
       next = this.#snapshotVersion
     }
+    this.#decoded = undefined
     for (const [index, batch] of this.#batches.slice(next - this.#start).entries()) follower.apply(next + index, batch)
     this.#followers.add(follower)
     return () => this.#followers.delete(follower)
@@ -74,6 +77,7 @@ export class MetadataPublisher {
     this.#start = snapshot.version
     this.#snapshotVersion = snapshot.version
     this.#snapshot = encoded
+    this.#decoded = this.#followers.size === 0 ? snapshot : undefined
     for (const follower of [...this.#followers]) follower.load(snapshot)
   }
 
@@ -89,6 +93,7 @@ export class MetadataPublisher {
    */
   compact(version: number, snapshot: Uint8Array, kept: number): void {
     this.#snapshot = snapshot
+    this.#decoded = undefined
     this.#snapshotVersion = version
     const droppedCount = Math.max(0, version - kept - this.#start)
     this.#batches = this.#batches.slice(droppedCount)

@@ -106,7 +106,7 @@ export function encodedMetadataOf(snapshot: Uint8Array): Uint8Array {
   return encodedField(snapshot, METADATA_FIELD)
 }
 
-type WholeSnapshot = QuorumSnapshot & { readonly metadata: MetadataSnapshot }
+export type WholeSnapshot = QuorumSnapshot & { readonly metadata: MetadataSnapshot }
 
 /**
  * Decodes a snapshot. Throws `CORRUPT_LOG` if it is malformed or has no metadata, because loading it would then erase the node's metadata.

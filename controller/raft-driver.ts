@@ -21,7 +21,7 @@ import { EarlyElection } from './early-election.ts'
 import { FollowerTimes } from './follower-times.ts'
 import { historyConflict } from './history-conflict.ts'
 import { MetadataPublisher } from './metadata-publisher.ts'
-import { decodeSnapshot, encodedMetadataOf } from './quorum-codec.ts'
+import { decodeSnapshot, encodedMetadataOf, type WholeSnapshot } from './quorum-codec.ts'
 import type { QuorumMembers } from './quorum-members.ts'
 import type { OpenQuorumTransport, QuorumReceiver, QuorumSender, QuorumTransport } from './quorum-transport.ts'
 import { RaftSnapshots, SNAPSHOT_EVERY } from './raft-snapshots.ts'
@@ -127,8 +127,8 @@ export class RaftDriver implements QuorumReceiver {
   /** The error that stopped the driver. Set once it is closed or has failed. */
   #end: TidemarkError | undefined
 
-  /** `storage` holds the state loaded from the store. See `openRaftLog`. */
-  constructor(options: RaftDriverOptions, storage: MemoryStorage, members: QuorumMembers, generation: number) {
+  /** `storage` holds the state loaded from the store, and `decoded` may hold its snapshot. See `openRaftLog`. */
+  constructor(options: RaftDriverOptions, storage: MemoryStorage, members: QuorumMembers, generation: number, decoded?: WholeSnapshot) {
     const { electionTimeoutMs, heartbeatIntervalMs, nodeId, runtime } = options
     this.#options = options
     this.followerTimes = new FollowerTimes(options.runtime.clock)
@@ -150,7 +150,7 @@ export class RaftDriver implements QuorumReceiver {
       checkQuorum: true,
       random: () => runtime.random.float(),
     })
-    if (meta.index > 0) this.#install(data)
+    if (meta.index > 0) this.#install(data, decoded)
     this.#restartVotes = new RestartVotes(runtime, storage.lastIndex() > 0 ? options.restart : undefined)
     this.#bootstrap = new Bootstrap(options, this.raw)
     this.#earlyElection = new EarlyElection({
@@ -348,8 +348,7 @@ export class RaftDriver implements QuorumReceiver {
     return false
   }
 
-  #install(data: Uint8Array): void {
-    const { index, term, voters, learners, metadata } = decodeSnapshot(data)
+  #install(data: Uint8Array, { index, term, voters, learners, metadata }: WholeSnapshot = decodeSnapshot(data)): void {
     this.#appliedIndex = index
     this.#appliedTerm = term
     this.members.replaceAll([...voters, ...learners], index)

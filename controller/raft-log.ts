@@ -7,10 +7,11 @@ import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { Timer, Timers } from '../runtime/runtime.ts'
+import { nextTurn } from '../runtime/turns.ts'
 import type { MetadataPublisher } from './metadata-publisher.ts'
 import type { Leadership, LogFollower, MetadataLog, Unfollow } from './metadata-log.ts'
 import { alterQuorum, describeQuorum } from './quorum-changes.ts'
-import { changeOf } from './quorum-codec.ts'
+import { changeOf, decodeSnapshot, type WholeSnapshot } from './quorum-codec.ts'
 import { QuorumMembers } from './quorum-members.ts'
 import type { QuorumReceiver } from './quorum-transport.ts'
 import type { ConfChange, Entry } from './raft/messages.ts'
@@ -18,6 +19,8 @@ import type { ProposeResult, ReadState, Status } from './raft/raw-node.ts'
 import { MemoryStorage } from './raft/storage.ts'
 import { quorumReplaced, RaftDriver, type RaftDriverEvents, type RaftDriverOptions } from './raft-driver.ts'
 import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumVoter } from './requests.ts'
+
+const LARGE_SNAPSHOT_BYTES = 256 * 1024
 
 /** Maximum size of a metadata batch. Creating a topic with 10,000 partitions, the largest case, takes less than 2 MiB. */
 export const BATCH_BYTES_MAX = 16 * 1024 * 1024
@@ -50,12 +53,21 @@ export async function openRaftLog(options: RaftDriverOptions): Promise<RaftLog> 
     // The stored commit index may be stale, but everything in the snapshot is committed.
     storage.setHardState({ ...hardState, commit: Math.max(hardState.commit, snapshot?.meta.index ?? 0) })
     const contacts = snapshot === undefined ? ((await options.contacts?.()) ?? []) : []
-    return new RaftLog(options, new RaftDriver(options, storage, new QuorumMembers([...contacts, ...firstVoters]), generation))
+    const decoded = snapshot && snapshot.data.length > LARGE_SNAPSHOT_BYTES ? await decodeInOwnTurn(options, snapshot.data) : undefined
+    return new RaftLog(options, new RaftDriver(options, storage, new QuorumMembers([...contacts, ...firstVoters]), generation, decoded))
   } catch (error) {
     // Report the original error rather than a failure to close.
     await store.close().catch(() => {})
     throw error
   }
+}
+
+/** Reading a snapshot of 10,000 topics, decoding it and building its image each take a long turn. */
+async function decodeInOwnTurn({ runtime }: RaftDriverOptions, data: Uint8Array): Promise<WholeSnapshot> {
+  await nextTurn(runtime.timers)
+  const decoded = decodeSnapshot(data)
+  await nextTurn(runtime.timers)
+  return decoded
 }
 
 export class RaftLog implements MetadataLog, RaftDriverEvents {
