@@ -2,15 +2,16 @@
 import { toBinary } from '@bufbuild/protobuf'
 import { reflect } from '@bufbuild/protobuf/reflect'
 import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt'
-import type { SchemaFormat } from '../format.ts'
+import type { SchemaFormat, SchemaSource } from '../format.ts'
 import { incompatibilities } from './compatibility.ts'
 import { compile, orInvalidSchema } from './compiler.ts'
+import { encodeJson } from './json-encoder.ts'
 import { messageJson } from './json.ts'
 import { normalize } from './normalization.ts'
-import { decodeMessage, selectMessage } from './payload.ts'
+import { decodeMessage, messageIndexes, messageNamed, selectMessage } from './payload.ts'
 import { printProto } from './printer.ts'
 
-export const protobufFormat: Required<SchemaFormat> = {
+export const protobufFormat: Required<SchemaFormat> & { messageName(source: SchemaSource): (payload: Buffer) => string | undefined } = {
   prepare: (source) =>
     orInvalidSchema(() => {
       const input = compile(source, 'all')
@@ -28,6 +29,22 @@ export const protobufFormat: Required<SchemaFormat> = {
     return (payload) => {
       const { type, bytes } = selectMessage(file, payload)
       return messageJson(reflect(type, decodeMessage(type, bytes)), registry)
+    }
+  },
+
+  jsonEncoder(source) {
+    const { file, registry } = compile(source)
+    return (json, message) => {
+      const type = messageNamed(file, message)
+      return Buffer.concat([messageIndexes(type), encodeJson(type, json, registry)])
+    }
+  },
+
+  messageName(source) {
+    const { file } = compile(source)
+    return (payload) => {
+      const { type } = selectMessage(file, payload)
+      return type === file.messages[0] ? undefined : type.typeName
     }
   },
 

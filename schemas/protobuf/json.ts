@@ -2,14 +2,35 @@
  * Converts a message to JSON for display and filters. It differs from ProtoJSON in that it uses the `.proto` field names, includes implicit
  * defaults, writes 64-bit integers as exact numbers, and keeps undeclared fields as base64 in `$unknown`.
  */
-import { type DescExtension, type DescField, getExtension, isMessage, type Registry, ScalarType, toJsonString } from '@bufbuild/protobuf'
+import {
+  type DescExtension,
+  type DescField,
+  type DescMessage,
+  equals,
+  fromJsonString,
+  getExtension,
+  isMessage,
+  type Message,
+  type Registry,
+  ScalarType,
+  toJsonString,
+} from '@bufbuild/protobuf'
 import { isReflectMessage, type ReflectMap, type ReflectMessage, reflect } from '@bufbuild/protobuf/reflect'
 import { BinaryWriter } from '@bufbuild/protobuf/wire'
-import { AnySchema, isWrapperDesc, FeatureSet_FieldPresence as Presence } from '@bufbuild/protobuf/wkt'
+import { AnySchema, isWrapperDesc, FeatureSet_FieldPresence as Presence, StructSchema, ValueSchema } from '@bufbuild/protobuf/wkt'
 import { shortestFloat } from './descriptors.ts'
 import { decodeMessage, MESSAGE_DEPTH_MAX } from './payload.ts'
 
-const HAS_SPECIAL_JSON = /^google\.protobuf\.(Timestamp|Duration|FieldMask|Struct|Value|ListValue)$/
+const HAS_SPECIAL_JSON = /^google\.protobuf\.(Any|Timestamp|Duration|FieldMask|Struct|Value|ListValue)$/
+
+/** The name of a well-known type that has a special JSON form. */
+export function wellKnownName(type: DescMessage): string | undefined {
+  return HAS_SPECIAL_JSON.test(type.typeName) || isWrapperDesc(type) ? type.name : undefined
+}
+
+export function typeOfUrl(url: string, registry: Registry): DescMessage | undefined {
+  return registry.getMessage(url.slice(url.lastIndexOf('/') + 1))
+}
 
 export function messageJson(message: ReflectMessage, registry: Registry, depth = 1): string {
   return wellKnownJson(message, registry, depth) ?? `{${membersOf(message, registry, depth).join(',')}}`
@@ -18,12 +39,18 @@ export function messageJson(message: ReflectMessage, registry: Registry, depth =
 /** Returns undefined for other types, and for values that the special form cannot represent, such as a timestamp after the year 9999. */
 function wellKnownJson(reflected: ReflectMessage, registry: Registry, depth: number): string | undefined {
   const { desc, message } = reflected
-  if (!desc.typeName.startsWith('google.protobuf.') || message.$unknown !== undefined) return undefined
+  const name = wellKnownName(desc)
+  if (name === undefined || needsFields(message)) return undefined
   try {
-    if (HAS_SPECIAL_JSON.test(desc.typeName)) return toJsonString(desc, message)
-    if (isWrapperDesc(desc)) return valueJson(desc.fields[0], reflected.get(desc.fields[0]), registry, depth)
-    if (!isMessage(message, AnySchema) || depth > MESSAGE_DEPTH_MAX) return undefined
-    const type = registry.getMessage(message.typeUrl.slice(message.typeUrl.lastIndexOf('/') + 1))
+    if (name === 'Struct' || name.endsWith('Value')) {
+      const field = (desc.fields.find((one) => reflected.isSet(one)) ?? desc.fields[0]) as DescField
+      return field.enum === undefined ? fieldJson(field, reflected.get(field), registry, depth) : 'null'
+    }
+    if (!isMessage(message, AnySchema)) {
+      const json = toJsonString(desc, message)
+      return name !== 'FieldMask' || equals(desc, message, fromJsonString(desc, json)) ? json : undefined
+    }
+    const type = depth > MESSAGE_DEPTH_MAX ? undefined : typeOfUrl(message.typeUrl, registry)
     if (type === undefined) return undefined
     const content = reflect(type, decodeMessage(type, message.value))
     const special = wellKnownJson(content, registry, depth + 1)
@@ -34,11 +61,22 @@ function wellKnownJson(reflected: ReflectMessage, registry: Registry, depth: num
   }
 }
 
+/** Whether the special form would lose a part of the message, or be read as another value. */
+function needsFields(message: Message): boolean {
+  if (message.$unknown !== undefined) return true
+  if (isMessage(message, StructSchema)) return Object.hasOwn(message.fields, '$unknown')
+  if (!isMessage(message, ValueSchema)) return false
+  const { case: kind, value } = message.kind
+  if (typeof value === 'number') return kind === 'nullValue' ? value !== 0 : !Number.isFinite(value)
+  return typeof value === 'object' ? needsFields(value) : value === undefined
+}
+
 function membersOf(message: ReflectMessage, registry: Registry, depth: number): string[] {
   const members = message.fields
     .filter((field) => field.presence === Presence.IMPLICIT || message.isSet(field))
     .map((field) => `"${field.name}":${fieldJson(field, message.get(field), registry, depth)}`)
-  let unknown: BinaryWriter | undefined
+  // Any other object would be taken for the special form of these two types.
+  let unknown = /^google\.protobuf\.(Struct|Value)$/.test(message.desc.typeName) ? new BinaryWriter() : undefined
   for (const [number, occurrences] of Map.groupBy(message.getUnknown() ?? [], ({ no }) => no)) {
     const extension = registry.getExtensionFor(message.desc, number)
     if (extension === undefined) {

@@ -1,14 +1,24 @@
 /** The part of a record after the schema id: the indexes that select a message of the schema, and then that message. */
 import { isUtf8 } from 'node:buffer'
 import { type DescField, type DescFile, type DescMessage, fromBinary, type Message, ScalarType } from '@bufbuild/protobuf'
+import { nestedTypes } from '@bufbuild/protobuf/reflect'
 import { BinaryReader, BinaryWriter, WireType } from '@bufbuild/protobuf/wire'
 import { FeatureSet_FieldPresence as Presence } from '@bufbuild/protobuf/wkt'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { qualify } from './descriptors.ts'
 
 /** The maximum nesting depth of messages in a record, as in the Protobuf runtimes. */
 export const MESSAGE_DEPTH_MAX = 100
 /** The tag of field 1 with wire type 0. No message starts with a smaller byte. */
 const TAG_MIN = 8
+
+/** Finds a message by its name, with or without the package. The default is the first message. */
+export function messageNamed(file: DescFile, name: string | undefined): DescMessage {
+  const withName = (fullName: string) => Iterator.from(nestedTypes(file)).find(({ typeName }) => typeName === fullName)
+  const type = name === undefined ? file.messages[0] : (withName(name) ?? withName(qualify(file.proto.package, name)))
+  if (type?.kind !== 'message') throw new Error(`the Protobuf schema has no ${name === undefined ? 'messages' : `message ${name}`}`)
+  return type
+}
 
 /** Indexes count map entries, which `nestedMessages` omits. */
 export function messageIndexes(message: DescMessage): Uint8Array {
@@ -111,7 +121,7 @@ function slotOf(field: DescField): Slot {
   return messageSlot(() => entry)
 }
 
-function wireTypeOf(scalar: ScalarType): WireType {
+export function wireTypeOf(scalar: ScalarType): WireType {
   const name = ScalarType[scalar]
   if (/FIXED32|FLOAT/.test(name)) return WireType.Bit32
   if (/FIXED64|DOUBLE/.test(name)) return WireType.Bit64

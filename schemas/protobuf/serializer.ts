@@ -1,12 +1,12 @@
 /** Converts between an application's values and the payloads of one message type. */
 import { create, type DescField, type DescMessage, type Message, ScalarType, toBinary } from '@bufbuild/protobuf'
-import { nestedTypes, scalarZeroValue } from '@bufbuild/protobuf/reflect'
+import { scalarZeroValue } from '@bufbuild/protobuf/reflect'
 import { isWrapperDesc } from '@bufbuild/protobuf/wkt'
 import type { SchemaSource } from '../format.ts'
 import { messageIncompatibilities } from './compatibility.ts'
 import { compile } from './compiler.ts'
-import { qualify } from './descriptors.ts'
-import { decodeMessage, MESSAGE_DEPTH_MAX, messageIndexes, selectMessage } from './payload.ts'
+import { check } from './json-scalars.ts'
+import { decodeMessage, MESSAGE_DEPTH_MAX, messageIndexes, messageNamed, selectMessage } from './payload.ts'
 
 export interface MessageSerializer {
   encode(value: unknown, prefix: Buffer): Buffer
@@ -15,10 +15,7 @@ export interface MessageSerializer {
 
 export function serializerOf(source: SchemaSource, name: string | undefined): MessageSerializer {
   const reader = compile(source)
-  const type = [...nestedTypes(reader.file)]
-    .filter((one) => one.kind === 'message')
-    .find(({ typeName }) => name === undefined || typeName === name || typeName === qualify(reader.file.proto.package, name))
-  if (type === undefined) throw new Error(`the Protobuf schema has no ${name === undefined ? 'messages' : `message ${name}`}`)
+  const type = messageNamed(reader.file, name)
   const indexes = messageIndexes(type)
   return {
     encode(value, prefix) {
@@ -99,8 +96,4 @@ function isObject(value: unknown): value is Record<string, unknown> {
 function isJson(value: unknown): boolean {
   if (isObject(value) || Array.isArray(value)) return Object.values(value).every(isJson)
   return value === null || ['string', 'number', 'boolean'].includes(typeof value)
-}
-
-function check(isValid: boolean, path: string, expected: string): asserts isValid {
-  if (!isValid) throw new Error(`${path}: expected ${expected}`)
 }
