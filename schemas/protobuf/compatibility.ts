@@ -41,7 +41,7 @@ export function incompatibilities(reader: CompiledSchema, writer: CompiledSchema
     if (read?.kind === 'message') comparison.enqueue(path, read, written)
     else if (!embedded.has(written)) missing.push(`${path}: a record can have this type, but the reader has no such message`)
   }
-  return [...missing, ...comparison.finish()]
+  return [...missing, ...comparison.finish(), ...comparison.closedEnums]
 }
 
 /** Compares only one message, which both schemas must have. */
@@ -52,6 +52,8 @@ export function messageIncompatibilities(reader: CompiledSchema, writer: Compile
 }
 
 class Comparison {
+  /** These concern only records with an undeclared number, so they do not stop a codec. */
+  readonly closedEnums: string[] = []
   readonly #problems: string[] = []
   /** The pairs of messages to compare. Each pair is queued once, which ends the recursion of recursive types. */
   readonly #pairs = new Map<string, [path: string, reader: DescMessage, writer: DescMessage]>()
@@ -121,6 +123,8 @@ class Comparison {
       this.#problems.push(`${path}: written as ${written}, but read as ${read}`)
     else if (reader.message !== undefined && writer.message !== undefined) this.enqueue(path, reader.message, writer.message)
     else if (reader.enum !== undefined && writer.enum !== undefined) this.enums(path, reader.enum, writer.enum)
+    if (writer.enum?.open && reader.enum?.open === false)
+      this.closedEnums.push(`${path}: the writer's open enum can hold any number, but the reader's enum is closed`)
   }
 
   enums(path: string, reader: DescEnum, writer: DescEnum): void {

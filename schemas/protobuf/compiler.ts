@@ -1,5 +1,14 @@
 /** Loads a schema and its imports from text or descriptors, resolves their names and options, and validates them. */
-import { clearField, create, createFileRegistry, createMutableRegistry, type DescFile, fromBinary, type Registry } from '@bufbuild/protobuf'
+import {
+  clearField,
+  create,
+  createFileRegistry,
+  createMutableRegistry,
+  type DescFile,
+  type DescMessage,
+  fromBinary,
+  type Registry,
+} from '@bufbuild/protobuf'
 import { nestedTypes } from '@bufbuild/protobuf/reflect'
 import {
   FieldOptionsSchema,
@@ -14,6 +23,7 @@ import { canonicalDefault } from './literals.ts'
 import { defaultJsonName, messagesOf, qualify, scopesOf } from './descriptors.ts'
 import { applyOptions, isCustom, keepAsText } from './options.ts'
 import { type ParsedFile, parseProto } from './parser.ts'
+import { removePlaceholders } from './placeholders.ts'
 import { type SymbolKind, Symbols } from './symbols.ts'
 import { validate, validateMapEntry } from './validation.ts'
 
@@ -24,6 +34,8 @@ export interface CompiledSchema {
   readonly file: DescFile
   /** The types of the file and of all its imports. */
   readonly registry: Registry
+  /** Whether map entries have an index in the source itself: in a descriptor, as explicit messages, or through placeholders. */
+  readonly indexesEntries: boolean
 }
 
 /** Converts any error of `action` to `INVALID_SCHEMA`. */
@@ -43,8 +55,7 @@ export function orInvalidSchema<T>(action: () => T): T {
 type CustomOptions = 'none' | 'declared' | 'all'
 
 export function compile(source: SchemaSource, customOptions: CustomOptions = 'none'): CompiledSchema {
-  const compiler = new Compiler(source, customOptions)
-  return { file: orInvalidSchema(() => compiler.load(ROOT_NAME, source.text)), registry: compiler.registry }
+  return orInvalidSchema(() => new Compiler(source, customOptions).load(ROOT_NAME, source.text))
 }
 
 class Compiler {
@@ -60,8 +71,9 @@ class Compiler {
     this.#customOptions = customOptions
   }
 
-  load(name: string, text: string): DescFile {
-    const { proto, options } = read(text)
+  load(name: string, text: string): CompiledSchema {
+    const { proto, options, hasImplicitTypes } = read(text)
+    const indexesEntries = removePlaceholders(proto) || !hasImplicitTypes
     proto.name = name
     for (const path of proto.dependency) this.#import(path)
     this.#symbols.add(proto)
@@ -82,7 +94,10 @@ class Compiler {
     for (const [path, message] of messagesOf(proto)) if (message.options?.mapEntry) validateMapEntry(path, message)
     copyMapFeatures(proto)
     const file = createFileRegistry(proto, (path) => this.#files.get(path)).getFile(name) as DescFile
-    for (const type of nestedTypes(file)) this.registry.add(type)
+    for (const type of nestedTypes(file)) {
+      if (type.kind === 'message') separateLocalNames(type)
+      this.registry.add(type)
+    }
     const { declared = [], undeclared = [] } = Object.groupBy(options.filter(isCustom), ({ path: [first = ''], scope }) =>
       first.startsWith('(') && this.#symbols.find(first.slice(1, -1), scope, ['extension'], visible) === undefined
         ? 'undeclared'
@@ -91,7 +106,7 @@ class Compiler {
     if (this.#customOptions !== 'none') applyOptions(declared, this.registry, resolve)
     if (this.#customOptions === 'all') undeclared.forEach(keepAsText)
     validate(file, this.registry)
-    return file
+    return { file, registry: this.registry, indexesEntries }
   }
 
   #import(name: string): void {
@@ -109,7 +124,7 @@ class Compiler {
     const text = this.#texts.get(name) ?? builtIn
     if (text === undefined) throw new Error(`the import "${name}" is not among the schema's references`)
     try {
-      this.#files.set(name, this.load(name, text))
+      this.#files.set(name, this.load(name, text).file)
     } catch (cause) {
       throw new Error(`${name}: ${(cause as Error).message}`, { cause })
     }
@@ -147,6 +162,19 @@ class Compiler {
   }
 }
 
+/** `a_1` and `a1` would be one property of a value, and overwrite each other. The later field gets its number as a suffix. */
+function separateLocalNames(type: DescMessage): void {
+  for (const members of [type.members, ...type.oneofs.map(({ fields }) => fields)]) {
+    const taken = new Set<string>()
+    for (const member of members) {
+      const number = member.kind === 'oneof' ? member.fields[0]?.number : member.number
+      if (taken.has(member.localName)) Object.assign(member, { localName: `${member.localName}$${number}` })
+      taken.add(member.localName)
+      if (member.kind === 'field' && member.oneof === undefined) type.field[member.localName] = member
+    }
+  }
+}
+
 /** The key and value of a map have the edition features of the map's field. */
 function copyMapFeatures(file: FileDescriptorProto): void {
   const messages = new Map(messagesOf(file))
@@ -166,7 +194,7 @@ function read(text: string): ParsedFile {
     if (proto.$unknown !== undefined || Buffer.byteLength(text, 'base64') < 2) throw new Error('it has unknown fields')
     if (proto.syntax === 'proto2') clearField(proto, FileDescriptorProtoSchema.field.syntax)
     clearField(proto, FileDescriptorProtoSchema.field.sourceCodeInfo)
-    return { proto, options: [] }
+    return { proto, options: [], hasImplicitTypes: false }
   } catch (cause) {
     throw new Error('it is neither .proto text nor a base64 FileDescriptorProto', { cause })
   }

@@ -2,33 +2,42 @@
 import { toBinary } from '@bufbuild/protobuf'
 import { reflect } from '@bufbuild/protobuf/reflect'
 import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt'
-import type { SchemaFormat, SchemaSource } from '../format.ts'
+import type { PreparedSchema, SchemaFormat, SchemaSource } from '../format.ts'
 import { incompatibilities } from './compatibility.ts'
 import { compile, orInvalidSchema } from './compiler.ts'
 import { encodeJson } from './json-encoder.ts'
 import { messageJson } from './json.ts'
 import { normalize } from './normalization.ts'
 import { decodeMessage, messageIndexes, messageNamed, selectMessage } from './payload.ts'
+import { withPlaceholders } from './placeholders.ts'
 import { printProto } from './printer.ts'
 
-export const protobufFormat: Required<SchemaFormat> & { messageName(source: SchemaSource): (payload: Buffer) => string | undefined } = {
+interface ProtobufFormat extends Required<SchemaFormat> {
+  prepare(source: SchemaSource): PreparedSchema & { readonly imported: string }
+  messageName(source: SchemaSource): (payload: Buffer) => string | undefined
+}
+
+export const protobufFormat: ProtobufFormat = {
   prepare: (source) =>
     orInvalidSchema(() => {
       const input = compile(source, 'all')
-      const text = printProto(input.file.proto, input.registry)
+      const plain = printProto(input.file.proto, input.registry)
+      const padded = withPlaceholders(input.file.proto)
+      const text = padded === input.file.proto ? plain : printProto(padded, input.registry)
       // A descriptor can express things that text cannot. Never store text that would be refused or read differently later.
       const { file, registry } = text === source.text ? input : compile({ ...source, text }, 'all')
-      if (printProto(file.proto, registry) !== text) throw new Error('it has no equivalent .proto text')
-      return { text, normalized: printProto(normalize(file.proto), registry) }
+      if (printProto(file.proto, registry) !== plain) throw new Error('it has no equivalent .proto text')
+      // Java skips map entries when it normalizes, and has written an imported schema's records for the declarations of that text.
+      return { text, normalized: printProto(normalize(file.proto), registry), imported: input.indexesEntries ? text : plain }
     }),
 
   incompatibilities: (reader, writer) => incompatibilities(compile(reader), compile(writer)),
 
   jsonDecoder(source) {
-    const { file, registry } = compile(source)
+    const schema = compile(source)
     return (payload) => {
-      const { type, bytes } = selectMessage(file, payload)
-      return messageJson(reflect(type, decodeMessage(type, bytes)), registry)
+      const { type, bytes } = selectMessage(schema, payload)
+      return messageJson(reflect(type, decodeMessage(type, bytes)), schema.registry)
     }
   },
 
@@ -41,10 +50,10 @@ export const protobufFormat: Required<SchemaFormat> & { messageName(source: Sche
   },
 
   messageName(source) {
-    const { file } = compile(source)
+    const schema = compile(source)
     return (payload) => {
-      const { type } = selectMessage(file, payload)
-      return type === file.messages[0] ? undefined : type.typeName
+      const { type } = selectMessage(schema, payload)
+      return type === schema.file.messages[0] ? undefined : type.typeName
     }
   },
 

@@ -8,7 +8,6 @@ import {
   type DescMessage,
   equals,
   fromJsonString,
-  getExtension,
   isMessage,
   type Message,
   type Registry,
@@ -79,25 +78,46 @@ function membersOf(message: ReflectMessage, registry: Registry, depth: number): 
   let unknown = /^google\.protobuf\.(Struct|Value)$/.test(message.desc.typeName) ? new BinaryWriter() : undefined
   for (const [number, occurrences] of Map.groupBy(message.getUnknown() ?? [], ({ no }) => no)) {
     const extension = registry.getExtensionFor(message.desc, number)
-    if (extension === undefined) {
-      unknown ??= new BinaryWriter()
-      for (const { wireType, data } of occurrences) unknown.tag(number, wireType).raw(data)
-    } else members.push(`"[${extension.typeName}]":${fieldJson(extension, getExtension(message.message, extension), registry, depth)}`)
+    const writer = new BinaryWriter()
+    for (const { wireType, data } of occurrences) writer.tag(number, wireType).raw(data)
+    const bytes = writer.finish()
+    const json = extension === undefined ? undefined : extensionJson(extension, bytes, registry, depth)
+    if (json === undefined) unknown = (unknown ?? new BinaryWriter()).raw(bytes)
+    else members.push(`"[${extension?.typeName}]":${json}`)
   }
   if (unknown !== undefined) members.push(`"$unknown":${bytesJson(unknown.finish())}`)
   return members
 }
 
-function fieldJson(field: DescField | DescExtension, value: unknown, registry: Registry, depth: number): string {
+/** For each extension, a message type that has it as its only field. `getExtension` would not check the bytes. */
+const containers = new WeakMap<DescExtension, DescMessage>()
+
+/** Returns undefined if the bytes are not a value of the extension's type. */
+function extensionJson(extension: DescExtension, bytes: Uint8Array, registry: Registry, depth: number): string | undefined {
+  if (depth > MESSAGE_DEPTH_MAX) return undefined
+  let type = containers.get(extension)
+  if (type === undefined) {
+    const fields = [{ ...extension, kind: 'field', parent: extension.extendee, localName: 'value' } as DescField]
+    type = { ...extension.extendee, fields, members: fields, oneofs: [] }
+    containers.set(extension, type)
+  }
+  try {
+    const [field, container] = [type.fields[0] as DescField, reflect(type, decodeMessage(type, bytes))]
+    return container.getUnknown() === undefined ? fieldJson(field, container.get(field), registry, depth) : undefined
+  } catch {
+    return undefined
+  }
+}
+
+function fieldJson(field: DescField, value: unknown, registry: Registry, depth: number): string {
   const json = (item: unknown): string => valueJson(field, item, registry, depth)
   if (field.fieldKind === 'list') return `[${Array.from(value as Iterable<unknown>, json).join(',')}]`
   if (field.fieldKind !== 'map') return json(value)
   return `{${Array.from(value as ReflectMap, ([key, item]) => `${JSON.stringify(String(key))}:${json(item)}`).join(',')}}`
 }
 
-function valueJson(field: DescField | DescExtension, value: unknown, registry: Registry, depth: number): string {
+function valueJson(field: DescField, value: unknown, registry: Registry, depth: number): string {
   if (isReflectMessage(value)) return messageJson(value, registry, depth + 1)
-  if (field.message !== undefined && isMessage(value)) return messageJson(reflect(field.message, value), registry, depth + 1)
   if (field.enum !== undefined) return JSON.stringify(field.enum.values.find(({ number }) => number === value)?.name ?? value)
   if (typeof value === 'bigint') return String(value)
   if (ArrayBuffer.isView(value)) return bytesJson(value as Uint8Array)

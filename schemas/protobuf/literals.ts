@@ -60,7 +60,9 @@ function respell(type: string, value: string): string {
   if (type.endsWith('32')) return String(fromText(isUnsigned ? pb.UInt32ValueSchema : pb.Int32ValueSchema, text).value)
   if (type.endsWith('64')) return String(fromText(isUnsigned ? pb.UInt64ValueSchema : pb.Int64ValueSchema, text).value)
   if (type !== 'float' && type !== 'double') return value
-  const number = fromText(pb.DoubleValueSchema, text).value
+  // Unlike `.proto` text, the text format has no hexadecimal or octal floats.
+  const decimal = value.replace(/(?<=^-?)0(x[\da-f]+|[0-7]+)$/i, (digits) => respell('uint64', digits))
+  const number = fromText(pb.DoubleValueSchema, `value: ${decimal}`).value
   if (Object.is(number, -0)) return '-0'
   return String(type === 'float' ? shortestFloat(number) : number)
     .replace('Infinity', 'inf')

@@ -81,7 +81,7 @@ export class MaskedText {
   }
 }
 
-/** Drops comments, and joins adjacent strings. */
+/** Drops comments, and joins adjacent strings and the parts of a negative value. */
 function tokensOf(source: string): Token[] {
   const tokens: Token[] = []
   let [gap, depth, followsString] = ['', 0, false]
@@ -89,7 +89,8 @@ function tokensOf(source: string): Token[] {
     if (space !== undefined) gap += space.replace(/[^\n]+/g, ' ')
     else if (/^(["']|\/\*)$/.test(text))
       throw errorAfter([...tokens, { text, gap }], `unterminated ${text === '/*' ? 'comment' : 'string'}`)
-    else if (followsString && isString(text)) (tokens.at(-1) as Token).text += text
+    else if ((followsString && isString(text)) || (tokens.at(-1)?.text === '-' && tokens.at(-2)?.text === '='))
+      (tokens.at(-1) as Token).text += text
     else {
       tokens.push({ text, gap })
       gap = ''

@@ -11,11 +11,13 @@ import { bytesOf, escapeBytes, int32Of, stringOf } from './literals.ts'
 import { type Mask, MaskedText, type Option, positionOf } from './masking.ts'
 import type { OptionStatement } from './options.ts'
 
-const GROUP_PROBLEM = 'groups are supported only as fields of proto2 messages'
+const GROUP_PROBLEM = 'groups are supported only as fields of proto2 messages, outside oneofs'
 
 export interface ParsedFile {
   readonly proto: pb.FileDescriptorProto
   readonly options: readonly OptionStatement[]
+  /** Whether the text has a `map<>` field or a group. */
+  readonly hasImplicitTypes: boolean
 }
 
 export function parseProto(text: string): ParsedFile {
@@ -24,8 +26,8 @@ export function parseProto(text: string): ParsedFile {
 }
 
 function parse(masked: MaskedText): protobufjs.IParserResult {
-  // protobufjs would make such a group a field of the enclosing message.
-  if (/\bextend\s+[\w.]+\s*\{[^{}]*\sgroup\s/.test(masked.text)) throw new Error(GROUP_PROBLEM)
+  // protobufjs would make such a group a field of the enclosing message, or fail without a reason.
+  if (/\b(extend|oneof)\s+[\w.]+\s*\{[^{}]*\sgroup\s/.test(masked.text)) throw new Error(GROUP_PROBLEM)
   try {
     return withoutNumberCheck(() => protobufjs.parse(masked.text, { keepCase: true }))
   } catch (cause) {
@@ -86,7 +88,7 @@ class Conversion {
     }
     const [dropped] = this.#masked.options.values()
     if (dropped !== undefined) throw new Error(`option ${dropped.path.join('.')}: options on ranges of field numbers are not supported`)
-    return { proto: file, options: this.#options }
+    return { proto: file, options: this.#options, hasImplicitTypes: /\bmap\s*<|\bgroup\s+Mask_/.test(this.#masked.text) }
   }
 
   #message(node: protobufjs.Type, outerScope: string): pb.DescriptorProto {

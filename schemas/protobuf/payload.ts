@@ -5,6 +5,7 @@ import { nestedTypes } from '@bufbuild/protobuf/reflect'
 import { BinaryReader, BinaryWriter, WireType } from '@bufbuild/protobuf/wire'
 import { FeatureSet_FieldPresence as Presence } from '@bufbuild/protobuf/wkt'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { CompiledSchema } from './compiler.ts'
 import { qualify } from './descriptors.ts'
 
 /** The maximum nesting depth of messages in a record, as in the Protobuf runtimes. */
@@ -30,13 +31,18 @@ export function messageIndexes(message: DescMessage): Uint8Array {
   return writer.finish()
 }
 
-/** Returns the type that a payload selects, and the bytes of the message. If the payload is ambiguous, `expected` is preferred. */
-export function selectMessage(file: DescFile, payload: Uint8Array, expected?: DescMessage): { type: DescMessage; bytes: Uint8Array } {
+/** Returns the type that a payload selects, and the bytes of the message. `expected` is the codec's type, which resolves some ambiguous payloads. */
+export function selectMessage(
+  { file, indexesEntries }: CompiledSchema,
+  payload: Uint8Array,
+  expected?: DescMessage,
+): { type: DescMessage; bytes: Uint8Array } {
   const reader = new BinaryReader(payload)
   const [standard, alternative] = readIndexes(file, reader)
   const bytes = payload.subarray(reader.pos)
   if (standard !== undefined && alternative !== undefined && standard !== alternative) {
-    const isAlternative = expected === undefined ? !fits(standard, bytes) && fits(alternative, bytes) : expected === alternative
+    const [isStandardFit, isAlternativeFit] = expected === standard ? [true, false] : [fits(standard, bytes), fits(alternative, bytes)]
+    const isAlternative = isStandardFit === isAlternativeFit ? !indexesEntries && expected === alternative : isAlternativeFit
     return { type: isAlternative ? alternative : standard, bytes }
   }
   const type = standard ?? alternative

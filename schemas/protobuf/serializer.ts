@@ -29,7 +29,7 @@ export function serializerOf(source: SchemaSource, name: string | undefined): Me
       const problems = messageIncompatibilities(reader, writer, type.typeName)
       if (problems.length > 0) throw new Error(problems.join('; '))
       return (bytes, start) => {
-        const selected = selectMessage(writer.file, bytes.subarray(start), written)
+        const selected = selectMessage(writer, bytes.subarray(start), written)
         if (selected.type !== written) throw new Error(`the record has the type ${selected.type.typeName}, expected ${type.typeName}`)
         return decodeMessage(type, selected.bytes)
       }

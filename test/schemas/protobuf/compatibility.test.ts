@@ -2,6 +2,7 @@
 import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
 import { describe, expect, it } from 'vitest'
 import { protobufFormat as format } from '../../../schemas/protobuf/format.ts'
+import { serializerOf } from '../../../schemas/protobuf/serializer.ts'
 import { PROTO3, sourceOf } from './support.ts'
 
 function problems(writer: string, reader: string, head = PROTO3): string[] {
@@ -49,6 +50,14 @@ describe('Protobuf compatibility', () => {
   it('requires the first message even if it is also the type of a field', () => {
     const [reader, writer] = [sourceOf(`${PROTO3} message A {}`), sourceOf(`${PROTO3} message B {} message A { B b = 1; }`)]
     expect(format.incompatibilities(reader, writer)).toEqual([expect.stringContaining('B: a record can have this type')])
+  })
+
+  it('does not read an open enum as a closed one, except in the codec', () => {
+    const text = 'message A { optional E a = 1; } enum E { X = 0; }'
+    const [closed, open] = [sourceOf(text), sourceOf(PROTO3 + text)]
+    expect(format.incompatibilities(closed, open)).toEqual([expect.stringContaining("A.a: the writer's open enum")])
+    expect(format.incompatibilities(open, closed)).toEqual([])
+    expect(() => serializerOf(closed, 'A').decoderOf(open)).not.toThrow()
   })
 
   it('compares imported types', () => {

@@ -4,6 +4,7 @@ import { type FileDescriptorProto, FileDescriptorProtoSchema } from '@bufbuild/p
 import { describe, expect, it } from 'vitest'
 import { messagesOf, SCALAR_TYPES } from '../../../schemas/protobuf/descriptors.ts'
 import { protobufFormat as format } from '../../../schemas/protobuf/format.ts'
+import { removePlaceholders } from '../../../schemas/protobuf/placeholders.ts'
 import { fc } from '../../support/properties.ts'
 import { bufBuild, PROTO3, sourceOf } from './support.ts'
 
@@ -41,6 +42,7 @@ const FILES = {
       optional string c = 3 [default = "\u00e9\t\\"]; optional float d = 4 [default = 0.10]; optional double e = 5 [default = -inf];
       optional opt.Level f = 6 [default = HIGH]; optional bool g = 7 [default = true]; optional string h = 8 [default = ""];
       message First {}
+      optional double i = 14 [default = - 16]; optional Legacy . First k = 16;
       repeated group Item = 10 { optional int32 n = 1; }
       optional bool __proto__ = 11;; optional bool option = 12; optional bool max = 13;
       extensions 100 to 199, 300 to max;
@@ -67,10 +69,15 @@ function expectAgreementWithBuf(files: Record<string, string>): void {
     const protoIn = (built: typeof registry) => built.getFile(name)?.proto as FileDescriptorProto
     const serialized = fromBinary(FileDescriptorProtoSchema, Buffer.from(format.serialized(sourceOf(input, files)), 'base64'))
     expect(json(serialized)).toEqual(json(protoIn(registry)))
+    removePlaceholders(protoIn(printed))
     expect(json(protoIn(printed))).toEqual(json(protoIn(registry)))
     expect(positionsOf(protoIn(sorted))).toEqual(positionsOf(protoIn(registry)))
-    expect(format.prepare(sourceOf(base64Of(protoIn(registry)), descriptors))).toEqual({ text, normalized })
-    expect(format.prepare(sourceOf(normalized, files))).toEqual({ text: normalized, normalized })
+    expect(format.prepare(sourceOf(base64Of(protoIn(registry)), descriptors))).toEqual({ text, normalized, imported: text })
+    expect(format.prepare(sourceOf(normalized, files))).toEqual({
+      text: format.prepare(sourceOf(base64Of(protoIn(sorted)), descriptors)).text,
+      normalized,
+      imported: normalized,
+    })
     expect(format.incompatibilities(sourceOf(normalized, files), sourceOf(input, files))).toEqual([])
   }
 }
@@ -124,6 +131,13 @@ describe('Protobuf conversion', () => {
     expect(format.prepare(sourceOf(PROTO3 + explicit))).toEqual(format.prepare(sourceOf(`${PROTO3} message A { map<string, A> m = 1; }`)))
   })
 
+  it('accepts hexadecimal and octal defaults of floats, as protoc does', () => {
+    const { text } = format.prepare(
+      sourceOf('message A { optional double a = 1 [default = -0x10]; optional float b = 2 [default = 010]; }'),
+    )
+    expect(text.match(/(?<=default = )[^\]]+/g)).toEqual(['-16', '8'])
+  })
+
   it('provides the imports that clients do not register', () => {
     const text = `${PROTO3} import "google/type/datetime.proto"; import "confluent/types/decimal.proto";
       message A { google.type.DateTime at = 1; confluent.type.Decimal sum = 2 [(confluent.field_meta).tags = "PII"]; }`
@@ -150,6 +164,7 @@ describe('Protobuf conversion', () => {
     ['message A { bool a = 1 [deprecated]; }', 'an option must be NAME = VALUE'],
     ['message A { extensions 1 [verification = UNVERIFIED]; }', 'options on ranges'],
     ['message A { extend A { repeated group G = 1 {} } }', 'groups are supported only'],
+    ['message A { oneof o { group G = 1 {} } }', 'groups are supported only'],
     ['message A { service S {} }', 'cannot contain a service'],
     ['message A { option message_set_wire_format = true; }', 'MessageSet'],
     ['message', 'the last statement is incomplete'],

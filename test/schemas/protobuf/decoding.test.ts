@@ -74,6 +74,14 @@ describe('Protobuf decoding', () => {
     expect(() => decode(`message A { ${field} }`, `00${hex}`)).toThrow(problem)
   })
 
+  it.each([
+    ['optional int32 a_1 = 1; optional int32 a1 = 2;', '08011002', '{"a_1":1,"a1":2}'],
+    ['optional int32 aB = 1; oneof a_b { int32 c = 2; }', '08011002', '{"aB":1,"c":2}'],
+    ['extensions 1; extend A { optional google.protobuf.Struct e = 1; }', '0a00', '{"[A.e]":{}}'],
+    ['extensions 1; extend A { optional E e = 1; } enum E { X = 1; }', '0807', '{"$unknown":"CAc="}'],
+    ['extensions 1; extend A { optional int32 e = 1; }', '0a0178', '{"$unknown":"CgF4"}'],
+  ])('decodes %s in proto2', (fields, hex, json) => expect(decode(`${IMPORTS} message A { ${fields} }`, `00${hex}`)).toBe(json))
+
   it('limits the nesting depth', () => {
     const schema = 'edition = "2023"; message A { A a = 1 [features.message_encoding = DELIMITED]; }'
     const nested = (depth: number) => () => decode(schema, `00${'0b'.repeat(depth - 1)}${'0c'.repeat(depth - 1)}`)
