@@ -50,7 +50,7 @@ class Case {
     this.#expect('descriptor', ours === theirs, `${ours}\n${theirs}`)
     this.#expect('text of a descriptor', format.prepare(sourceOf({ ...files, text: descriptor })).text === text, text)
     const printed = await this.#peer.call('compile', 'stored', { ...files, text })
-    this.#expect('stored text compiles', printed.descriptor !== undefined, `${printed.errors}\n${text}`)
+    this.#expect('stored text compiles', printed.descriptor !== undefined, `${printed.errors.join()}\n${text}`)
     const indexes = indexesOf(descriptor, true)
     for (const countsAll of [true, false]) {
       const inText = indexesOf(printed.descriptor as string, countsAll)
@@ -75,7 +75,8 @@ class Case {
       this.#report.agree(refusal === undefined ? 'accepted schema' : 'refused schema')
     else {
       const reason = refusal === undefined ? knownAcceptance(files.text, errors) : knownRefusal(files.text, refusal)
-      if (reason === undefined) throw new Error(`only ${refusal ? 'tidemark' : 'protoc'} refuses the ${version}: ${refusal ?? errors}`)
+      if (reason === undefined)
+        throw new Error(`only ${refusal ? 'tidemark' : 'protoc'} refuses the ${version}: ${refusal ?? errors.join()}`)
       this.#report.known(reason)
     }
     return ours.status === 'fulfilled' && descriptor !== undefined ? { result: ours.value, descriptor } : undefined
@@ -122,7 +123,7 @@ class Case {
     const decode = codec.decoderOf(writer)
     const rewritten = payloads.map((payload) => codec.encode(decode(payload, 0), NO_PREFIX).toString('hex'))
     const [inPython, inCodec] = await this.#peer.call('readEvolved', rewritten)
-    const detail = `${name} ${payloads.map((payload) => payload.toString('hex'))}\n${files.text}\n${files.shared ?? ''}`
+    const detail = `${name} ${payloads.map((payload) => payload.toString('hex')).join()}\n${files.text}\n${files.shared ?? ''}`
     this.#expect('compatible version in Python', inPython, detail)
     this.#expect('compatible version in the codec', inCodec, detail)
   }
