@@ -1,14 +1,25 @@
 /** The part of a record after the schema id: the indexes that select a message of the schema, and then that message. */
 import { isUtf8 } from 'node:buffer'
 import { type DescField, type DescFile, type DescMessage, fromBinary, type Message, ScalarType } from '@bufbuild/protobuf'
+import { nestedTypes } from '@bufbuild/protobuf/reflect'
 import { BinaryReader, BinaryWriter, WireType } from '@bufbuild/protobuf/wire'
 import { FeatureSet_FieldPresence as Presence } from '@bufbuild/protobuf/wkt'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { CompiledSchema } from './compiler.ts'
+import { qualify } from './descriptors.ts'
 
 /** The maximum nesting depth of messages in a record, as in the Protobuf runtimes. */
 export const MESSAGE_DEPTH_MAX = 100
 /** The tag of field 1 with wire type 0. No message starts with a smaller byte. */
 const TAG_MIN = 8
+
+/** Finds a message by its name, with or without the package. The default is the first message. */
+export function messageNamed(file: DescFile, name: string | undefined): DescMessage {
+  const withName = (fullName: string) => Iterator.from(nestedTypes(file)).find(({ typeName }) => typeName === fullName)
+  const type = name === undefined ? file.messages[0] : (withName(name) ?? withName(qualify(file.proto.package, name)))
+  if (type?.kind !== 'message') throw new Error(`the Protobuf schema has no ${name === undefined ? 'messages' : `message ${name}`}`)
+  return type
+}
 
 /** Indexes count map entries, which `nestedMessages` omits. */
 export function messageIndexes(message: DescMessage): Uint8Array {
@@ -20,13 +31,18 @@ export function messageIndexes(message: DescMessage): Uint8Array {
   return writer.finish()
 }
 
-/** Returns the type that a payload selects, and the bytes of the message. If the payload is ambiguous, `expected` is preferred. */
-export function selectMessage(file: DescFile, payload: Uint8Array, expected?: DescMessage): { type: DescMessage; bytes: Uint8Array } {
+/** Returns the type that a payload selects, and the bytes of the message. `expected` is the codec's type, which resolves some ambiguous payloads. */
+export function selectMessage(
+  { file, indexesEntries }: CompiledSchema,
+  payload: Uint8Array,
+  expected?: DescMessage,
+): { type: DescMessage; bytes: Uint8Array } {
   const reader = new BinaryReader(payload)
   const [standard, alternative] = readIndexes(file, reader)
   const bytes = payload.subarray(reader.pos)
   if (standard !== undefined && alternative !== undefined && standard !== alternative) {
-    const isAlternative = expected === undefined ? !fits(standard, bytes) && fits(alternative, bytes) : expected === alternative
+    const [isStandardFit, isAlternativeFit] = expected === standard ? [true, false] : [fits(standard, bytes), fits(alternative, bytes)]
+    const isAlternative = isStandardFit === isAlternativeFit ? !indexesEntries && expected === alternative : isAlternativeFit
     return { type: isAlternative ? alternative : standard, bytes }
   }
   const type = standard ?? alternative
@@ -111,7 +127,7 @@ function slotOf(field: DescField): Slot {
   return messageSlot(() => entry)
 }
 
-function wireTypeOf(scalar: ScalarType): WireType {
+export function wireTypeOf(scalar: ScalarType): WireType {
   const name = ScalarType[scalar]
   if (/FIXED32|FLOAT/.test(name)) return WireType.Bit32
   if (/FIXED64|DOUBLE/.test(name)) return WireType.Bit64
