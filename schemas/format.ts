@@ -32,6 +32,8 @@ export interface PreparedSchema {
   readonly text: string
   /** Like `text`, but also independent of spelling and order where they have no meaning. It is a valid, equivalent schema. */
   readonly normalized: string
+  /** The text to store for an import, if `text` could change the meaning of existing records. */
+  readonly imported?: string
 }
 
 /** Every method throws `INVALID_SCHEMA` for a schema that cannot be parsed. */

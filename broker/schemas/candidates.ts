@@ -30,7 +30,8 @@ export async function candidateOf(call: RegistryCall, submitted: SubmittedSchema
   const sorted = references.toSorted((a, b) => Number(a.name > b.name) - Number(a.name < b.name))
   const [source, hash, sortedHash] = [sourceOf(state, given), hasher(state, given), hasher(state, { type, references: sorted })]
   const isSortable = resolvesAlike(state, given, { ...given, references: sorted })
-  const { text, normalized } = await (await parser()).prepare(source)
+  const { text: registered, imported = registered, normalized } = await (await parser()).prepare(source)
+  const text = isImporting(call) ? imported : registered
   const normalizedHash = sortedHash(normalized)
   return isNormalized && isSortable
     ? { hash: normalizedHash, content: { type, text: normalized, references: sorted, normalizedHash } }
