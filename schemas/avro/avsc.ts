@@ -1,4 +1,4 @@
-/** Declares the parts of avsc that this folder uses. The package's own declarations omit its cursor and the methods that subclasses override. */
+/** Declares the parts of avsc that this folder uses: its cursor and its primitive types. The package's own declarations omit their internals. */
 import types from 'avsc/lib/types.js'
 import utils from 'avsc/lib/utils.js'
 
@@ -10,7 +10,13 @@ export interface Tap {
   readInt(): number
   readLong(): number
   readString(): string
+  /** These two return undefined beyond the end of the buffer. */
+  readBytes(): Buffer | undefined
+  readFixed(size: number): Buffer | undefined
   writeLong(value: number): void
+  writeString(value: string): void
+  writeBytes(value: Buffer): void
+  writeFixed(value: Buffer): void
   unpackLongBytes(): Buffer
   packLongBytes(bytes: Buffer): void
 }
@@ -18,62 +24,22 @@ export interface Tap {
 export interface Type {
   readonly typeName: string
   /** The full name of a record, enum or fixed type. */
-  readonly name: string | undefined
-  readonly aliases: readonly string[] | undefined
+  readonly name?: string | undefined
+  /** Full names. */
+  readonly aliases?: string[] | undefined
   /** The name of the type within a union. */
   readonly branchName: string
-  isValid(value: unknown): boolean
+  /** Whether the value is valid, regardless of the values that it contains. */
   _check(value: unknown): boolean
   _read(tap: Tap): unknown
   _write(tap: Tap, value: unknown): void
 }
 
-export interface Field {
-  readonly name: string
-  readonly aliases: readonly string[]
-  readonly type: Type
-}
-
-export interface RecordBase extends Type {
-  readonly fields: readonly Field[]
-  readonly recordConstructor: new (...values: unknown[]) => object
-  _createReader(): Type['_read']
-  _createWriter(): Type['_write']
-}
-
-export interface UnionType extends Type {
-  readonly types: readonly Type[]
-  readonly _branchIndices: Readonly<Record<string, number>>
-}
-
-export interface ParseOptions {
-  readonly registry: Record<string, Type>
-  /** The enclosing namespace, which avsc updates as it descends. */
-  readonly namespace?: string
-  readonly noAnonymousTypes: boolean
-  readonly omitRecordMethods: boolean
-  typeHook(schema: unknown, options: ParseOptions): Type | undefined
-}
-
-export type TypeClass<Members = unknown> = new (schema: unknown, options: ParseOptions) => Type & Members
-
 interface Avsc {
-  readonly Type: { forSchema(schema: unknown, options: ParseOptions): Type }
   /** The kind of JavaScript value that represents the type. */
   getTypeBucket(type: Type): string
-  readonly builtins: Record<`${'Null' | 'Boolean' | 'Int' | 'Long' | 'Float' | 'Double' | 'Bytes' | 'String'}Type`, TypeClass> & {
-    readonly ArrayType: TypeClass<{ readonly itemsType: Type }>
-    readonly MapType: TypeClass<{ readonly valuesType: Type }>
-    readonly EnumType: TypeClass<{
-      readonly symbols: readonly string[]
-      readonly default: string | undefined
-      readonly _indices: Readonly<Record<string, unknown>>
-    }>
-    readonly FixedType: TypeClass<{ readonly size: number }>
-    readonly RecordType: TypeClass<RecordBase>
-    readonly WrappedUnionType: TypeClass<UnionType>
-    readonly UnwrappedUnionType: TypeClass<UnionType & { _getIndex(value: unknown): number | undefined }>
-  }
+  getValueBucket(value: unknown): string
+  readonly builtins: Record<`${'Null' | 'Boolean' | 'Int' | 'Long' | 'Float' | 'Double' | 'Bytes' | 'String'}Type`, new () => Type>
 }
 
 export const avsc = types as Avsc

@@ -1,19 +1,19 @@
 /**
- * Converts a decoded value to JSON for display and filters. Unlike Avro's JSON encoding, it does not wrap unions, writes bytes as base64,
- * and writes logical types in readable form. A value that is invalid for its logical type appears as the underlying type.
+ * Converts a decoded value to JSON for display and filters. Unlike Avro's JSON encoding, it names the branch of a union only if
+ * `json-input.ts` would not select that branch for the plain value.
  */
 import type { JsonObject } from '../exact-json.ts'
-import { shortestFloat } from '../protobuf/descriptors.ts'
 import type { Type } from './avsc.ts'
-import { ArrayType, definitions, isUnion, MapType, RecordType, unwrap } from './types.ts'
+import { selectedBranch, TYPE_MEMBER } from './json-input.ts'
+import { scalarJson } from './json-scalars.ts'
+import { isFloatingPoint, LogicalType } from './scalars.ts'
+import { ArrayType, MapType, RecordType, UnionType } from './types.ts'
 
-const DAY_SECONDS = 86_400
-const FRACTION_DIGITS: Readonly<Record<string, number>> = { millis: 3, micros: 6, nanos: 9 }
-/** Bounds the bytes and the scale of a decimal, because converting it to digits takes more than linear time. */
-const DECIMAL_SIZE_MAX = 1000
+/** For the branches of each union, whether another branch may have the same JSON. */
+const overlaps = new WeakMap<UnionType, Map<Type, boolean>>()
 
 export function valueJson(type: Type, value: unknown): string {
-  if (isUnion(type)) return valueJson(...(unwrap(type, value) as [Type, unknown]))
+  if (type instanceof UnionType) return branchJson(type, ...(type.unwrap(value) as [Type, unknown]))
   if (type instanceof ArrayType) return `[${(value as unknown[]).map((item) => valueJson(type.itemsType, item)).join(',')}]`
   const object = value as JsonObject
   if (type instanceof RecordType)
@@ -22,50 +22,43 @@ export function valueJson(type: Type, value: unknown): string {
     const members = Object.entries(object).map(([key, item]) => `${JSON.stringify(key)}:${valueJson(type.valuesType, item)}`)
     return `{${members.join(',')}}`
   }
-  if (Buffer.isBuffer(value)) return logicalBytesJson(definitions.get(type) ?? {}, value) ?? `"${value.toString('base64')}"`
-  if (type.typeName === 'int' || type.typeName === 'long') {
-    const time = timeText(definitions.get(type)?.logicalType, value as number | bigint)
-    return time === undefined ? String(value) : `"${time}"`
+  return scalarJson(type, value)
+}
+
+/** A decimal point and an additional member are preferred to a wrapper, because they do not affect filters on the value. */
+function branchJson(union: UnionType, branch: Type, value: unknown): string {
+  const json = valueJson(branch, value)
+  if (!mayBeMistaken(union, branch, value) || selectedBranch(union, json) === branch) return json
+  if (isFloatingPoint(branch) && /^-?\d+$/.test(json) && selectedBranch(union, `${json}.0`) === branch) return `${json}.0`
+  const name = JSON.stringify(branch.branchName)
+  return branch instanceof RecordType ? `{"${TYPE_MEMBER}":${name}${json === '{}' ? '' : ','}${json.slice(1)}` : `{${name}:${json}}`
+}
+
+/** False for most values, which avoids parsing their JSON. */
+function mayBeMistaken(union: UnionType, branch: Type, value: unknown): boolean {
+  if (value === null) return false
+  if (branch instanceof MapType || (branch instanceof RecordType && branch.fields.length === 1)) {
+    const keys = Object.keys(value as object)
+    if (keys.length === 1 && union.branchNamed(keys[0] as string) !== undefined) return true
   }
-  return typeof value === 'number' ? floatJson(type.typeName === 'float' ? shortestFloat(value) : value) : JSON.stringify(value)
+  let known = overlaps.get(union)
+  if (known === undefined) {
+    known = new Map()
+    overlaps.set(union, known)
+  }
+  const overlapsAnother = known.get(branch) ?? union.types.some((other) => other !== branch && mayOverlap(branch, other))
+  known.set(branch, overlapsAnother)
+  return overlapsAnother
 }
 
-function floatJson(value: number): string {
-  if (!Number.isFinite(value)) return `"${value}"`
-  return Object.is(value, -0) ? '-0' : String(value)
+function mayOverlap(a: Type, b: Type): boolean {
+  if (a instanceof RecordType && b instanceof RecordType)
+    return a.fields.length === b.fields.length && a.fields.every(({ name }) => b.fieldNames.has(name))
+  return shapeOf(a) === shapeOf(b)
 }
 
-function logicalBytesJson({ logicalType, scale = 0 }: JsonObject, bytes: Buffer): string | undefined {
-  if (logicalType === 'decimal' && Number.isInteger(scale)) return decimalJson(bytes, scale as number)
-  if (logicalType === 'uuid' && bytes.length === 16)
-    return bytes.toString('hex').replace(/(.{8})(.{4})(.{4})(.{4})(.{12})/, '"$1-$2-$3-$4-$5"')
-  if (logicalType !== 'duration' || bytes.length !== 12) return undefined
-  return JSON.stringify({ months: bytes.readUInt32LE(0), days: bytes.readUInt32LE(4), milliseconds: bytes.readUInt32LE(8) })
-}
-
-function decimalJson(bytes: Buffer, scale: number): string | undefined {
-  if (bytes.length === 0 || scale < 0 || Math.max(bytes.length, scale) > DECIMAL_SIZE_MAX) return undefined
-  const unscaled = BigInt.asIntN(8 * bytes.length, BigInt(`0x${bytes.toString('hex')}`))
-  if (scale === 0) return String(unscaled)
-  const digits = String(unscaled < 0n ? -unscaled : unscaled).padStart(scale + 1, '0')
-  return `${unscaled < 0n ? '-' : ''}${digits.slice(0, -scale)}.${digits.slice(-scale)}`
-}
-
-function timeText(logicalType: unknown, value: number | bigint): string | undefined {
-  if (typeof logicalType !== 'string') return undefined
-  if (logicalType === 'date') return isoSeconds(Number(value) * DAY_SECONDS)?.split('T')[0]
-  const [, kind, unit = ''] = /^(time|timestamp|local-timestamp)-(millis|micros|nanos)$/.exec(logicalType) ?? []
-  const digits = FRACTION_DIGITS[unit]
-  if (digits === undefined) return undefined
-  const perSecond = BigInt(10 ** digits)
-  const fraction = ((BigInt(value) % perSecond) + perSecond) % perSecond
-  const seconds = Number((BigInt(value) - fraction) / perSecond)
-  const text = isoSeconds(seconds)?.concat('.', String(fraction).padStart(digits, '0'), kind === 'timestamp' ? 'Z' : '')
-  if (kind !== 'time') return text
-  return seconds >= 0 && seconds < DAY_SECONDS ? text?.split('T')[1] : undefined
-}
-
-function isoSeconds(seconds: number): string | undefined {
-  const date = new Date(seconds * 1000)
-  return Number.isNaN(date.getTime()) ? undefined : date.toISOString().slice(0, -'.000Z'.length)
+function shapeOf(type: Type): string {
+  if (type instanceof RecordType || type instanceof MapType) return 'object'
+  if (type instanceof LogicalType && type.conversion.bucket === 'object') return 'object'
+  return ['null', 'boolean', 'array'].includes(type.typeName) ? type.typeName : 'string or number'
 }

@@ -1,6 +1,6 @@
 /** Gives equivalent Avro schemas one spelling. Unlike Avro's canonical form, it keeps defaults, logical types and all other attributes. */
 import type { JsonObject } from '../exact-json.ts'
-import { fullName, NAMED_TYPES, namespaceOf, shortName } from './parser.ts'
+import { fullName, NAMED_TYPES, namespaceOf, shortName } from './names.ts'
 
 /** The schema must be valid. Names become relative to the enclosing namespace wherever possible. */
 export function normalize(schema: unknown, enclosing = ''): unknown {

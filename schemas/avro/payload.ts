@@ -1,22 +1,11 @@
 /** Encodes and decodes the bytes after a record's schema id. If the schema is `bytes`, Confluent's serializers omit the length. */
 import { inspect } from 'node:util'
+import type { JsonObject } from '../exact-json.ts'
 import type { Type } from './avsc.ts'
 import { checkValueCount, Input } from './input.ts'
 import { resolve, rootPath } from './resolution.ts'
-import {
-  ArrayType,
-  describeType,
-  fieldValue,
-  hasProperties,
-  isMapValue,
-  isUnion,
-  LongType,
-  MapType,
-  Output,
-  RecordType,
-  unwrap,
-  WrappedUnion,
-} from './types.ts'
+import { LogicalType, LongType } from './scalars.ts'
+import { ArrayType, branchesOf, describeType, fieldValue, MapType, Output, RecordType, UnionType } from './types.ts'
 
 const scratch = Buffer.allocUnsafeSlow(64 * 1024)
 
@@ -34,7 +23,8 @@ export function payloadDecoder(reader: Type, writer: Type): (bytes: Buffer, star
 
 /** Returns the prefix followed by the payload. The error for an invalid value names the field. */
 export function encodePayload(type: Type, value: unknown, prefix: Uint8Array): Buffer {
-  if (Buffer.isBuffer(value) && type.typeName === 'bytes') return Buffer.concat([prefix, value])
+  if (type.typeName === 'bytes' && type._check(value))
+    return Buffer.concat([prefix, (type instanceof LogicalType ? type.underlyingValue(value) : value) as Buffer])
   try {
     return write(type, value, prefix)
   } catch (error) {
@@ -55,30 +45,27 @@ function write(type: Type, value: unknown, prefix: Uint8Array): Buffer {
 }
 
 function checkValue(type: Type, value: unknown, path: string): void {
-  if (isUnion(type)) {
-    const [branch, content] = unwrap(type, value)
-    checkValue(branch ?? mismatch(type, value, path), content, path)
-  } else if (type instanceof RecordType) checkRecord(type, value, path)
-  else if (type instanceof MapType) {
-    if (!isMapValue(value)) mismatch(type, value, path)
-    for (const [key, item] of Object.entries(value)) checkValue(type.valuesType, item, `${path}.${key}`)
-  } else if (type instanceof ArrayType && Array.isArray(value)) {
-    for (const [index, item] of value.entries()) checkValue(type.itemsType, item, `${path}[${index}]`)
-  } else if (!type.isValid(value)) mismatch(type, value, path)
+  if (!type._check(value))
+    throw new Error(`${path}: expected ${expectation(type)}, got ${inspect(value, { depth: -1, maxStringLength: 40 })}`)
+  if (type instanceof UnionType) checkValue(...(type.unwrap(value) as [Type, unknown]), path)
+  if (type instanceof RecordType) checkRecord(type, value as JsonObject, path)
+  if (type instanceof MapType)
+    for (const [key, item] of Object.entries(value as object)) checkValue(type.valuesType, item, `${path}.${key}`)
+  if (type instanceof ArrayType)
+    for (const [index, item] of (value as unknown[]).entries()) checkValue(type.itemsType, item, `${path}[${index}]`)
 }
 
-function checkRecord(type: RecordType, value: unknown, path: string): void {
-  if (!hasProperties(value)) mismatch(type, value, path)
-  const declared = new Set(type.fields.map(({ name }) => name))
+function checkRecord(type: RecordType, value: JsonObject, path: string): void {
   for (const name in value)
-    if (value[name] !== undefined && !declared.has(name)) throw new Error(`${path}.${name}: the schema has no such field`)
+    if (value[name] !== undefined && !type.fieldNames.has(name)) throw new Error(`${path}.${name}: the schema has no such field`)
   for (const field of type.fields) checkValue(field.type, fieldValue(field, value), `${path}.${field.name}`)
 }
 
-function mismatch(type: Type, value: unknown, path: string): never {
+function expectation(type: Type): string {
   let expected = describeType(type)
+  if (type instanceof UnionType && type.isWrapped) return `an object whose only key is one of ${expected}`
   if (type instanceof LongType) expected += ' (a safe integer or a 64-bit bigint)'
-  if (type instanceof WrappedUnion) expected = `an object whose only key is one of ${expected}`
   if (type.typeName === 'bytes' || type.typeName === 'fixed') expected += ' (a Buffer)'
-  throw new Error(`${path}: expected ${expected}, got ${inspect(value, { depth: -1, maxStringLength: 40 })}`)
+  for (const branch of branchesOf(type)) if (branch instanceof LogicalType) expected += ` or ${branch.conversion.description}`
+  return expected
 }

@@ -4,32 +4,12 @@
  * avsc's `createResolver` is unsuitable: it reports no paths, reads a long as a double if that branch of a union comes first, and refuses
  * every record of a writer that has one unknown symbol or branch.
  */
-import { compileFunction } from 'node:vm'
-import type { Field, Type, UnionType } from './avsc.ts'
+import type { Type } from './avsc.ts'
 import type { Decoder } from './input.ts'
-import { shortName } from './parser.ts'
-import {
-  ArrayType,
-  defaultOf,
-  definitions,
-  describeType,
-  EnumType,
-  FixedType,
-  isUnion,
-  LongType,
-  MapType,
-  RecordType,
-  WrappedUnion,
-  wrap,
-} from './types.ts'
-
-const PROMOTIONS: Readonly<Record<string, readonly string[]>> = {
-  int: ['long', 'float', 'double'],
-  long: ['float', 'double'],
-  float: ['double'],
-  string: ['bytes'],
-  bytes: ['string'],
-}
+import { matchingBranches, matchingFields, matchOfShortAlias } from './matching.ts'
+import { shortName } from './names.ts'
+import { EnumType, isFloatingPoint, LogicalType } from './scalars.ts'
+import { ArrayType, branchesOf, describeType, type Field, MapType, RecordType, recordReader, UnionType } from './types.ts'
 
 /** The decoder throws only for the values that one of the problems affects. It is the reader itself wherever the encoding is unchanged. */
 export function resolve(reader: Type, writer: Type): { readonly decoder: Decoder; readonly problems: string[] } {
@@ -47,18 +27,23 @@ class Resolver {
   private readonly named = new Map<string, Decoder>()
 
   resolve(reader: Type, writer: Type, path: string): Decoder {
-    const branches = (isUnion(writer) ? writer.types : [writer]).map((branch) => this.branch(reader, branch, path))
-    if (!isUnion(writer)) return branches[0] as Decoder
-    return isUnion(reader) && areEqual(branches, reader.types) ? reader : choice(branches)
+    const branches = branchesOf(writer).map((branch) => this.branch(reader, branch, writer, path))
+    if (!(writer instanceof UnionType)) return branches[0] as Decoder
+    return reader instanceof UnionType && areEqual(branches, reader.types) ? reader : choice(branches)
   }
 
-  private branch(reader: Type, writer: Type, path: string): Decoder {
-    const target = isUnion(reader) ? selectBranch(reader, writer) : reader
-    if (target === undefined || !matches(target, writer))
-      return this.fail(path, `the writer's ${describeType(writer)} cannot be read as ${describeType(reader)}`)
+  /** `writer` is `whole` or one of its branches. */
+  private branch(reader: Type, writer: Type, whole: Type, path: string): Decoder {
+    const [match, other] = matchingBranches(reader, writer, whole)
+    const subject = `the writer's ${describeType(writer)}`
+    if (other !== undefined)
+      return this.fail(path, `${subject} matches both ${match?.name} and ${other.name}; make it an alias of exactly one`)
+    const target = match ?? matchOfShortAlias(reader, writer, whole)
+    if (target === undefined) return this.fail(path, `${subject} cannot be read as ${describeType(reader)}`)
+    if (match === undefined) this.problems.push(`${path}: the alias of ${target.name} must be the full name of ${subject}`)
     const decoder = this.named.get(pairKey(target, writer)) ?? this.matching(target, writer, path)
     if (target.name !== undefined) this.named.set(pairKey(target, writer), decoder)
-    return reader instanceof WrappedUnion ? { _read: (input) => wrap(reader, target, decoder._read(input)) } : decoder
+    return reader instanceof UnionType && reader.isWrapped ? { _read: (input) => reader.wrap(target, decoder._read(input)) } : decoder
   }
 
   private matching(reader: Type, writer: Type, path: string): Decoder {
@@ -76,8 +61,8 @@ class Resolver {
     if (readerUnit !== undefined && writerUnit !== undefined && readerUnit !== writerUnit)
       return this.fail(path, `the writer's ${writerUnit} would be misread as ${readerUnit}`)
     // Only a promotion to floating point changes the encoding.
-    if (reader.typeName === writer.typeName || (reader.typeName !== 'float' && reader.typeName !== 'double')) return reader
-    return writer instanceof LongType ? { _read: (input) => exactDouble(input.readExactLong(), path) } : writer
+    if (reader.typeName === writer.typeName || !isFloatingPoint(reader)) return reader
+    return writer.typeName === 'long' ? { _read: (input) => exactDouble(input.readExactLong(), path) } : writer
   }
 
   private record(reader: RecordType, writer: RecordType, path: string): Decoder {
@@ -85,11 +70,11 @@ class Resolver {
     const decoder = {} as Decoder
     this.named.set(pairKey(reader, writer), decoder)
     const steps = writer.fields.map(({ type }): Decoder => type)
-    const positions = new Map(writer.fields.map(({ name }, position) => [name, position]))
+    const positions = matchingFields(reader, writer)
     const used = new Set<number>()
-    const order = reader.fields.map((field) => {
+    const order = reader.fields.map((field, at) => {
       const fieldPath = `${path}.${field.name}`
-      const [step = steps.length, other] = new Set([field.name, ...field.aliases].flatMap((name) => positions.get(name) ?? []))
+      const [step = steps.length, other] = positions[at] ?? []
       const written = writer.fields[step]
       if (written === undefined) steps[step] = this.missing(field, fieldPath)
       else if (other === undefined && !used.has(step)) steps[step] = this.resolve(field.type, written.type, fieldPath)
@@ -102,16 +87,16 @@ class Resolver {
   }
 
   private missing(field: Field, path: string): Decoder {
-    const value = defaultOf(field)
-    if (value !== undefined) return { _read: typeof value === 'object' && value !== null ? () => defaultOf(field) : () => value }
-    const lack = definitions.get(field)?.default === undefined ? 'no default' : `a default that is not a valid ${describeType(field.type)}`
+    const value = field.defaultValue()
+    if (value !== undefined) return { _read: typeof value === 'object' && value !== null ? field.defaultValue : () => value }
+    const lack = field.defaultJson === undefined ? 'no default' : `a default that is not a valid ${describeType(field.type)}`
     return this.fail(path, `the writer lacks this field, and the reader has ${lack}`)
   }
 
   private enum(reader: EnumType, writer: EnumType, path: string): Decoder {
     if (areEqual(reader.symbols, writer.symbols)) return reader
     const symbols = writer.symbols.map((written) => {
-      const symbol = reader.isValid(written) ? written : reader.default
+      const symbol = reader._check(written) ? written : reader.default
       if (symbol !== undefined) return { _read: () => symbol }
       return this.fail(path, `the reader's ${describeType(reader)} lacks the symbol ${written} and has no default`)
     })
@@ -128,17 +113,6 @@ class Resolver {
   }
 }
 
-/** Runs the steps, and builds a record from the results that `order` selects. A loop is much slower. The code contains no schema text. */
-function recordReader(reader: RecordType, steps: readonly Decoder[], order: readonly number[], fieldCount: number): Decoder['_read'] {
-  const code = `${steps.map((_, step) => `const d${step} = steps[${step}];`).join('')}
-    return (input) => {
-      input.countValues(${fieldCount});
-      ${steps.map((_, step) => `const v${step} = d${step}._read(input);`).join('')}
-      return new Record(${order.map((step) => `v${step}`).join()});
-    }`
-  return compileFunction(code, ['Record', 'steps'])(reader.recordConstructor, steps)
-}
-
 function choice(decoders: readonly Decoder[]): Decoder {
   return { _read: (input) => input.readChoice(decoders)._read(input) }
 }
@@ -153,28 +127,11 @@ function exactDouble(long: number | bigint, path: string): number {
 }
 
 function pairKey(reader: Type, writer: Type): string {
-  return `${reader.name}:${writer.name}`
+  return JSON.stringify([reader.name, writer.name])
 }
 
-/** Prefers the writer's own type to one that needs a promotion, an alias or another namespace. */
-function selectBranch(reader: UnionType, writer: Type): Type | undefined {
-  const same = reader.types[reader._branchIndices[writer.branchName] ?? -1]
-  return same !== undefined && matches(same, writer) ? same : reader.types.find((branch) => matches(branch, writer))
-}
-
-/** Compares the types without their content. Namespaces do not matter. */
-function matches(reader: Type, writer: Type): boolean {
-  if (reader.name === undefined || writer.name === undefined)
-    return reader.typeName === writer.typeName || PROMOTIONS[writer.typeName]?.includes(reader.typeName) === true
-  if (reader instanceof FixedType && writer instanceof FixedType && reader.size !== writer.size) return false
-  return (
-    reader.constructor === writer.constructor && [reader.name, ...(reader.aliases ?? [])].map(shortName).includes(shortName(writer.name))
-  )
-}
-
-/** Resolution does not convert numbers, so a change of the unit would change every value. */
+/** Resolution does not convert values, so a change of the unit would change every value. Plain numbers and bytes have no unit. */
 function unitOf(type: Type): string | undefined {
-  const { logicalType, scale = 0 } = definitions.get(type) ?? {}
-  if (logicalType === 'decimal') return `decimal with scale ${JSON.stringify(scale)}`
-  return typeof logicalType === 'string' ? /^(?:local-)?(date|time(?:stamp)?-(?:millis|micros|nanos))$/.exec(logicalType)?.[1] : undefined
+  if (type instanceof LogicalType) return type.conversion.unit
+  return type.typeName === 'string' ? 'string' : undefined
 }

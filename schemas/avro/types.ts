@@ -1,242 +1,238 @@
-/** avsc's types, extended so that they lose no data: longs have 64 bits, and a value that would be altered or dropped is refused. */
-import { isJsonObject, type JsonObject, numberText } from '../exact-json.ts'
-import { avsc, type Field, Tap, type Type, type UnionType } from './avsc.ts'
-import { type Input, narrowLong, ZIGZAG_EXACT } from './input.ts'
-
-const { builtins } = avsc
-export const { FixedType } = builtins
-
-/** The JSON that defines each type and field, for the attributes that avsc does not keep. Its objects are frozen. */
-export const definitions = new WeakMap<Type | Field, JsonObject>()
+/** Arrays, maps, records and unions. avsc's own classes refuse names that Java accepts, and drop undeclared fields. */
+import { isDate } from 'node:util/types'
+import { compileFunction } from 'node:vm'
+import type { JsonObject } from '../exact-json.ts'
+import { avsc, Tap, type Type } from './avsc.ts'
+import type { Decoder, Input } from './input.ts'
+import { withoutHyphens } from './names.ts'
+import { FixedType, LogicalType, NamedType, refuse, underlyingOf } from './scalars.ts'
 
 /** Counts array items and record fields as `Input` does, so that the encoder can refuse a payload that would be unreadable. */
 export class Output extends Tap {
   values = 0
 }
 
-/** The encoder catches this error and then locates the value. */
-function refuse(): never {
-  throw new Error('invalid value')
-}
+export class ArrayType implements Type {
+  readonly typeName = 'array'
+  readonly branchName = 'array'
+  readonly itemsType: Type
 
-/** Decodes to a number if the value is a safe integer, and otherwise to a bigint. */
-export class LongType extends builtins.LongType {
-  represent(value: number | bigint): number | bigint {
-    return value
+  constructor(itemsType: Type) {
+    this.itemsType = itemsType
   }
 
-  override _check(value: unknown): boolean {
-    return typeof value === 'bigint' ? BigInt.asIntN(64, value) === value : Number.isSafeInteger(value)
+  _check(value: unknown): value is unknown[] {
+    return Array.isArray(value)
   }
 
-  override _read(input: Input): unknown {
-    return this.represent(input.readExactLong())
-  }
-
-  override _write(tap: Tap, value: number | bigint): void {
-    if (!this._check(value)) refuse()
-    if (Math.abs(Number(value)) < ZIGZAG_EXACT) tap.writeLong(Number(value))
-    else {
-      const bytes = Buffer.allocUnsafe(8)
-      bytes.writeBigInt64LE(BigInt(value))
-      tap.packLongBytes(bytes)
-    }
-  }
-}
-
-export class BigIntLongType extends LongType {
-  override represent(value: number | bigint): bigint {
-    return BigInt(value)
-  }
-}
-
-export class FloatType extends builtins.FloatType {
-  override _check(value: unknown): boolean {
-    return typeof value === 'number' && Number.isFinite(Math.fround(value)) === Number.isFinite(value)
-  }
-
-  override _write(tap: Tap, value: unknown): void {
-    super._write(tap, this._check(value) ? value : refuse())
-  }
-}
-
-export class StringType extends builtins.StringType {
-  override _check(value: unknown): boolean {
-    return typeof value === 'string' && value.isWellFormed()
-  }
-
-  override _write(tap: Tap, value: unknown): void {
-    if (typeof value !== 'string' || !writeShortAscii(tap, value)) super._write(tap, this._check(value) ? value : refuse())
-  }
-}
-
-/** Avoids measuring and validating the most common strings, whose length takes one byte. Returns false for any other. */
-function writeShortAscii(tap: Tap, text: string): boolean {
-  if (text.length >= 64) return false
-  const { buf, pos } = tap
-  for (let at = 0; at < text.length; at++) {
-    const code = text.charCodeAt(at)
-    if (code > 0x7f) return false
-    buf[pos + 1 + at] = code
-  }
-  tap.writeLong(text.length)
-  tap.pos += text.length
-  return true
-}
-
-export class EnumType extends builtins.EnumType {
-  /** avsc looks symbols up in an object, where it also finds inherited names such as `toString`. */
-  override _check(value: unknown): boolean {
-    return typeof value === 'string' && typeof this._indices[value] === 'number'
-  }
-
-  override _write(tap: Tap, value: unknown): void {
-    super._write(tap, this._check(value) ? value : refuse())
-  }
-}
-
-export class ArrayType extends builtins.ArrayType {
-  override _read(input: Input): unknown {
+  _read(input: Input): unknown {
     return input.readArray(this.itemsType)
   }
 
-  override _write(output: Output, value: readonly unknown[]): void {
-    super._write(output, value)
-    output.values += value.length
+  _write(output: Output, value: unknown): void {
+    if (!this._check(value)) refuse()
+    const { length } = value
+    output.values += length
+    if (length > 0) output.writeLong(length)
+    for (let index = 0; index < length; index++) this.itemsType._write(output, value[index])
+    output.writeLong(0)
   }
 }
 
-export class MapType extends builtins.MapType {
-  override _read(input: Input): unknown {
+export class MapType implements Type {
+  readonly typeName = 'map'
+  readonly branchName = 'map'
+  readonly valuesType: Type
+
+  constructor(valuesType: Type) {
+    this.valuesType = valuesType
+  }
+
+  _check(value: unknown): value is JsonObject {
+    return hasProperties(value) && Object.keys(value).every((key) => key.isWellFormed())
+  }
+
+  _read(input: Input): unknown {
     return input.readMap(this.valuesType)
   }
 
-  override _write(tap: Tap, value: unknown): void {
-    super._write(tap, isMapValue(value) ? value : refuse())
-  }
-}
-
-export class RecordType extends builtins.RecordType {
-  override _createReader(): Type['_read'] {
-    // Decoded records are plain objects.
-    this.recordConstructor.prototype = Object.prototype
-    const read = super._createReader()
-    const { length } = this.fields
-    return (input: Input) => {
-      input.countValues(length)
-      return read(input)
+  _write(tap: Tap, value: unknown): void {
+    if (!this._check(value)) refuse()
+    const keys = Object.keys(value)
+    if (keys.length > 0) tap.writeLong(keys.length)
+    for (const key of keys) {
+      tap.writeString(key)
+      this.valuesType._write(tap, value[key])
     }
+    tap.writeLong(0)
+  }
+}
+
+export interface Field {
+  readonly name: string
+  readonly aliases: string[]
+  readonly type: Type
+  /** The default as the schema spells it. */
+  readonly defaultJson: unknown
+  /** Returns a new copy of the default, or undefined if there is no valid one. */
+  defaultValue(): unknown
+}
+
+export class RecordType extends NamedType implements Type {
+  readonly typeName = 'record'
+  readonly fields: readonly Field[]
+  readonly fieldNames: ReadonlySet<string>
+  // With `declare`, each of these is assigned only once, which lets V8 inline the function.
+  declare readonly _read: Decoder['_read']
+  declare readonly _write: Type['_write']
+
+  /** `fieldsOf` gets the incomplete record, because a field can refer to it. */
+  constructor(name: string, fieldsOf: (record: Type) => readonly Field[]) {
+    super(name)
+    this.fields = fieldsOf(this)
+    this.fieldNames = new Set(this.fields.map((field) => field.name))
+    const types = this.fields.map(({ type }) => type)
+    this._read = recordReader(this, types, [...types.keys()], types.length)
+    this._write = recordWriter(this)
   }
 
-  override _createWriter(): Type['_write'] {
-    const write = super._createWriter()
-    const names = this.fields.map(({ name }) => name)
-    const declared = new Set(names)
-    return (tap: Output, value) => {
-      if (!hasProperties(value)) refuse()
-      tap.values += names.length
-      let present = 0
-      for (const name in value) {
-        if (value[name] === undefined) continue
-        if (name !== names[present++] && !declared.has(name)) refuse()
-      }
-      write(tap, present === names.length ? value : new this.recordConstructor(...this.fields.map((field) => fieldValue(field, value))))
+  _check(value: unknown): boolean {
+    return hasProperties(value)
+  }
+}
+
+/** Runs the steps, and builds a record from the results that `order` selects. A loop is much slower than generated code. */
+export function recordReader(
+  { fields }: RecordType,
+  steps: readonly Decoder[],
+  order: readonly number[],
+  fieldCount: number,
+): Decoder['_read'] {
+  const code = `${steps.map((_, step) => `const d${step} = steps[${step}];`).join('')}
+    return (input) => {
+      input.countValues(${fieldCount});
+      ${steps.map((_, step) => `const v${step} = d${step}._read(input);`).join('')}
+      return { ${fields.map(({ name }, at) => `${JSON.stringify(name)}: v${order[at]}`).join()} };
+    }`
+  return compileFunction(code, ['steps'])(steps)
+}
+
+function recordWriter({ fields, fieldNames }: RecordType): Type['_write'] {
+  const names = [...fieldNames]
+  const hasAllFields = (value: unknown): boolean => {
+    if (!hasProperties(value)) refuse()
+    let present = 0
+    for (const name in value) {
+      if (value[name] === undefined) continue
+      if (name !== names[present++] && !fieldNames.has(name)) refuse()
     }
+    return present === names.length
   }
+  const code = `${names.map((_, at) => `const t${at} = fields[${at}].type;`).join('')}
+    return (output, value) => {
+      const all = hasAllFields(value);
+      output.values += ${names.length};
+      ${names.map((name, at) => `t${at}._write(output, all ? value[${JSON.stringify(name)}] : fieldValue(fields[${at}], value));`).join('')}
+    }`
+  return compileFunction(code, ['fields', 'hasAllFields', 'fieldValue'])(fields, hasAllFields, fieldValue)
 }
 
-/** A union whose branches are different kinds of JavaScript value. */
-export class PlainUnion extends builtins.UnwrappedUnionType {
-  override _getIndex(value: unknown): number | undefined {
-    return super._getIndex(typeof value === 'bigint' ? 0 : value)
-  }
-}
+export class UnionType implements Type {
+  readonly typeName = 'union'
+  readonly branchName = 'union'
+  readonly types: readonly Type[]
+  /** Whether two branches have the same kind of JavaScript value. All values except null then have the form `{ [branchName]: value }`. */
+  readonly isWrapped: boolean
+  private readonly byName: ReadonlyMap<string, number>
+  private readonly byBucket: ReadonlyMap<string, number>
 
-/** Any other union. Its values, except for null, have the form `{ [branchName]: value }`. */
-export class WrappedUnion extends builtins.WrappedUnionType {
-  override _read(input: Input): unknown {
+  constructor(types: readonly Type[]) {
+    const buckets = types.flatMap((type, index) => bucketsOf(type).map((bucket) => [bucket, index] as const))
+    this.types = types
+    this.byName = new Map(types.map(({ branchName }, index) => [branchName, index]))
+    this.byBucket = new Map(buckets)
+    this.isWrapped = this.byBucket.size < buckets.length
+  }
+
+  branchNamed(name: string): Type | undefined {
+    return this.types[this.indexOfName(name) ?? -1]
+  }
+
+  wrap(branch: Type, value: unknown): unknown {
+    return this.isWrapped && value !== null ? { [branch.branchName]: value } : value
+  }
+
+  /** The branch that a value selects, if any, and the value of that branch. */
+  unwrap(value: unknown): [Type | undefined, unknown] {
+    const index = this.indexOf(value)
+    return index === undefined ? [undefined, value] : [this.types[index], this.contentOf(value)]
+  }
+
+  _check(value: unknown): boolean {
+    return this.indexOf(value) !== undefined
+  }
+
+  _read(input: Input): unknown {
     const branch = input.readChoice(this.types)
-    return wrap(this, branch, branch._read(input))
+    return this.wrap(branch, branch._read(input))
+  }
+
+  _write(tap: Tap, value: unknown): void {
+    const index = this.indexOf(value) ?? refuse()
+    tap.writeLong(index)
+    if (value !== null) this.types[index]?._write(tap, this.contentOf(value))
+  }
+
+  private contentOf(value: unknown): unknown {
+    return this.isWrapped && value !== null ? Object.values(value as object)[0] : value
+  }
+
+  private indexOfName(name: string): number | undefined {
+    return this.byName.get(name) ?? this.byName.get(withoutHyphens(name))
+  }
+
+  private indexOf(value: unknown): number | undefined {
+    if (!this.isWrapped || value === null) return this.byBucket.get(bucketOf(value)) ?? this.indexOfLogical(value)
+    const keys = Object.keys(value ?? {})
+    return keys.length === 1 ? this.indexOfName(keys[0] as string) : undefined
+  }
+
+  private indexOfLogical(value: unknown): number | undefined {
+    const index = this.types.findIndex((type) => type instanceof LogicalType && type._check(value))
+    return index < 0 ? undefined : index
   }
 }
 
-export function isUnion(type: Type): type is UnionType {
-  return type instanceof PlainUnion || type instanceof WrappedUnion
+function bucketsOf(type: Type): string[] {
+  return [avsc.getTypeBucket(type), ...(type instanceof LogicalType && type.isConverted ? [type.conversion.bucket] : [])]
 }
 
-export function wrap(union: UnionType, branch: Type, value: unknown): unknown {
-  return union instanceof WrappedUnion && value !== null ? { [branch.branchName]: value } : value
+function bucketOf(value: unknown): string {
+  const bucket = typeof value === 'bigint' ? 'number' : avsc.getValueBucket(value)
+  return bucket === 'object' && (value as object).constructor !== Object && isDate(value) ? 'date' : bucket
 }
 
-/** The branch that a union's value selects, if any, and the value of that branch. */
-export function unwrap(union: UnionType, value: unknown): [Type | undefined, unknown] {
-  if (union instanceof PlainUnion) return [union.types[union._getIndex(value) ?? -1], value]
-  const [entry, extra] = Object.entries(value === null ? { null: null } : (value ?? {}))
-  return entry === undefined || extra !== undefined ? [undefined, value] : [union.types[union._branchIndices[entry[0]] ?? -1], entry[1]]
+/** The branches of a union, or else the type itself. */
+export function branchesOf(type: Type): readonly Type[] {
+  return type instanceof UnionType ? type.types : [type]
 }
 
 /** False for objects such as a `Map` or a `Date`, whose content would be dropped because it is not in properties. */
-export function hasProperties(value: unknown): value is JsonObject {
+function hasProperties(value: unknown): value is JsonObject {
   if (typeof value !== 'object' || value === null) return false
   return value.constructor === Object || Object.prototype.toString.call(value) === '[object Object]'
-}
-
-export function isMapValue(value: unknown): value is JsonObject {
-  return hasProperties(value) && Object.keys(value).every((key) => key.isWellFormed())
 }
 
 /** The value to encode for a field. Inherited methods such as `valueOf` are not values. */
 export function fieldValue(field: Field, record: JsonObject): unknown {
   const value = record[field.name]
-  return value === undefined || (typeof value === 'function' && !Object.hasOwn(record, field.name)) ? defaultOf(field) : value
-}
-
-/** A new copy of the field's default. Other registries accept a default that does not match the type; it counts as absent. */
-export function defaultOf(field: Field): unknown {
-  return fromJson(field.type, definitions.get(field)?.default)
-}
-
-function fromJson(type: Type, json: unknown): unknown {
-  if (isUnion(type)) {
-    for (const branch of type.types) {
-      const value = fromJson(branch, json)
-      if (value !== undefined) return wrap(type, branch, value)
-    }
-    return undefined
-  }
-  if (type instanceof ArrayType) {
-    const items = Array.isArray(json) ? json.map((item) => fromJson(type.itemsType, item)) : undefined
-    return items?.includes(undefined) ? undefined : items
-  }
-  if (type instanceof MapType || type instanceof RecordType) return isJsonObject(json) ? objectFromJson(type, json) : undefined
-  const value = scalarFromJson(type, json)
-  return type.isValid(value) ? value : undefined
-}
-
-function objectFromJson(type: MapType | RecordType, json: JsonObject): unknown {
-  const entries =
-    type instanceof MapType
-      ? Object.entries(json).map(([key, item]) => [key, fromJson(type.valuesType, item)])
-      : type.fields.map((field) => [
-          field.name,
-          Object.hasOwn(json, field.name) ? fromJson(field.type, json[field.name]) : defaultOf(field),
-        ])
-  return entries.some(([, value]) => value === undefined) ? undefined : Object.fromEntries(entries)
-}
-
-function scalarFromJson(type: Type, json: unknown): unknown {
-  const number = numberText(json)
-  if (number !== undefined)
-    return type instanceof LongType && /^-?\d+$/.test(number) ? type.represent(narrowLong(BigInt(number))) : Number(number)
-  if (typeof json !== 'string') return json
-  const bucket = avsc.getTypeBucket(type)
-  if (bucket === 'buffer') return /[\u0100-\uffff]/.test(json) ? undefined : Buffer.from(json, 'latin1')
-  return bucket === 'number' && /^(NaN|-?Infinity)$/.test(json) ? Number(json) : json
+  return value === undefined || (typeof value === 'function' && !Object.hasOwn(record, field.name)) ? field.defaultValue() : value
 }
 
 /** The type as error messages name it. */
 export function describeType(type: Type): string {
-  if (isUnion(type)) return `[${type.types.map(({ branchName }) => branchName).join(', ')}]`
-  if (type instanceof FixedType) return `fixed ${type.name} of ${type.size} bytes`
+  if (type instanceof UnionType) return `[${type.types.map(({ branchName }) => branchName).join(', ')}]`
+  const underlying = underlyingOf(type)
+  if (underlying instanceof FixedType) return `fixed ${type.name} of ${underlying.size} bytes`
   return type.name === undefined ? type.typeName : `${type.typeName} ${type.name}`
 }

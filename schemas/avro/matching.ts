@@ -1,0 +1,59 @@
+/**
+ * Finds the reader's counterpart of a writer's type or field. As in Java, an alias renames the writer's type or field before names are
+ * compared. It does not if the writer has already made that change and reuses the old name.
+ */
+import type { Type } from './avsc.ts'
+import { shortName } from './names.ts'
+import { type FixedType, underlyingOf } from './scalars.ts'
+import { branchesOf, type RecordType, UnionType } from './types.ts'
+
+const PROMOTIONS: Readonly<Record<string, readonly string[]>> = {
+  int: ['long', 'float', 'double'],
+  long: ['float', 'double'],
+  float: ['double'],
+  string: ['bytes'],
+  bytes: ['string'],
+}
+
+/** The best matches for `writer`, which is `whole` or one of its branches. More than one means that the choice is ambiguous. */
+export function matchingBranches(reader: Type, writer: Type, whole: Type): Type[] {
+  const { name, typeName } = writer
+  const branches = branchesOf(reader).filter((branch) => branch.typeName === typeName)
+  if (name === undefined)
+    return [...branches, ...branchesOf(reader).filter((branch) => PROMOTIONS[typeName]?.includes(branch.typeName))].slice(0, 1)
+  const hasAlias = (branch: Type): boolean => branch.aliases?.includes(name) === true
+  const preferences: ((branch: Type) => boolean)[] = [
+    (branch) => hasAlias(branch) && !(whole instanceof UnionType && whole.branchNamed(branch.branchName)),
+    (branch) => branch.name === name,
+    hasAlias,
+    (branch) => shortName(branch.branchName) === shortName(name),
+  ]
+  const best = preferences.find((preference) => branches.some(preference))
+  return branches.filter((branch) => best?.(branch) && haveSameSize(branch, writer))
+}
+
+/** Version 0.3.0 ignored the namespace of an alias. Its records stay readable wherever there is no other type to confuse them with. */
+export function matchOfShortAlias(reader: Type, writer: Type, whole: Type): Type | undefined {
+  const ofSameKind = (type: Type) => branchesOf(type).filter((branch) => branch.typeName === writer.typeName)
+  const [only, other] = ofSameKind(reader)
+  if (only === undefined || other !== undefined || ofSameKind(whole).length > 1) return undefined
+  return only.aliases?.map(shortName).includes(shortName(writer.branchName)) && haveSameSize(only, writer) ? only : undefined
+}
+
+function haveSameSize(reader: Type, writer: Type): boolean {
+  return reader.typeName !== 'fixed' || (underlyingOf(reader) as FixedType).size === (underlyingOf(writer) as FixedType).size
+}
+
+/** For each field of the reader, the positions of the writer's fields that match it. */
+export function matchingFields(reader: RecordType, writer: RecordType): Set<number>[] {
+  const positions = new Map(writer.fields.map(({ name }, position) => [name, position]))
+  const newAliases = reader.fields.map(({ name, aliases }) => {
+    const known = new Set(writer.fields[positions.get(name) ?? -1]?.aliases)
+    return aliases.filter((alias) => !known.has(alias))
+  })
+  const renamed = new Set(newAliases.flat())
+  return reader.fields.map(({ name }, at) => {
+    const names = [...(renamed.has(name) ? [] : [name]), ...(newAliases[at] ?? [])]
+    return new Set(names.flatMap((each) => positions.get(each) ?? []))
+  })
+}
