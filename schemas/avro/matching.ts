@@ -4,7 +4,7 @@
  */
 import type { Type } from './avsc.ts'
 import { shortName } from './names.ts'
-import { type FixedType, underlyingOf } from './scalars.ts'
+import { type FixedType, type NamedType, underlyingOf } from './scalars.ts'
 import { branchesOf, type RecordType, UnionType } from './types.ts'
 
 const PROMOTIONS: Readonly<Record<string, readonly string[]>> = {
@@ -22,11 +22,14 @@ export function matchingBranches(reader: Type, writer: Type, whole: Type): Type[
   if (name === undefined)
     return [...branches, ...branchesOf(reader).filter((branch) => PROMOTIONS[typeName]?.includes(branch.typeName))].slice(0, 1)
   const hasAlias = (branch: Type): boolean => branch.aliases?.includes(name) === true
+  const hasShortName = (branch: Type): boolean => shortName(branch.branchName) === shortName(name)
+  const isNew = (branch: Type): boolean => !(whole instanceof UnionType && whole.branchNamed(branch.branchName))
   const preferences: ((branch: Type) => boolean)[] = [
-    (branch) => hasAlias(branch) && !(whole instanceof UnionType && whole.branchNamed(branch.branchName)),
+    (branch) => hasAlias(branch) && isNew(branch),
     (branch) => branch.name === name,
     hasAlias,
-    (branch) => shortName(branch.branchName) === shortName(name),
+    (branch) => hasShortName(branch) && isNew(branch),
+    hasShortName,
   ]
   const best = preferences.find((preference) => branches.some(preference))
   return branches.filter((branch) => best?.(branch) && haveSameSize(branch, writer))
@@ -34,10 +37,13 @@ export function matchingBranches(reader: Type, writer: Type, whole: Type): Type[
 
 /** Version 0.3.0 ignored the namespace of an alias. Its records stay readable wherever there is no other type to confuse them with. */
 export function matchOfShortAlias(reader: Type, writer: Type, whole: Type): Type | undefined {
-  const ofSameKind = (type: Type) => branchesOf(type).filter((branch) => branch.typeName === writer.typeName)
-  const [only, other] = ofSameKind(reader)
-  if (only === undefined || other !== undefined || ofSameKind(whole).length > 1) return undefined
-  return only.aliases?.map(shortName).includes(shortName(writer.branchName)) && haveSameSize(only, writer) ? only : undefined
+  const name = shortName(writer.branchName)
+  if (branchesOf(whole).some((branch) => branch !== writer && shortName(branch.branchName) === name)) return undefined
+  const branches = branchesOf(reader).filter((branch) => branch.typeName === writer.typeName && haveSameSize(branch, writer))
+  const matches = branches.filter((branch) =>
+    (underlyingOf(branch) as Type & NamedType).declaredAliases.some((alias) => (branches.length === 1 ? shortName(alias) : alias) === name),
+  )
+  return matches.length === 1 ? matches[0] : undefined
 }
 
 function haveSameSize(reader: Type, writer: Type): boolean {
@@ -47,8 +53,9 @@ function haveSameSize(reader: Type, writer: Type): boolean {
 /** For each field of the reader, the positions of the writer's fields that match it. */
 export function matchingFields(reader: RecordType, writer: RecordType): Set<number>[] {
   const positions = new Map(writer.fields.map(({ name }, position) => [name, position]))
+  const formerNames = (name: string) => writer.fields[positions.get(name) ?? -1]?.aliases.filter((alias) => alias !== name) ?? []
   const newAliases = reader.fields.map(({ name, aliases }) => {
-    const known = new Set(writer.fields[positions.get(name) ?? -1]?.aliases)
+    const known = new Set([name, ...aliases].flatMap(formerNames))
     return aliases.filter((alias) => !known.has(alias))
   })
   const renamed = new Set(newAliases.flat())

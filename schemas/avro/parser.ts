@@ -7,7 +7,18 @@ import { withoutComments } from './comments.ts'
 import { defaultOf } from './defaults.ts'
 import { conversionOf } from './logical-types.ts'
 import { fullName, NAMED_TYPES, namespaceOf, shortName, withoutHyphens } from './names.ts'
-import { BigIntLongType, EnumType, FixedType, FloatType, IntType, LogicalType, LongType, StringType } from './scalars.ts'
+import {
+  BigIntLongType,
+  EnumType,
+  FixedType,
+  FloatType,
+  IntType,
+  LogicalType,
+  LongType,
+  type NamedType,
+  StringType,
+  underlyingOf,
+} from './scalars.ts'
 import { ArrayType, describeType, type Field, MapType, RecordType, UnionType } from './types.ts'
 
 const { NullType, BooleanType, DoubleType, BytesType } = avsc.builtins
@@ -84,7 +95,9 @@ class Parser {
     if (this.incomplete.has(name)) throw new Error(`the record ${name} contains another definition of ${name}`)
     const earlier = this.named.get(name)
     const type = this.create(schema, name)
-    for (const alias of aliasesOf(schema, name)) type.aliases?.push(qualified(alias, namespaceOf(name)))
+    const named = underlyingOf(type) as Type & NamedType
+    named.declaredAliases = aliasesOf(schema, name)
+    for (const alias of named.declaredAliases) named.aliases.push(qualified(alias, namespaceOf(name)))
     if (earlier === undefined) this.named.set(name, type)
     else mergeDefinition(earlier, type)
     return earlier ?? type

@@ -85,6 +85,8 @@ export class NamedType {
   readonly name: string
   readonly branchName: string
   readonly aliases: string[] = []
+  /** The aliases as the schema spells them. */
+  declaredAliases: readonly string[] = []
 
   constructor(name: string) {
     this.name = name

@@ -4,26 +4,9 @@ import { describe, expect, it } from 'vitest'
 import { avroFormat } from '../../../schemas/avro/format.ts'
 import { parseAvro } from '../../../schemas/avro/parser.ts'
 import { encodePayload, payloadDecoder } from '../../../schemas/avro/payload.ts'
-import type { SchemaSource } from '../../../schemas/format.ts'
 import { fc } from '../../support/properties.ts'
+import { array, encode, enumOf, field, hex, LONG_MAX, logical, map, read, record, source } from './support.ts'
 
-const LONG_MAX = 2n ** 63n - 1n
-
-function source(schema: unknown, ...references: object[]): SchemaSource {
-  const dependencies = references.map((each, index) => ({ name: `r${index}`, text: JSON.stringify(each) }))
-  return { type: 'AVRO', text: JSON.stringify(schema).replaceAll('"LONG_MAX"', String(LONG_MAX)), dependencies }
-}
-
-const record = (name: string, ...fields: object[]) => ({ type: 'record', name, fields })
-const field = (name: string, type: unknown, attributes = {}) => ({ name, type, ...attributes })
-const array = (items: unknown) => ({ type: 'array', items })
-const map = (values: unknown) => ({ type: 'map', values })
-const enumOf = (...symbols: string[]) => ({ type: 'enum', name: 'E', symbols })
-const logical = (type: string, logicalType: string, attributes = {}) => ({ type, logicalType, ...attributes })
-const hex = (text: string) => Buffer.from(text, 'hex')
-const encode = (schema: unknown, value: unknown) => encodePayload(parseAvro(source(schema)), value, hex(''))
-const read = (reader: unknown, writer: unknown, value: unknown) =>
-  payloadDecoder(parseAvro(source(reader)), parseAvro(source(writer)))(encode(writer, value), 0)
 const list = (type: string) => record('List', field('next', ['null', 'List']), field('n', type))
 
 describe('Avro schemas', () => {
@@ -38,7 +21,7 @@ describe('Avro schemas', () => {
 
   it('resolves references that repeat a definition or have a hyphen in the namespace', () => {
     const references = ['db-1.A', 'db-1.B'].map((name) => record(name, field('e', enumOf('X', 'Y'))))
-    expect(avroFormat.jsonDecoder(source(['db-1.A', { type: 'db-1.B' }], ...references))(hex('0202'))).toBe('{"e":"Y"}')
+    expect(avroFormat.jsonDecoder(source(['db-1.A', { type: 'db-1.B' }], ...references))(hex('0202'))).toBe('{"@type":"db_1.B","e":"Y"}')
   })
 
   it.each<[unknown, string]>([
