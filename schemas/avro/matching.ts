@@ -29,6 +29,8 @@ export function matchingBranches(reader: Type, writer: Type, whole: Type): Type[
     (branch) => branch.name === name,
     hasAlias,
     (branch) => hasShortName(branch) && isNew(branch),
+    // An alias that lacks its namespace is still a better match than a namesake that the writer also has.
+    (branch) => declaredAliases(branch).includes(shortName(name)) && isNew(branch) && branches.some(hasShortName),
     hasShortName,
   ]
   const best = preferences.find((preference) => branches.some(preference))
@@ -41,9 +43,13 @@ export function matchOfShortAlias(reader: Type, writer: Type, whole: Type): Type
   if (branchesOf(whole).some((branch) => branch !== writer && shortName(branch.branchName) === name)) return undefined
   const branches = branchesOf(reader).filter((branch) => branch.typeName === writer.typeName && haveSameSize(branch, writer))
   const matches = branches.filter((branch) =>
-    (underlyingOf(branch) as Type & NamedType).declaredAliases.some((alias) => (branches.length === 1 ? shortName(alias) : alias) === name),
+    declaredAliases(branch).some((alias) => (branches.length === 1 ? shortName(alias) : alias) === name),
   )
   return matches.length === 1 ? matches[0] : undefined
+}
+
+function declaredAliases(type: Type): readonly string[] {
+  return (underlyingOf(type) as Type & NamedType).declaredAliases
 }
 
 function haveSameSize(reader: Type, writer: Type): boolean {

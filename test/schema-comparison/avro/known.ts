@@ -27,6 +27,7 @@ export function knownDifference(difference: Difference): string | undefined {
 }
 
 function ofAcceptance({ ours, theirs }: Difference): string | undefined {
+  if (fails(theirs, /NumberFormatException/)) return DEFAULTS
   if (fails(theirs, /Namespace part|Illegal character in: a b$/)) return 'any namespace and any alias are accepted'
   if (fails(ours, /field name __proto__|name of a primitive type|undefined type name: z\.Later/))
     return 'a reserved or undefined name is refused'
@@ -46,7 +47,9 @@ function ofResolution({ ours, theirs, change, affectsNamesake, java }: Differenc
   if (fails(ours, UNIT_CHANGE)) return UNITS
   if (fails(ours, /not valid UTF-8|would round the long/)) return 'a promotion that would alter the value is refused'
   if (isIncompatible && fails(ours, /the writer's record \S+ cannot be read as/)) return "Java's reader ignores the name of a record"
-  if (/short alias|change a namespace/.test(change) && fails(theirs, /Found \S*T\d+, expecting/)) return 'a type is read across namespaces'
+  if (change === 'rename with a short alias' && ours.error === undefined && (isIncompatible || affectsNamesake))
+    return 'an alias that lacks its namespace is followed'
+  if (change === 'change a namespace' && fails(theirs, /Found \S*T\d+, expecting/)) return 'a type is read across namespaces'
   if (
     fails(
       theirs,

@@ -38,6 +38,7 @@ it.each([field('b', 'int'), field('a', 'long'), field('a', 'int', { default: 1 }
 it.each([
   ['an alias to a short name', [record('orders.Created'), renamed('users.Registered', 'Created')], 'users.Registered'],
   ['an alias to a reused name', [record('users.Created'), renamed('users.Registered', 'Created')], 'users.Registered'],
+  ['a short alias to a namesake', [record('orders.Created'), renamed('people.Registered', 'Created')], 'people.Registered'],
   ['a moved type to its namesake', [record('orders.Created'), record('people.Created')], 'people.Created'],
 ])('prefers %s', (_title, reader, branch) => {
   expect(read(reader, [record('orders.Created'), record('users.Created')], { 'users.Created': {} })).toEqual({ [branch]: {} })
