@@ -57,11 +57,13 @@ import type { Queues } from './queues/queues.ts'
 import type { RemoteQueues } from './queues/remote-queues.ts'
 import type { RemoteJobRetries } from './queues/retries/job-retries.ts'
 import type { ShareGroups } from './queues/shares/share-groups.ts'
+import { AppendOrder } from './records/append-order.ts'
 import type { FrameDecoder } from './records/framed-records.ts'
 import { OffsetLookups } from './records/offset-lookups.ts'
 import { ProducerPool } from './records/producer-pool.ts'
 import type { RemoteNode } from './records/remote-node.ts'
 import { Router, type RouterParts } from './records/router.ts'
+import type { SchemaValidator } from './records/schema-check.ts'
 import type { Routes } from './routes/routes.ts'
 import type { RemoteRoutes } from './routes/services.ts'
 import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
@@ -185,6 +187,10 @@ export class Broker implements PartitionServices {
     const { SchemaThreads } = await import('./schemas/threads.ts')
     return new SchemaThreads(this.runtime.timers)
   })
+  readonly lazyValidator: LazyCoordinator<SchemaValidator> = new LazyCoordinator(async () => {
+    const { Validator } = await import('./schemas/validation/validator.ts')
+    return new Validator(this)
+  })
   readonly lazyMoveTasks: Lazy<MoveTasks> = new Lazy(async () => {
     const [{ MoveTasks }] = await Promise.all([import('./queues/move-tasks/tasks.ts'), this.lazyQueues.load()])
     return new MoveTasks(this)
@@ -195,6 +201,7 @@ export class Broker implements PartitionServices {
   readonly producerIds: ProducerIds
   readonly producers: ProducerPool
   readonly produceBudget: ByteBudget
+  readonly appendOrder: AppendOrder = new AppendOrder()
   readonly quotas: Quotas
   readonly responseMemory: ResponseMemory
   readonly readMemory: ReadMemory
@@ -372,6 +379,7 @@ export class Broker implements PartitionServices {
     this.lazyQueues.close(reason)
     this.lazyRegistry.close(reason)
     this.lazySchemaThreads.close(reason)
+    this.lazyValidator.close(reason)
     this.lazySchedules.close(reason)
     this.lazyTransactions.close(reason)
     this.lazyWebhooks.close(reason)

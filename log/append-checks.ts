@@ -30,8 +30,16 @@ interface CheckParts {
   readonly decompressor: AppendDecompressor
 }
 
-/** Validates a produced batch. Throws `RECORD_TOO_LARGE`, `INVALID_TIMESTAMP`, or the error for a malformed batch. */
-export function checkBatch(batch: Buffer, topic: string, config: TopicConfig, { time, decompressor }: CheckParts): void {
+/** An additional check of a well-formed batch that is not a duplicate. It throws to refuse the batch. `records` is decompressed. */
+export interface BatchInspector {
+  inspect(batch: Buffer, records: Buffer): void
+}
+
+/**
+ * Validates a produced batch, and returns its records if it had to decompress them. Throws `RECORD_TOO_LARGE`, `INVALID_TIMESTAMP`, or the
+ * error for a malformed batch.
+ */
+export function checkBatch(batch: Buffer, topic: string, config: TopicConfig, { time, decompressor }: CheckParts): Buffer | undefined {
   const { maxMessageBytes, maxDecompressedBytes, timestampType } = config
   if (batch.length > maxMessageBytes) {
     throw new TidemarkError(
@@ -42,13 +50,15 @@ export function checkBatch(batch: Buffer, topic: string, config: TopicConfig, { 
       },
     )
   }
+  let records: Buffer | undefined
   const earliestMs = validateProducedBatch(batch, {
     needsKeys: isCompacted(config),
-    decompress: () => decompressor.recordsOf(batch, topic, maxDecompressedBytes),
+    decompress: () => (records = decompressor.recordsOf(batch, topic, maxDecompressedBytes)),
   })
-  if (timestampType !== 'create') return
+  if (timestampType !== 'create') return records
   checkNotTooOld(earliestMs, topic, config, time)
   checkNotTooNew(readMaxTimestamp(batch), topic, config, time)
+  return records
 }
 
 /** Throws `INVALID_TIMESTAMP` for a timestamp that is not in milliseconds, or outside the range that the topic accepts. */

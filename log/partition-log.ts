@@ -11,6 +11,7 @@
  * ```
  */
 import {
+  BATCH_HEADER_BYTES,
   patchBatch,
   readBatchSize,
   readLastOffset,
@@ -25,7 +26,7 @@ import { OFFSET_MAX } from '../protocol/ids.ts'
 import type { TopicConfig } from '../protocol/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { AbortedTransaction } from './aborted-index.ts'
-import { checkBatch, checkReplicatedBatch, producerOf } from './append-checks.ts'
+import { type BatchInspector, checkBatch, checkReplicatedBatch, producerOf } from './append-checks.ts'
 import type { ReadRange } from './batch-walk.ts'
 import { LogCompactor } from './compaction.ts'
 import { asStorageError } from './directory-health.ts'
@@ -228,6 +229,11 @@ export class PartitionLog {
     return this.#producers.knows(producerId)
   }
 
+  /** Validates a produced batch without appending it, and returns its decompressed records. */
+  checkBatch(batch: Buffer): Buffer {
+    return checkBatch(batch, this.topic, this.#config, this.#parts) ?? batch.subarray(BATCH_HEADER_BYTES)
+  }
+
   /** Whether the batch is a retry of one that the log already has. */
   isDuplicate(batch: ProducerBatch): boolean {
     return this.#producers.originalOf(batch) !== undefined
@@ -277,16 +283,17 @@ export class PartitionLog {
    * error, `OUT_OF_ORDER_SEQUENCE`, `INVALID_PRODUCER_EPOCH`, a transaction error, `DISK_FULL`, `BUSY` or `STORAGE_FAILED` without
    * appending anything.
    */
-  append(batch: Buffer, options: { readonly leaderEpoch: number }): Appended {
+  append(batch: Buffer, options: { readonly leaderEpoch: number; readonly inspector?: BatchInspector | undefined }): Appended {
     if (this.#ended !== undefined) throw this.#ended
     this.#writer.checkWritable()
-    checkBatch(batch, this.topic, this.#config, this.#parts)
+    const decompressed = checkBatch(batch, this.topic, this.#config, this.#parts)
     const nowMs = this.#parts.time.atMost()
     const producer = producerOf(batch)
     if (producer !== undefined) this.transactions?.check(batch)
     const original = producer && this.#producers.check(producer)
     if (original !== undefined)
       return { baseOffset: original.baseOffset, lastOffset: original.lastOffset, duplicate: true, appendTimeMs: 0 }
+    options.inspector?.inspect(batch, decompressed ?? batch.subarray(BATCH_HEADER_BYTES))
     const baseOffset = this.#logEndOffset
     const endOffset = baseOffset + readLastOffsetDelta(batch) + 1
     invariant(endOffset <= OFFSET_MAX, 'a partition holds fewer than 2^53 records')

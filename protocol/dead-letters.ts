@@ -31,7 +31,16 @@ const DEAD_HEADER_NAMES: ReadonlySet<string> = new Set(Object.values(DEAD_HEADER
 export const KEPT_HEADERS: readonly string[] = [DEAD_HEADERS.count, DEAD_HEADERS.first]
 
 /** The reasons why a redrive or drop can skip a dead letter. */
-export const SKIP_REASONS = ['exhausted', 'superseded', 'unverifiable', 'no-key', 'too-large', 'no-partition', 'leased'] as const
+export const SKIP_REASONS = [
+  'exhausted',
+  'superseded',
+  'unverifiable',
+  'no-key',
+  'no-schema',
+  'too-large',
+  'no-partition',
+  'leased',
+] as const
 export type SkipReason = (typeof SKIP_REASONS)[number]
 
 /** The maximum partition count of a dead-letter topic. Dead letters should be rare, so few partitions are needed. */

@@ -47,6 +47,7 @@ export interface TopicConfig {
   readonly backlogMaxRecords: number
   /** Group ids, joined by commas. */
   readonly backlogGroups: string
+  readonly requiredSchema: 'none' | 'value' | 'key' | 'both'
   readonly isArchived: boolean
   readonly deletesArchiveOnDisable: boolean
   readonly localRetentionMs: number
@@ -238,6 +239,12 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     defaultText: '',
     list: true,
     text: 'The queues and consumer groups that count toward backlog.max.records, separated by commas. If empty, all queues count and consumer groups do not. Has no cluster-wide default.',
+  },
+  'schema.required': {
+    field: 'requiredSchema',
+    type: { kind: 'choice', values: ['none', 'value', 'key', 'both'] },
+    defaultText: 'none',
+    text: 'The parts of a record that need a schema id of the subject TOPIC-value or TOPIC-key. Has no cluster-wide default.',
   },
   'remote.storage.enable': {
     field: 'isArchived',
@@ -462,10 +469,11 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
 }
 
 /**
- * The feature of a topic setting that applies to the topic's queues, or undefined for other settings. These settings have no cluster-wide
- * default: a backlog limit would block every topic that has no queue.
+ * The feature of a topic setting that has no cluster-wide default, or undefined for other settings. As a default, a backlog limit would
+ * block every topic that has no queue, and `schema.required` every topic that has no subject.
  */
-export function queueFeatureOf(key: string): 'backlog-limit' | 'job-options' | 'sqs' | undefined {
+export function topicFeatureOf(key: string): 'backlog-limit' | 'job-options' | 'required-schemas' | 'sqs' | undefined {
+  if (key === 'schema.required') return 'required-schemas'
   if (key === 'backlog.max.records' || key === 'backlog.groups') return 'backlog-limit'
   if (key === 'jobs.dedupe.window.ms' || key === 'jobs.overdue') return 'job-options'
   return /^(jobs|sqs)\./.test(key) && Object.hasOwn(TOPIC_SETTINGS, key) ? 'sqs' : undefined

@@ -200,7 +200,7 @@ const ROWS = {
     field: 'schemaRegistryUrl',
     type: { kind: 'string' },
     defaultText: '',
-    text: 'An external schema registry with which the node decodes and filters records: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`. The credentials are never shown. Use the same value on every node. If empty, the built-in registry is used.',
+    text: 'An external schema registry with which the node decodes, filters and validates records: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`. The credentials are never shown. Use the same value on every node. If empty, the built-in registry is used.',
   },
   'archive.url': {
     field: 'archive.url',

@@ -46,6 +46,7 @@ export class Counters {
   producedRecordCount = 0
   produceFailedCount = 0
   backlogRefusedCount = 0
+  schemaRefusedCount = 0
   fetchedBytes = 0
   followerFetchedBytes = 0
   coldReadCount = 0

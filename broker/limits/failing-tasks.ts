@@ -12,6 +12,7 @@ const TASKS = [
   'queue-dependencies',
   'message-move',
   'deduplication',
+  'schema-validation',
   'audit',
   'retention',
   'compaction',

@@ -9,6 +9,7 @@
 import { type ArchiveState, isTiered } from '../../controller/metadata/archives.ts'
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { minInsyncOf, requiredIsrSize } from '../../controller/metadata/lookup.ts'
+import type { BatchInspector } from '../../log/append-checks.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
 import { isTransactionalBatch } from '../../protocol/batch-header.ts'
 import type { StoredMarker } from '../../protocol/control-batch.ts'
@@ -306,9 +307,9 @@ export class Partition implements LogListener, ParkingPlace {
   }
 
   /** Appends one batch, and the log takes ownership of the buffer. If this throws a `TidemarkError`, nothing was appended. */
-  append(batch: Buffer): Appended {
+  append(batch: Buffer, inspector?: BatchInspector): Appended {
     if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
-    const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch })
+    const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch, inspector })
     if (!appended.duplicate) {
       if (!isTransactionalBatch(batch)) this.#acknowledgedEnd = appended.lastOffset + 1
       this.#acks.appended(appended.lastOffset + 1, batch.length)

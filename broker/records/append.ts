@@ -102,7 +102,7 @@ function route(context: RequestContext, broker: AppendDeps, entry: PartitionBatc
   })
 }
 
-/** Produces a single-partition request on this node, which must be the leader. Appends synchronously and resolves to the base offset. */
+/** Produces a single-partition request on this node, which must be the leader. Resolves to the base offset. */
 export async function produceLocally(context: RequestContext, broker: AppendDeps, request: ProduceRequest): Promise<number> {
   const [result] = await new Promise<ProduceResult[]>((resolve) => produce(context, broker, request, resolve))
   const { error, notWritten, baseOffset } = result as ProduceResult

@@ -22,6 +22,7 @@ import { append } from './append.ts'
 import { currentTopic } from './current-topic.ts'
 import { partitionOf, pickAvailablePartition, refusalOf, type UnplacedRecord } from './new-records.ts'
 import { internalTopicError } from './operations/produce.ts'
+import { findInvalid, type InvalidRecord, invalidRecordError, requiresSchema } from './schema-check.ts'
 
 export type TopicWriterDeps = Pick<NodeServices, 'time'> & TopicsDeps & AppendDeps
 
@@ -117,11 +118,25 @@ export class TopicWriter {
 
   /**
    * Validates a record like `refusalOf`, but first synchronizes the metadata with the controller if the record names a partition that this
-   * node does not know.
+   * node does not know. Also applies `schema.required`.
    */
   async confirmedRefusalOf(record: NewRecord): Promise<TidemarkError | undefined> {
     await this.#broker.catchUp.ensurePartitions(this.#topic.name, [record])
-    return this.refusalOf(record)
+    return this.refusalOf(record) ?? this.schemaRefusalOf(record)
+  }
+
+  /** Whether the topic has `schema.required`, which `refusalOf` does not apply because it may need a lookup. */
+  get requiresSchema(): boolean {
+    return requiresSchema(this.#broker.view.image.topics.get(this.#topic.name))
+  }
+
+  /** Returns the records that `schema.required` refuses. Rejects if the schema registry is unavailable. */
+  async findInvalid(records: readonly NewRecord[]): Promise<readonly InvalidRecord[]> {
+    return findInvalid(this.#broker, currentTopic(this.#broker.view.image, this.#topic), records)
+  }
+
+  schemaRefusalOf(record: NewRecord): Promise<TidemarkError | undefined> {
+    return this.findInvalid([record]).then(([invalid]) => invalid && invalidRecordError(invalid.reason), TidemarkError.from)
   }
 
   /** Appends the records, or stores the delayed ones until they are due. Returns one result per record, in order. */

@@ -102,6 +102,7 @@ export class Cursor {
   async #select(round: Round, records: readonly RecordView[]): Promise<Selection> {
     const { filter, copiedKeys, writer } = round
     const { name } = this.partition
+    const { requiresSchema } = writer
     const accepted: NewRecord[] = []
     let [copied, filtered] = [0, 0]
     // An iterator that lives across an `await` allocates an object for every record.
@@ -114,7 +115,10 @@ export class Cursor {
         // A tombstone for a record that does not match must not reveal its headers.
         const copy = this.#copyOf(round, isMatch ? record : { ...record, value: null, headers: [] })
         const unpacked = writer.refusalOf(copy)
-        const error = (unpacked && (await refusalIfPacked(writer, copy, unpacked))) ?? round.reserveRoom?.(copy)
+        const error =
+          (unpacked && (await refusalIfPacked(writer, copy, unpacked))) ??
+          (requiresSchema ? await writer.schemaRefusalOf(copy) : undefined) ??
+          round.reserveRoom?.(copy)
         if (error !== undefined) {
           const message = `the target refuses the record at offset ${offset} of ${name}: ${error.message}`
           return { accepted, copied, filtered, refused: { offset, error: new TidemarkError(error.code, message) } }

@@ -1,5 +1,6 @@
 /** The registry requests that change nothing. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { SchemaId } from '../../schemas/framing.ts'
 import type { RegistrySchema, SubjectVersion } from '../../schemas/registry-api.ts'
 import { candidateOf, findMatch, incompatibilities, sourceOf } from './candidates.ts'
 import type { RegistryCall } from './registry-call.ts'
@@ -38,9 +39,11 @@ export function listSchemas(call: RegistryCall): SubjectVersion[] {
   })
 }
 
-export function listVersions({ input, state }: RegistryCall): number[] {
+/** With `ids=true`, which nodes use to validate records, returns the id and the GUIDs of each version instead of its number. */
+export function listVersions({ input, state }: RegistryCall): SchemaId[] {
   const onlyDeleted = input.flag('deletedOnly')
   const versions = state.requireSubject(input.subject, onlyDeleted || input.flag('deleted'))
+  if (input.flag('ids')) return versions.flatMap(({ id }) => [id, ...guidsOf(state, id)])
   return input.page(versions.filter(({ deleted }) => deleted || !onlyDeleted).map(({ version }) => version))
 }
 
@@ -110,6 +113,11 @@ function describeSchema(state: RegistryState, id: number): RegistrySchema {
   const { type, text, references } = content
   const guid = importedGuid ?? derivedGuid(hash)
   return { guid, ...(type !== 'AVRO' && { schemaType: type }), ...(references.length > 0 && { references }), schema: text }
+}
+
+function guidsOf(state: RegistryState, id: number): string[] {
+  const { hash, importedGuid } = state.schema(id)
+  return importedGuid === undefined ? [derivedGuid(hash)] : [derivedGuid(hash), importedGuid]
 }
 
 function subjectsOf({ input, state, access }: RegistryCall, operation: 'describe' | 'read'): IteratorObject<string> {

@@ -7,7 +7,7 @@
 import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { type KeptSetting, keptSetting } from '../../protocol/kept-settings.ts'
 import { storedSpelling } from '../../protocol/setting-spellings.ts'
-import { parseTopicSetting, queueFeatureOf, topicSetting } from '../../protocol/topic-config.ts'
+import { parseTopicSetting, topicFeatureOf, topicSetting } from '../../protocol/topic-config.ts'
 import { checkAllNodesSupport, type Feature, levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { MIN_ISR_KEY, USUAL_MIN_ISR } from './topic-defaults.ts'
@@ -72,7 +72,7 @@ const PRODUCE_LIMITS = ['max.decompressed.message.bytes', 'message.timestamp.bef
 export function configRecord(topicId: string, key: string, text: string | undefined): MetadataRecord {
   const value = text === undefined ? undefined : storedSpelling(key, text)
   const exact = { exactKey: key, exactValue: value }
-  if (LEVEL_3_SETTINGS.has(key) || queueFeatureOf(key)) return topicRecord(topicId, { ...NO_CHANGE, ...exact })
+  if (LEVEL_3_SETTINGS.has(key) || topicFeatureOf(key)) return topicRecord(topicId, { ...NO_CHANGE, ...exact })
   const old = value === undefined ? undefined : oldValue(key, value)
   return topicRecord(topicId, { ...oldFields(key, old), ...(old !== value && exact) })
 }
@@ -84,7 +84,7 @@ export function implicitMinIsrRecord(topicId: string): MetadataRecord {
 /** Throws `UPGRADE_REQUIRED` if a node of the cluster would ignore one of the settings, and so break a guarantee. */
 export function checkSettingsSupported(image: MetadataImage, texts: Readonly<Record<string, string>>): void {
   for (const [key, text] of Object.entries(texts)) {
-    const added = LEVEL_2_SETTINGS.get(key) ?? queueFeatureOf(key)
+    const added = LEVEL_2_SETTINGS.get(key) ?? topicFeatureOf(key)
     if (added !== undefined) checkAllNodesSupport(image, added)
     if (isEmptyPolicy(key, text)) checkAllNodesSupport(image, 'empty-cleanup-policy')
     if (PRODUCE_LIMITS.includes(key) && !isNoLimit(key, text)) checkAllNodesSupport(image, 'produce-limits')
@@ -105,7 +105,7 @@ function requiredLevel({ record }: MetadataRecord): number {
   if (record?.$case === 'nodeConfig') return levelOf('cluster-settings')
   if (record?.$case !== 'topicConfig') return 0
   const { exactKey = '', exactValue } = record.value
-  const feature = isEmptyPolicy(exactKey, exactValue) ? 'empty-cleanup-policy' : queueFeatureOf(exactKey)
+  const feature = isEmptyPolicy(exactKey, exactValue) ? 'empty-cleanup-policy' : topicFeatureOf(exactKey)
   return feature === undefined ? 0 : levelOf(feature)
 }
 

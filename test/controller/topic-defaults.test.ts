@@ -184,6 +184,7 @@ describe('feature levels', () => {
     [ofOrders({ 'backlog.groups': 'g' }), 7],
     [ofOrders({ 'jobs.dedupe.window.ms': '1h' }), 7],
     [ofOrders({ 'jobs.overdue': 'drop' }), 7],
+    [ofOrders({ 'schema.required': 'value' }), 8],
     [ofOrders({ 'message.timestamp.before.max.ms': '1d' }), 1],
     [ofOrders({ [MIN_ISR]: '4' }), 1],
   ])('%j waits for the last node, and leaves the cluster at level %d', (resource, level) => {

@@ -73,6 +73,8 @@ export async function restoreTopic(
   const { source, otherIds } = await findTopic(catalog, request, catalog.clusterId === broker.view.image.clusterId)
   const restorable = name === source.name ? findRestorable(services, catalog, source) : undefined
   const { 'remote.storage.enable': _enabled, 'remote.log.delete.on.disable': _deleted, ...configs } = source.configs
+  // A copy under another name has other subjects, so it would refuse every record.
+  if (name !== source.name) delete configs['schema.required']
   const relaxed = request.includeDeleted ? relaxedRetention({ ...broker.view.image.clusterConfigs, ...configs }, request.configs) : {}
   const ids = { topicId: restorable?.topicId ?? restoreId, restoreId }
   const settings = { ...configs, ...relaxed, ...request.configs }

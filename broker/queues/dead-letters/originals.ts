@@ -121,10 +121,12 @@ export class Originals {
    */
   async append(context: RequestContext, request: AppendRequest): Promise<number> {
     const { topic, topicId, batch, originOffsets } = request
+    let isImmediate = false
     try {
       this.#broker.checkServing()
       const partition = requireLeaderPartition(this.#broker, request)
       if (isCompacted(currentTopic(this.#broker.view.image, { name: topic, topicId }).config)) {
+        isImmediate = true
         const index = await this.#currentIndex(partition, originOffsets)
         if (index === undefined) throw keysChanged(request)
         const keys = await this.#read(partition, originOffsets, Number.POSITIVE_INFINITY, ({ key }) => key && Buffer.from(key))
@@ -141,7 +143,7 @@ export class Originals {
       throw withOutcome(TidemarkError.from(error), 'failed')
     }
     const partitions = [{ topic, topicId, partition: request.partition, leaderEpoch: undefined, batch }]
-    return produceLocally(context, this.#broker, { acks: 'all', timeoutMs: APPEND_TIMEOUT_MS, isFromNode: true, partitions })
+    return produceLocally(context, this.#broker, { acks: 'all', timeoutMs: APPEND_TIMEOUT_MS, isFromNode: true, isImmediate, partitions })
   }
 
   /**

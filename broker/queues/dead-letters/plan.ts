@@ -12,6 +12,7 @@ import type { NodeServices } from '../../membership/services.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import type { Router } from '../../records/router.ts'
 import { THIS_NODE } from '../../records/router.ts'
+import { findInvalid } from '../../records/schema-check.ts'
 import { WINDOWS_MAX } from './key-index.ts'
 import type { OriginalsDeps, RemoteOriginals } from './originals.ts'
 import { digestOf, type InspectRequest, type Original, type Originals } from './originals.ts'
@@ -89,12 +90,15 @@ export async function planRedrive(parts: PlanParts, source: TopicMetadata, reque
   const needsOriginal = ({ record }: Letter): boolean => checkKeys || record.isFromNode !== true
   const placed = request.letters.filter(({ origin }) => source.partitions[origin.partition] !== undefined)
   const { originals, highWatermarks } = await inspect(parts, source, placed, { needsOriginal, checkKeys })
+  const records = placed.map(({ record }) => record)
+  const invalid = new Set((await findInvalid(parts.broker, source, records)).map(({ index }) => placed[index]))
   const packer = new Packer(source.config, parts.broker.time.atMost())
   const decide = async (letter: Letter): Promise<SkipReason | 'accepted' | 'cut'> => {
     const { record, origin } = letter
     if (request.isLeased(letter)) return 'leased'
     if (source.partitions[origin.partition] === undefined) return 'no-partition'
     if (checkKeys && record.key === null) return 'no-key'
+    if (invalid.has(letter)) return 'no-schema'
     const [original, searchFrom] = [originals.get(letter), highWatermarks.get(origin.partition)]
     if (searchFrom === undefined || (needsOriginal(letter) && original === undefined)) return 'cut'
     if (checkKeys && original !== undefined && original.state !== 'current') return original.state

@@ -46,7 +46,7 @@ const RESPONSE_MS = 5000
  * Errors which mean that the batch was not written because the destination has changed since the batch was planned. The batch must be
  * planned again.
  */
-const OUTDATED: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'OUT_OF_ORDER_SEQUENCE'])
+const OUTDATED: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'INVALID_RECORD', 'OUT_OF_ORDER_SEQUENCE'])
 
 /** The records of a pending batch that the destination has. */
 interface Written {

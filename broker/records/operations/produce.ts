@@ -3,7 +3,8 @@
  * acknowledged.
  *
  * All batches are appended synchronously, in request order, before `produce` returns. The requests of one stream therefore reach a
- * partition in the order in which they were sent.
+ * partition in the order in which they were sent. The exception is a batch that waits for the schema registry, and `AppendOrder` keeps the
+ * later batches of its producer behind it.
  */
 import { isReservedTopic } from '../../../controller/metadata/lookup.ts'
 import { checkTimestampUnit } from '../../../log/append-checks.ts'
@@ -15,12 +16,17 @@ import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import type { AppendOrder } from '../append-order.ts'
 import { type BacklogCheckDeps, backlogRefusal } from '../backlog-check.ts'
 import type { FirstBatches } from '../first-batches.ts'
+import { BatchCheck, type InvalidRecord, lookupPendingError, requiresSchema, type SchemaCheckDeps } from '../schema-check.ts'
 import { checkTransactionalBatch } from '../transactional-batches.ts'
 
 export type ProduceDeps = BacklogCheckDeps &
-  Pick<PartitionServices, 'checkServing' | 'counters' | 'partitions' | 'produceBudget' | 'producerIds' | 'quotas' | 'runtime' | 'view'>
+  SchemaCheckDeps & { readonly appendOrder: AppendOrder } & Pick<
+    PartitionServices,
+    'checkServing' | 'counters' | 'partitions' | 'produceBudget' | 'producerIds' | 'quotas' | 'runtime' | 'view'
+  >
 
 export type Acks = 'all' | 'leader' | 'none'
 
@@ -59,6 +65,8 @@ export interface ProduceRequest {
   readonly firstBatches?: FirstBatches
   /** True for Kafka producers. Their batches may open a transaction only with a `transactionNumber`. */
   readonly needsRegistration?: boolean
+  /** Refuse a batch with `BUSY` instead of letting it wait for the schema registry, because the caller's checks would be outdated. */
+  readonly isImmediate?: boolean
 }
 
 export interface ProduceResult {
@@ -72,6 +80,8 @@ export interface ProduceResult {
   readonly partitionCount: number
   /** True if this request definitely wrote no part of the batch. */
   readonly notWritten?: boolean
+  /** The records that `schema.required` has refused. */
+  readonly invalidRecords?: readonly InvalidRecord[] | undefined
 }
 
 /** Issues a unique producer id, which leaders use to deduplicate retried batches. */
@@ -124,12 +134,46 @@ export function produce(
       )
     } else if (overQuota !== undefined) {
       settle(index, failedResult(entry, overQuota))
+    } else if (requiresSchema(broker.view.image.topics.get(entry.topic)) || !broker.appendOrder.isEmpty) {
+      void appendValidated(context, broker, entry, request, deadlineMs, (result) => settle(index, result))
     } else {
       appendOne(context, broker, entry, request, deadlineMs, (result) => settle(index, result))
     }
   }
 }
 
+/** Appends synchronously unless the batch must wait. It then counts against the memory budgets, and all its checks are repeated. */
+async function appendValidated(
+  context: RequestContext,
+  broker: ProduceDeps,
+  entry: ProducePartition,
+  request: ProduceRequest,
+  deadlineMs: number,
+  settle: (result: ProduceResult) => void,
+): Promise<void> {
+  const turn = broker.appendOrder.enter(context.peer, entry)
+  // The other half of the timeout is left for replication.
+  const check = new BatchCheck(broker, entry.topic, (deadlineMs - broker.runtime.clock.monotonic()) / 2)
+  try {
+    if (turn.earlier === undefined) appendOne(context, broker, entry, request, deadlineMs, settle, check)
+    for (let pending = turn.earlier ?? check.takeLookup(); pending !== undefined; pending = check.takeLookup()) {
+      if (request.isImmediate) throw lookupPendingError(entry.topic)
+      const partition = broker.partitions.find(entry.topic, entry.partition, entry.topicId)
+      const release = admit(context, broker, partition, entry.batch.length, true)
+      await pending
+      release()
+      broker.checkServing()
+      appendOne(context, broker, entry, { ...request, hasWaited: true }, deadlineMs, settle, check)
+    }
+  } catch (error) {
+    request.firstBatches?.refused(entry)
+    settle(failedResult(entry, TidemarkError.from(error)))
+  } finally {
+    turn.leave()
+  }
+}
+
+/** Does not call `settle` if `check` needs a lookup. */
 function appendOne(
   context: RequestContext,
   broker: ProduceDeps,
@@ -137,6 +181,7 @@ function appendOne(
   request: ProduceRequest,
   deadlineMs: number,
   settle: (result: ProduceResult) => void,
+  check?: BatchCheck,
 ): void {
   const { acks, hasWaited = false, isFromNode = false, allowsAnyTimeUnit = false, firstBatches } = request
   const bytes = entry.batch.length
@@ -159,7 +204,7 @@ function appendOne(
     checkBacklog(context, broker, partition, entry.batch)
     firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
-    const appended = partition.append(entry.batch)
+    const appended = partition.append(entry.batch, check)
     if (isCompacted(partition.config))
       broker.partitions.keyPlacement.sample(
         broker.view.image.topics.get(entry.topic),
@@ -189,8 +234,9 @@ function appendOne(
     partition.when(acks === 'all' ? 'committed' : 'durable', appended.lastOffset + 1, deadlineMs, acknowledge)
   } catch (error) {
     release?.()
+    if (check?.needsLookup) return
     firstBatches?.refused(entry)
-    settle(failedResult(entry, TidemarkError.from(error)))
+    settle({ ...failedResult(entry, TidemarkError.from(error)), invalidRecords: check?.invalid })
   }
 }
 

@@ -9,13 +9,15 @@ import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { refusalOf } from '../../records/new-records.ts'
+import { checkSchemas, type SchemaCheckDeps } from '../../records/schema-check.ts'
 import { headersWhenMoved, withoutReservedHeaders } from '../reserved-headers.ts'
 import type { Schedules } from '../schedules.ts'
 import type { WaitingRecord } from '../waiting-record.ts'
 
-export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'quotas' | 'time' | 'view'> & {
-  readonly lazySchedules: LazyCoordinator<Schedules>
-}
+export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'quotas' | 'time'> &
+  SchemaCheckDeps & {
+    readonly lazySchedules: LazyCoordinator<Schedules>
+  }
 
 /** A record with its due time: a delay from now, or a time in milliseconds since 1970. */
 export interface DelayedRecord extends Omit<WaitingRecord, 'topicId' | 'delayStartMs'> {
@@ -48,6 +50,7 @@ export async function delayRecords(context: RequestContext, broker: DelayedRecor
   if (overQuota !== undefined) throw overQuota
   await broker.catchUp.ensurePartitions(request.topic, records)
   const topic = await topicOf(broker, request)
+  if (!context.isForwarded) await checkSchemas(broker, topic, records)
   await broker.time.whenKnown()
   const schedules = broker.lazySchedules.loaded
   broker.time.checkDecided()

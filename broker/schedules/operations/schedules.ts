@@ -5,15 +5,17 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import { checkSchemas, type SchemaCheckDeps } from '../../records/schema-check.ts'
 import { checkUnambiguous } from '../cron-ambiguity.ts'
 import { recordOf, type ScheduleChange, type ScheduleDefinition, type ScheduleDescription } from '../recurring.ts'
 import { authorizeChange, redacted } from '../schedule-access.ts'
 import type { Schedules } from '../schedules.ts'
 import { checkRecord, topicOf } from './delayed-records.ts'
 
-export type ScheduleOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'time' | 'view'> & {
-  readonly lazySchedules: LazyCoordinator<Schedules>
-}
+export type ScheduleOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'time'> &
+  SchemaCheckDeps & {
+    readonly lazySchedules: LazyCoordinator<Schedules>
+  }
 
 const CRON_LENGTH_MAX = 1000
 const PREVIEW_RUNS_MAX = 5
@@ -89,7 +91,9 @@ async function validated(
   checkCron(cron)
   await broker.catchUp.ensurePartitions(topic, [definition])
   const target = await topicOf(broker, { topic, topicId: undefined })
-  checkRecord(target, recordOf(definition, target.topicId, broker.time.atMost()))
+  const record = recordOf(definition, target.topicId, broker.time.atMost())
+  checkRecord(target, record)
+  await checkSchemas(broker, target, [record])
   return { ...definition, zone: zone || 'UTC' }
 }
 

@@ -61,7 +61,12 @@ function decodeAcks(acks: Acks): ProduceRequest['acks'] {
 }
 
 export function encodeProduceResults(correlationId: number, results: readonly ProduceResult[]): ProduceResponseMessage {
-  return { correlationId, partitions: results.map((result) => ({ ...result, error: toPartitionErrorDetail(result.error) })) }
+  const partitions = results.map((result) => ({
+    ...result,
+    error: toPartitionErrorDetail(result.error),
+    invalidRecords: result.invalidRecords?.map(({ index }) => index) ?? [],
+  }))
+  return { correlationId, partitions }
 }
 
 /** Encodes a produce request that this node forwards to the partition leader. */

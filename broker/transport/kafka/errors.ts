@@ -71,6 +71,7 @@ const MAPPED_CODES: Partial<Readonly<Record<ErrorCode, number>>> = {
   BUSY: KAFKA_CODE.requestTimedOut,
   // Producers retry this code, and know that nothing was written.
   BACKLOG_FULL: ERRORS.NOT_ENOUGH_REPLICAS.number,
+  REGISTRY_UNAVAILABLE: ERRORS.NOT_ENOUGH_REPLICAS.number,
   DISK_FULL: KAFKA_CODE.storageError,
   CORRUPT_LOG: KAFKA_CODE.storageError,
   ARCHIVE_UNAVAILABLE: KAFKA_CODE.storageError,

@@ -1,5 +1,6 @@
 /** `SendMessage` and `SendMessageBatch`. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import type { WrittenRecord } from '../../records/topic-writer.ts'
 import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
 import { openWriter } from '../http/record-writes.ts'
 import { batchResponse, type EntryResult, entriesOf, runEntries, singleResponse } from './batches.ts'
@@ -46,10 +47,14 @@ async function send({ exchange, broker, context }: Call, queue: TopicMetadata, e
     if (bytes > BATCH_BYTES_MAX)
       throw new SqsError('BatchRequestTooLong', `the messages have ${bytes} bytes together, at most ${BATCH_BYTES_MAX} are allowed`)
     const records = messages.map(({ record }) => record)
-    const written = await writer.write(records, { retryMs: broker.router.failoverMs })
-    return written.map(({ error, offset = 0 }, at) => {
+    const invalid = new Map((await writer.findInvalid(records)).map(({ index, reason }) => [index, reason]))
+    const valid = records.filter((_, at) => !invalid.has(at))
+    const written = (await writer.write(valid, { retryMs: broker.router.failoverMs })).values()
+    return messages.map(({ response }, at) => {
+      const reason = invalid.get(at)
+      if (reason !== undefined) return invalidParameter(reason)
+      const { error, offset = 0 } = written.next().value as WrittenRecord
       if (error !== undefined) return SqsError.from(error)
-      const { response } = messages[at] as SentMessage
       return isFifo(queue) ? { ...response, SequenceNumber: sequenceNumberOf(offset) } : response
     })
   })

@@ -4,13 +4,17 @@
  * kafkajs repeats a whole `send` after a retriable error. It partitions the records again, skips the nodes that have responded, and reuses
  * the sequence numbers even of partitions that succeeded, so it loses or repeats records. Its requests are therefore held, and finally
  * refused as a whole with an error that it does not retry. Requests with acks=0 are held too, because they have no response.
+ *
+ * For the same reason, `schema.required` refuses its requests as a whole, and holds them while the schema registry is unavailable.
  */
 import { hasClientProducerId } from '../../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { RequestContext } from '../../../access/request-context.ts'
 import { backlogRefusal } from '../../../records/backlog-check.ts'
 import type { ProducePartition } from '../../../records/operations/produce.ts'
+import { requiresSchema } from '../../../records/schema-check.ts'
 import type { KafkaCall } from '../call.ts'
+import { HeldValidation } from './held-validation.ts'
 
 /** kafkajs is recognized by what it lacks: this Produce version, and a software name in ApiVersions. */
 const RETRIES_SAFELY_SINCE = 8
@@ -31,19 +35,23 @@ const blockingHolds = new WeakMap<RequestContext, { readonly sinceMs: number; re
 export class BacklogHold {
   readonly #call: KafkaCall
   readonly #holdMs: number
+  readonly #validation: HeldValidation | undefined
   #sinceMs: number | undefined
 
-  private constructor(call: KafkaCall, timeoutMs: number) {
+  private constructor(call: KafkaCall, timeoutMs: number, validates: boolean) {
+    this.#validation = validates ? new HeldValidation(call.broker) : undefined
     this.#call = call
     this.#holdMs = Math.min(HOLD_MAX_MS, HOLD_SHARE * timeoutMs)
   }
 
   /** Returns undefined if the request never needs to be held. */
   static of(call: KafkaCall, entries: readonly ProducePartition[], acks: number, timeoutMs: number): BacklogHold | undefined {
-    if (acks !== 0 && (call.version >= RETRIES_SAFELY_SINCE || call.client.hasSoftwareName)) return undefined
+    const retriesSafely = call.version >= RETRIES_SAFELY_SINCE || call.client.hasSoftwareName
+    if (acks !== 0 && retriesSafely) return undefined
     const { topics } = call.broker.view.image
-    return entries.some(({ topic }) => Number.isFinite(topics.get(topic)?.config.backlogMaxRecords))
-      ? new BacklogHold(call, timeoutMs)
+    const validates = !retriesSafely && entries.some(({ topic }) => requiresSchema(topics.get(topic)))
+    return validates || entries.some(({ topic }) => Number.isFinite(topics.get(topic)?.config.backlogMaxRecords))
+      ? new BacklogHold(call, timeoutMs, validates)
       : undefined
   }
 
@@ -61,6 +69,7 @@ export class BacklogHold {
       // A new request gets the usual error from `produce`. A hold must not turn a leader change into a partial write.
       return this.#sinceMs === undefined ? 'append' : TidemarkError.from(error)
     }
+    if (refusal?.code === 'INVALID_RECORD') return refusal
     if (refusal === undefined && this.#sinceMs === undefined) return 'append'
     const nowMs = broker.runtime.clock.monotonic()
     const earlier = blockingHolds.get(context)
@@ -81,6 +90,6 @@ export class BacklogHold {
       partition.checkLeadership(undefined)
       refusal ??= backlogRefusal(broker, partition, entry.batch, context.access)
     }
-    return refusal
+    return this.#validation?.poll(entries) ?? refusal
   }
 }

@@ -80,7 +80,7 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
     if (request.acks === 0) completeWithoutResponse(response, results)
     else if (!results.some(hasInvalidRecord)) response.resolve({ throttleTimeMs, ...responseOf(call, request, partitions, results) })
     else
-      void Promise.all(partitions.map((entry, at) => keylessRecords(call, entry, results[at] as ProduceResult).catch(() => []))).then(
+      void Promise.all(partitions.map((entry, at) => recordErrorsOf(call, entry, results[at] as ProduceResult).catch(() => []))).then(
         (invalidRecords) => response.resolve({ throttleTimeMs, ...responseOf(call, request, partitions, results, invalidRecords) }),
       )
   }
@@ -179,8 +179,9 @@ function whenAdmitted(
     const decision = hold.check(entries)
     if (decision === 'append') start()
     else if (decision === 'hold') timer = call.broker.runtime.timers.after(HOLD_POLL_MS, () => (stopWaiting = attempt()))
+    else if (decision.code === 'INVALID_RECORD') reject(decision)
     else {
-      call.broker.counters.backlogRefusedCount += entries.length
+      if (decision.code !== 'REGISTRY_UNAVAILABLE') call.broker.counters.backlogRefusedCount += entries.length
       reject(decision, KAFKA_CODE.policyViolation)
     }
   }
@@ -302,14 +303,16 @@ function hasInvalidRecord({ error }: ProduceResult): boolean {
 const RECORD_ERRORS_MAX = 10_000
 
 /**
- * Lists the records without a key that made a compacted topic reject the batch. Clients use the list to distinguish them from the valid
+ * Lists the records that lack the required schema, or a key in a compacted topic. Clients use the list to distinguish them from the valid
  * records.
  */
-async function keylessRecords(
+async function recordErrorsOf(
   { broker }: KafkaCall,
   { topic, partition, batch }: ProducePartition,
   result: ProduceResult,
 ): Promise<RecordError[]> {
+  if (result.invalidRecords !== undefined)
+    return result.invalidRecords.map(({ index, reason }) => ({ batchIndex: index, batchIndexErrorMessage: reason }))
   if (!hasInvalidRecord(result) || !isCompacted(broker.partitions.find(topic, partition, undefined).config)) return []
   const errors: RecordError[] = []
   let batchIndex = 0

@@ -138,7 +138,10 @@ export interface DeadLetterReasonCount {
 export interface SkippedDeadLetter {
   originPartition: number;
   originOffset: number;
-  /** Why the letter was skipped: exhausted, superseded, unverifiable, no-key, too-large, no-partition or leased. See docs/dead-letters.md. */
+  /**
+   * Why the letter was skipped: exhausted, superseded, unverifiable, no-key, no-schema, too-large, no-partition or leased.
+   * See docs/dead-letters.md.
+   */
   reason: string;
 }
 

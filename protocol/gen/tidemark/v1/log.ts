@@ -141,7 +141,11 @@ export interface PartitionProduceResult {
   /** The topic's partition count, which lets a producer detect new partitions. 0 if not reported. */
   partitionCount: number;
   /** With an error: true if this request definitely wrote no part of the batch. */
-  notWritten?: boolean | undefined;
+  notWritten?:
+    | boolean
+    | undefined;
+  /** With INVALID_RECORD: the records that schema.required has refused, as indexes in the batch. A long list is truncated. */
+  invalidRecords: number[];
 }
 
 /** The partitions to read, with size limits and long-poll settings. */
@@ -978,6 +982,7 @@ function createBasePartitionProduceResult(): PartitionProduceResult {
     logAppendTimeMs: 0,
     partitionCount: 0,
     notWritten: undefined,
+    invalidRecords: [],
   };
 }
 
@@ -1006,6 +1011,13 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
     }
     if (message.notWritten !== undefined) {
       writer.uint32(64).bool(message.notWritten);
+    }
+    if (message.invalidRecords.length !== 0) {
+      writer.uint32(74).fork();
+      for (const v of message.invalidRecords) {
+        writer.uint32(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -1087,6 +1099,24 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
             message.notWritten = reader.bool();
             continue;
           }
+          case 9: {
+            if (tag === 72) {
+              message.invalidRecords.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 74) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.invalidRecords.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1114,6 +1144,7 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
     message.logAppendTimeMs = object.logAppendTimeMs ?? 0;
     message.partitionCount = object.partitionCount ?? 0;
     message.notWritten = object.notWritten ?? undefined;
+    message.invalidRecords = object.invalidRecords?.map((e) => e) || [];
     return message;
   },
 };

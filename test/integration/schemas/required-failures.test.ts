@@ -1,0 +1,140 @@
+/** `schema.required` with a slow or unavailable registry, a failover and a restore. */
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { pathToFileURL } from 'node:url'
+import { expect, it, onTestFinished } from 'vitest'
+import { defaultNodeConfig } from '../../../broker/config/config.ts'
+import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
+import { usePlace } from '../../faults/support.ts'
+import { eventually, OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
+import { framed, fromAllNodes, INVALID, kafkaProducer, post, registryIn, strictTopic, UNKNOWN_ID } from './required-support.ts'
+
+const place = usePlace()
+const [OK, RETRIABLE, POLICY_VIOLATION, INVALID_RECORD] = [0, 19, 44, 87].map((errorCode) => ({ errorCode }))
+
+/** A node whose external registry is another node, behind a proxy that can delay or fail the responses. */
+async function withExternalRegistry() {
+  const owner = await OPEN_NODE.deploy()
+  const proxy = { isDown: false, requestCount: 0, held: Promise.resolve() }
+  const server = createServer(async (request, response) => {
+    const reply = proxy.isDown
+      ? undefined
+      : await registryIn(owner)
+          .send(`GET ${request.url}`)
+          .catch(() => undefined)
+    proxy.requestCount++
+    await proxy.held
+    response.writeHead(reply?.status ?? 502).end(JSON.stringify(reply?.body))
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => server.close().closeAllConnections())
+  const schemaRegistryUrl = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const cluster = await OPEN_NODE.deploy({ settings: { schemaRegistryUrl, sessionTimeoutMs: 2000 } })
+  const hold = (): (() => void) => {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    Object.assign(proxy, { held: promise, requestCount: 0 })
+    return resolve
+  }
+  const untilHeld = () => eventually(async () => expect(proxy.requestCount).toBeGreaterThan(0))
+  return { cluster, owner, proxy, hold, untilHeld, ...(await strictTopic(cluster, 'orders', { owner, partitions: 2 })) }
+}
+
+it.for([true, false])(
+  'keeps pipelined batches behind a lookup, but not those of other producers (idempotent: %s)',
+  async (isIdempotent) => {
+    const { cluster, name, id, register, hold, untilHeld, values } = await withExternalRegistry()
+    const [send, other] = [await kafkaProducer(cluster, name), await kafkaProducer(cluster, name)]
+    await other([[framed(id, 'first')]])
+    const release = hold()
+    const sent = [await register('second'), id, id].map((one, at) => send([[framed(one, `${at}`)]], isIdempotent ? at : undefined))
+    await untilHeld()
+    await other([[framed(id, 'other')]])
+    // The listing in flight lacks this version.
+    const late = other([[framed(await register('third'), 'late')]])
+    await values()
+    release()
+    expect(await Promise.all([...sent, late])).toMatchObject([[OK], [OK], [OK], [OK]])
+    expect(await values()).toEqual(['first', 'other', '0', '1', '2', 'late'])
+  },
+)
+
+it('lists the subject once for any number of unknown ids, and notices that it was recreated', async () => {
+  const { cluster, owner, name, proxy, register } = await withExternalRegistry()
+  const send = await kafkaProducer(cluster, name)
+  const [result] = (await send([Array.from({ length: 20_000 }, (_, at) => framed(UNKNOWN_ID + at))])) ?? []
+  expect([result?.recordErrors.length, proxy.requestCount]).toEqual([10_000, 2])
+  for (const generation of ['a', 'b']) {
+    await registryIn(owner).erase(`${name}-value`)
+    const ids = await Promise.all([1, 2, 3, 4, 5, 6].map((number) => register(generation + number)))
+    expect(await send([ids.map((id) => framed(id))])).toMatchObject([OK])
+  }
+})
+
+it('accepts cached ids during an outage, returns retriable errors for others, and reports the blocked writes', async () => {
+  const { cluster, name, proxy, hold, register, valid, values } = await withExternalRegistry()
+  const send = await kafkaProducer(cluster, name)
+  await send([[valid('before').value]])
+  const value = framed(await register('second'), 'after')
+  proxy.isDown = true
+  const release = hold()
+  expect(await send([[value]], undefined, 100)).toMatchObject([RETRIABLE])
+  release()
+  const waiting = cluster.tm.producer().send(name, { value, partition: 0 })
+  const posted = await post(cluster, `/topics/${name}/records`, { valueBase64: value.toString('base64') })
+  expect(posted).toMatchObject({ status: 503, code: 'REGISTRY_UNAVAILABLE' })
+  expect(await send([[valid('during').value], [Buffer.from('plain')]])).toMatchObject([OK, INVALID_RECORD])
+  await eventually(async () => expect(await fromAllNodes(cluster, '/healthz')).toContain('schema-validation for topic orders'))
+  expect(await fromAllNodes(cluster, '/metrics')).toContain('tidemark_background_task_failing{task="schema-validation"} 1')
+  proxy.isDown = false
+  await waiting
+  expect(await fromAllNodes(cluster, '/healthz')).not.toContain('schema-validation')
+  expect(await values()).toEqual(['before', 'during', 'after'])
+})
+
+it('holds or refuses the whole request of a client that cannot retry a part of it', async () => {
+  const { cluster, name, id, proxy, register, untilHeld, values } = await withExternalRegistry()
+  const send = await kafkaProducer(cluster, name, 7)
+  expect(await send([[framed(id, 'x')], [framed(UNKNOWN_ID)]], 0)).toMatchObject([INVALID_RECORD, INVALID_RECORD])
+  const batches = [[framed(id, 'a')], [framed(await register('second'), 'a')]]
+  proxy.isDown = true
+  expect(await send(batches, 0, 500)).toMatchObject([POLICY_VIOLATION, POLICY_VIOLATION])
+  proxy.requestCount = 0
+  const held = send(batches, 0)
+  await untilHeld()
+  proxy.isDown = false
+  expect(await held).toMatchObject([OK, OK])
+  expect(await values()).toEqual(['a', 'a'])
+})
+
+it('validates through the failover of the registry and of a partition on three secured nodes', async () => {
+  const cluster = await SECURED_CLUSTER.deploy({ failover: true })
+  const { name, register, valid, values } = await strictTopic(cluster, 'orders')
+  const producer = cluster.tm.producer()
+  await producer.send(name, valid('first'))
+  for (const topic of [SCHEMAS_TOPIC, name]) {
+    const [id, leader] = [await register(topic), await cluster.leaderOf(topic)]
+    await Promise.all([leader.stop(), producer.send(name, { value: framed(id, topic) })])
+    await expect(producer.send(name, { value: framed(UNKNOWN_ID) })).rejects.toMatchObject({ code: 'INVALID_RECORD' })
+    await cluster.start(leader)
+  }
+  expect(await values()).toEqual(['first', SCHEMAS_TOPIC, name])
+})
+
+it('restores the setting with the cluster, but not for a copy under another name', async () => {
+  const archive = { ...defaultNodeConfig({}).archive, url: pathToFileURL(await place.directory()).href }
+  const deploy = () => OPEN_NODE.deploy({ settings: { archive }, onDisk: true })
+  const original = await deploy()
+  const { name, register, valid } = await strictTopic(original, 'orders')
+  await original.tm.producer().send(name, valid('a'))
+  await original.tm.admin.archive.createPoint()
+  const { clusterId: cluster } = await original.tm.admin.describeCluster()
+  const { tm, entry } = await deploy()
+  await tm.admin.archive.restoreCluster({ cluster })
+  await tm.producer().send(name, valid('b'))
+  await expect(tm.producer().send(name, { value: framed(await register('lost')) })).rejects.toMatchObject(INVALID)
+  await original.tm.admin.archive.restoreTopic(name, { as: 'copy' })
+  await original.tm.producer().send('copy', valid('b'))
+  // The nodes write to the archive until they stop.
+  await Promise.all([original.entry.stop(), entry.stop()])
+})
