@@ -20,8 +20,8 @@ export interface SentBatch {
 /** Each batch results in exactly one call to `acknowledged`, `rejected` or `lost`. */
 export interface BatchEvents {
   acknowledged(sent: SentBatch, baseOffset: number, appendTimeMs: number): void
-  /** The node returned an error. `isUnwritten` is true if it confirmed that nothing was written. */
-  rejected(sent: SentBatch, error: TidemarkError, isUnwritten: boolean): void
+  /** The node returned an error. `isUnwritten` is true if it confirmed that nothing was written. `invalid` lists the records at fault. */
+  rejected(sent: SentBatch, error: TidemarkError, isUnwritten: boolean, invalid?: readonly number[]): void
   /** No response will arrive. The batch may have been written. */
   lost(sent: SentBatch, error: TidemarkError): void
 }
@@ -129,7 +129,8 @@ export class ProduceStream {
         continue
       }
       this.#client.updatePartitionCount(sent.queue.topic, result.partitionCount, sent.topicId)
-      if (result.error !== undefined) sent.events.rejected(sent, fromErrorDetail(result.error), result.notWritten === true)
+      if (result.error !== undefined)
+        sent.events.rejected(sent, fromErrorDetail(result.error), result.notWritten === true, result.invalidRecords)
       else sent.events.acknowledged(sent, result.baseOffset, result.logAppendTimeMs)
     }
   }

@@ -6,6 +6,7 @@
  * - Acknowledged: the records succeed.
  * - Retriable error or lost connection: the batch is retried with the same sequence numbers, and later batches wait (see `PartitionQueue`).
  * - Fatal error, definitely not written: the records fail (`failed`), and later batches reuse the sequence numbers.
+ * - Invalid records that the leader lists: as above, but only their sends fail. The rest of the batch is sent again.
  * - Abandoned, possibly written: the records fail (`indeterminate`), and the partition continues with a new producer id. The old sequence
  *   numbers are never reused.
  * - The leader's producer state has diverged: the records fail, and the partition continues with a new producer id.
@@ -57,7 +58,7 @@ export class Sender {
   readonly #streams: ProduceStreams
   readonly #events: BatchEvents = {
     acknowledged: (sent, baseOffset, appendTimeMs) => this.#acknowledged(sent, baseOffset, appendTimeMs),
-    rejected: (sent, error, isUnwritten) => this.#failed(sent, error, !isUnwritten && !NOTHING_WRITTEN.has(error.code)),
+    rejected: (sent, error, isUnwritten, invalid) => this.#failed(sent, error, !isUnwritten && !NOTHING_WRITTEN.has(error.code), invalid),
     lost: (sent, error) => this.#failed(sent, error, true),
   }
   readonly #linger: Linger
@@ -241,7 +242,7 @@ export class Sender {
     this.#onBatchCompleted(queue)
   }
 
-  #failed({ queue, batch, leaderEpoch }: SentBatch, error: TidemarkError, mayBeWritten: boolean): void {
+  #failed({ queue, batch, leaderEpoch }: SentBatch, error: TidemarkError, mayBeWritten: boolean, invalid: readonly number[] = []): void {
     if (this.#isClosed) return
     const wasFull = queue.backlogError !== undefined
     queue.failed(error)
@@ -267,7 +268,14 @@ export class Sender {
       queue.finish(batch)
       if (batch.mayBeWritten || LOST_TRACK.has(error.code)) queue.needsRenewal = true
       else queue.gaps.push(batch)
-      this.#accumulator.fail(queue, batch, error)
+      if (invalid.length > 0 && !batch.mayBeWritten && !batch.isSettled && !batch.identity?.isTransactional)
+        for (const [part, index] of queue.retryValid(batch, invalid))
+          this.#accumulator.fail(
+            queue,
+            part,
+            index > 0 ? new TidemarkError(error.code, `record ${index} of the send: ${error.message}`) : error,
+          )
+      else this.#accumulator.fail(queue, batch, error)
     }
     this.#onBatchCompleted(queue)
   }
