@@ -32,6 +32,7 @@ import { beginReport, line, publish, table, writeReport } from './report.ts'
 import { restorePoint } from './restore-points.ts'
 import { routes } from './routes.ts'
 import { schemaLookup } from './schema-lookup.ts'
+import { schemaValidation } from './schema-validation.ts'
 import { tableLoad } from './tables.ts'
 import { tracing } from './tracing.ts'
 import { transactions } from './transactions.ts'
@@ -56,6 +57,7 @@ const CASES: readonly Case[] = [
   queue,
   resultLookup,
   schemaLookup,
+  schemaValidation,
   overload,
   tableLoad,
   filters,
