@@ -7,7 +7,11 @@ import { expect, it, onTestFinished } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { usePlace } from '../../faults/support.ts'
-import { eventually, OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
+import { outOfSync } from '../../promises/stored-nodes.ts'
+import { avroRecord, TestRegistry } from '../../support/registry.ts'
+import { AS_ADMIN } from '../auth/auth-support.ts'
+import { startSecuredProcesses } from '../secured-processes.ts'
+import { eventually, OPEN_NODE } from '../topologies.ts'
 import { framed, fromAllNodes, INVALID, kafkaProducer, post, registryIn, strictTopic, UNKNOWN_ID } from './required-support.ts'
 
 const place = usePlace()
@@ -107,18 +111,29 @@ it('holds or refuses the whole request of a client that cannot retry a part of i
   expect(await values()).toEqual(['a', 'a'])
 })
 
-it('validates through the failover of the registry and of a partition on three secured nodes', async () => {
-  const cluster = await SECURED_CLUSTER.deploy({ failover: true })
-  const { name, register, valid, values } = await strictTopic(cluster, 'orders')
-  const producer = cluster.tm.producer()
-  await producer.send(name, valid('first'))
-  for (const topic of [SCHEMAS_TOPIC, name]) {
-    const [id, leader] = [await register(topic), await cluster.leaderOf(topic)]
-    await Promise.all([leader.stop(), producer.send(name, { value: framed(id, topic) })])
-    await expect(producer.send(name, { value: framed(UNKNOWN_ID) })).rejects.toMatchObject({ code: 'INVALID_RECORD' })
-    await cluster.start(leader)
+it('validates while a leader stalls or is killed, on three secured node processes', { timeout: 180_000 }, async () => {
+  const { tm, nodes } = await startSecuredProcesses({})
+  await tm.admin.createTopic('orders', { partitions: 1, configs: { 'schema.required': 'value' } })
+  const registry = new TestRegistry(`https://${nodes[0]?.address}`, AS_ADMIN)
+  const producer = tm.producer()
+  await producer.send('orders', { value: framed(await registry.register('orders-value', avroRecord('R')), 'first') })
+  for (const [topic, signal] of [
+    [SCHEMAS_TOPIC, 'SIGSTOP'],
+    ['orders', 'SIGKILL'],
+  ] as const) {
+    await eventually(async () => expect(await outOfSync(tm)).toEqual([]))
+    const id = await registry.register('orders-value', avroRecord('R', { name: signal, type: 'int', default: 0 }))
+    const { pid } = nodes[Number((await tm.admin.describeTopic(topic)).partitions[0]?.leader) - 1] as (typeof nodes)[number]
+    process.kill(pid, signal)
+    try {
+      await producer.send('orders', { value: framed(id, signal) })
+      await expect(producer.send('orders', { value: framed(UNKNOWN_ID) })).rejects.toMatchObject({ code: 'INVALID_RECORD' })
+    } finally {
+      if (signal === 'SIGSTOP') process.kill(pid, 'SIGCONT')
+    }
   }
-  expect(await values()).toEqual(['first', SCHEMAS_TOPIC, name])
+  const stored = await Array.fromAsync(tm.consumer('orders', { start: 'earliest', end: 'now' }))
+  expect(stored.map(({ raw }) => raw?.toString('utf8', 5))).toEqual(['first', 'SIGSTOP', 'SIGKILL'])
 })
 
 it('restores the setting with the cluster, but not for a copy under another name', async () => {
