@@ -244,7 +244,7 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     field: 'requiredSchema',
     type: { kind: 'choice', values: ['none', 'value', 'key', 'both'] },
     defaultText: 'none',
-    text: 'The parts of a record that need a schema id of the subject TOPIC-value or TOPIC-key. Has no cluster-wide default.',
+    text: 'The record parts that need a schema.',
   },
   'remote.storage.enable': {
     field: 'isArchived',

@@ -204,21 +204,23 @@ export class PartitionQueue {
    * Splits an unwritten batch, and requeues its valid part. Returns the parts that must fail, each with the index of its first invalid
    * record in its send. A send fails with all its records in the batch, because it may be a transaction.
    */
-  retryValid(batch: ProducerBatch, invalid: readonly number[]): Iterable<readonly [ProducerBatch, number]> {
+  retryValid(batch: ProducerBatch, bitmap: Buffer): Iterable<readonly [ProducerBatch, number]> {
     const newPart = (): ProducerBatch =>
       new ProducerBatch(this.topic, this.partition, batch.order, batch.createdMs, this.#buffers.take(BATCH_BYTES_INITIAL))
     const records = batch.takeRecords()
     const valid = newPart()
     const failed = new Map<SendGroup | undefined, readonly [ProducerBatch, number]>()
-    const positions = new Set(invalid)
-    for (const [at, { group, index }] of records.entries())
-      if (positions.has(at) && !failed.has(group)) failed.set(group, [newPart(), index])
-    for (const [at, { record, group, index }] of records.entries()) {
-      const part = group !== undefined || positions.has(at) ? failed.get(group)?.[0] : undefined
-      ;(part ?? valid).append(record, group, index)
-    }
+    const parts = records.map(({ group, index }, at) => {
+      if (!(((bitmap[at >> 3] ?? 0) >> (at % 8)) & 1)) return undefined
+      if (!failed.has(group)) failed.set(group, [newPart(), index])
+      return failed.get(group)
+    })
+    records.forEach(({ record, group, index }, at) => {
+      const part = (group ? failed.get(group) : parts[at])?.[0] ?? valid
+      part.append(record, group, index)
+    })
     valid.isIndivisible = batch.isIndivisible
-    if (valid.recordCount > 0) this.putBack(valid)
+    if (valid.recordCount) this.putBack(valid)
     return failed.values()
   }
 

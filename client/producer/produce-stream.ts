@@ -20,8 +20,8 @@ export interface SentBatch {
 /** Each batch results in exactly one call to `acknowledged`, `rejected` or `lost`. */
 export interface BatchEvents {
   acknowledged(sent: SentBatch, baseOffset: number, appendTimeMs: number): void
-  /** The node returned an error. `isUnwritten` is true if it confirmed that nothing was written. `invalid` lists the records at fault. */
-  rejected(sent: SentBatch, error: TidemarkError, isUnwritten: boolean, invalid?: readonly number[]): void
+  /** The node returned an error. `isUnwritten` is true if it confirmed that nothing was written. `invalid` marks the records at fault. */
+  rejected(sent: SentBatch, error: TidemarkError, isUnwritten: boolean, invalid?: Buffer): void
   /** No response will arrive. The batch may have been written. */
   lost(sent: SentBatch, error: TidemarkError): void
 }

@@ -242,7 +242,7 @@ export class Sender {
     this.#onBatchCompleted(queue)
   }
 
-  #failed({ queue, batch, leaderEpoch }: SentBatch, error: TidemarkError, mayBeWritten: boolean, invalid: readonly number[] = []): void {
+  #failed({ queue, batch, leaderEpoch }: SentBatch, error: TidemarkError, mayBeWritten: boolean, invalid?: Buffer): void {
     if (this.#isClosed) return
     const wasFull = queue.backlogError !== undefined
     queue.failed(error)
@@ -268,7 +268,7 @@ export class Sender {
       queue.finish(batch)
       if (batch.mayBeWritten || LOST_TRACK.has(error.code)) queue.needsRenewal = true
       else queue.gaps.push(batch)
-      if (invalid.length > 0 && !batch.mayBeWritten && !batch.isSettled && !batch.identity?.isTransactional)
+      if (invalid && !batch.mayBeWritten && !batch.isSettled && !batch.identity?.isTransactional)
         for (const [part, index] of queue.retryValid(batch, invalid))
           this.#accumulator.fail(
             queue,

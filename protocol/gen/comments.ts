@@ -136,7 +136,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.PartitionProduceResult.log_append_time_ms": "The timestamp assigned by the node, in Unix milliseconds. 0 unless the topic uses log append time.",
  "tidemark.v1.PartitionProduceResult.partition_count": "The topic's partition count, which lets a producer detect new partitions. 0 if not reported.",
  "tidemark.v1.PartitionProduceResult.not_written": "With an error: true if this request definitely wrote no part of the batch.",
- "tidemark.v1.PartitionProduceResult.invalid_records": "With INVALID_RECORD: the records that schema.required has refused, as indexes in the batch. A long list is truncated.",
+ "tidemark.v1.PartitionProduceResult.invalid_records": "With INVALID_RECORD: a bitmap of the first 10,000 records that schema.required has refused. Record n of the batch is the bit 1 << (n % 8) of byte n / 8. Trailing zero bytes are omitted.",
  "tidemark.v1.FetchRequest": "The partitions to read, with size limits and long-poll settings.",
  "tidemark.v1.FetchRequest.correlation_id": "Chosen by the client and echoed in the response. Needed only on streams.",
  "tidemark.v1.FetchRequest.max_wait_ms": "Maximum wait in milliseconds, capped by the node's `limits.fetch_max_wait`. 0 returns immediately.",

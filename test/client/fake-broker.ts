@@ -190,7 +190,6 @@ export class FakeBroker extends FakeState implements AsyncDisposable {
         baseOffset: 0,
         logStartOffset: 0,
         logAppendTimeMs: 0,
-        invalidRecords: [],
         partitionCount: this.topics.get(entry.topic)?.partitions.length ?? 0,
       }
       try {

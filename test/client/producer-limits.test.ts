@@ -76,7 +76,7 @@ const CONNECTION: Connection = {
   },
   openProduce: ({ message }) => ({
     send({ correlationId, partitions }) {
-      const result = { error: undefined, baseOffset: 0, logStartOffset: 0, invalidRecords: [], logAppendTimeMs: 0, partitionCount: 0 }
+      const result = { error: undefined, baseOffset: 0, logStartOffset: 0, logAppendTimeMs: 0, partitionCount: 0 }
       const results = partitions.map(({ topic, partition }) => ({ ...result, topic, partition }))
       time.after(node.answerAfterMs, () => message({ correlationId, partitions: results }))
     },

@@ -91,7 +91,7 @@ export class SubjectIds {
     closed.throwIfAborted()
     const { ids, error } = await untilAborted(source.list(), closed)
     this.ids = new Set(error === undefined ? ids : [...this.ids, ...ids])
-    if (error !== undefined) throw error
+    if (error !== undefined) throw TidemarkError.from(error)
   }
 
   #unavailable(reason: string): TidemarkError {

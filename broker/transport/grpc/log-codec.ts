@@ -28,6 +28,7 @@ import type {
   PartitionLogDescription,
 } from '../../records/operations/logs.ts'
 import type { ProduceRequest, ProduceResult } from '../../records/operations/produce.ts'
+import type { InvalidRecord } from '../../records/schema-check.ts'
 
 const NO_ID: Buffer = Buffer.alloc(0)
 
@@ -61,12 +62,20 @@ function decodeAcks(acks: Acks): ProduceRequest['acks'] {
 }
 
 export function encodeProduceResults(correlationId: number, results: readonly ProduceResult[]): ProduceResponseMessage {
-  const partitions = results.map((result) => ({
-    ...result,
-    error: toPartitionErrorDetail(result.error),
-    invalidRecords: result.invalidRecords?.map(({ index }) => index) ?? [],
-  }))
-  return { correlationId, partitions }
+  return {
+    correlationId,
+    partitions: results.map((result) => ({
+      ...result,
+      error: toPartitionErrorDetail(result.error),
+      invalidRecords: result.invalidRecords && bitmapOf(result.invalidRecords),
+    })),
+  }
+}
+
+function bitmapOf(sorted: readonly InvalidRecord[]): Buffer {
+  const bitmap = Buffer.alloc(((sorted.at(-1)?.index ?? 0) >> 3) + 1)
+  for (const { index } of sorted) bitmap[index >> 3] = (bitmap[index >> 3] as number) | (1 << (index & 7))
+  return bitmap
 }
 
 /** Encodes a produce request that this node forwards to the partition leader. */

@@ -6,7 +6,7 @@ import { nodeRuntime } from '../../../runtime/node.ts'
 
 async function cached() {
   const { clock, timers } = nodeRuntime()
-  const monotonic = vi.fn(() => 0)
+  const monotonic = vi.fn<() => number>(() => 0)
   const list = vi.fn<IdSource['list']>(async () => ({ ids: [1] }))
   const runtime = { clock: { ...clock, monotonic }, timers }
   const subject = new SubjectIds('s', { runtime, source: { intervalMs: 0, list }, closed: new AbortController().signal, report: () => {} })

@@ -1,6 +1,6 @@
 /** `schema.required` with a slow or unavailable registry, a failover and a restore. */
 import { once } from 'node:events'
-import { createServer } from 'node:http'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
@@ -21,7 +21,7 @@ const [OK, RETRIABLE, POLICY_VIOLATION, INVALID_RECORD] = [0, 19, 44, 87].map((e
 async function withExternalRegistry() {
   const owner = await OPEN_NODE.deploy()
   const proxy = { isDown: false, requestCount: 0, held: Promise.resolve() }
-  const server = createServer(async (request, response) => {
+  const forward = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const reply = proxy.isDown
       ? undefined
       : await registryIn(owner)
@@ -30,7 +30,8 @@ async function withExternalRegistry() {
     proxy.requestCount++
     await proxy.held
     response.writeHead(reply?.status ?? 502).end(JSON.stringify(reply?.body))
-  })
+  }
+  const server = createServer((request, response) => void forward(request, response))
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => server.close().closeAllConnections())
   const schemaRegistryUrl = `http://127.0.0.1:${(server.address() as AddressInfo).port}`

@@ -50,7 +50,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   it.for(['none', 'zstd'] as const)('writes the valid records of pipelined batches once and in order (%s)', async (compression) => {
     const { name, valid, values } = await strict(`mixed_${compression}`)
-    const onFailure = vi.fn()
+    const onFailure = vi.fn<() => void>()
     const producer = cluster().tm.producer({ compression, batchBytes: 4096, onFailure })
     await producer.send(name, valid('first'))
     const texts = Array.from({ length: 300 }, (_, at) => `${at}`.padEnd(100))

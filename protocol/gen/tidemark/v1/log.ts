@@ -144,8 +144,11 @@ export interface PartitionProduceResult {
   notWritten?:
     | boolean
     | undefined;
-  /** With INVALID_RECORD: the records that schema.required has refused, as indexes in the batch. A long list is truncated. */
-  invalidRecords: number[];
+  /**
+   * With INVALID_RECORD: a bitmap of the first 10,000 records that schema.required has refused. Record n of the batch is the bit
+   * 1 << (n % 8) of byte n / 8. Trailing zero bytes are omitted.
+   */
+  invalidRecords?: Buffer | undefined;
 }
 
 /** The partitions to read, with size limits and long-poll settings. */
@@ -982,7 +985,7 @@ function createBasePartitionProduceResult(): PartitionProduceResult {
     logAppendTimeMs: 0,
     partitionCount: 0,
     notWritten: undefined,
-    invalidRecords: [],
+    invalidRecords: undefined,
   };
 }
 
@@ -1012,12 +1015,8 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
     if (message.notWritten !== undefined) {
       writer.uint32(64).bool(message.notWritten);
     }
-    if (message.invalidRecords.length !== 0) {
-      writer.uint32(74).fork();
-      for (const v of message.invalidRecords) {
-        writer.uint32(v);
-      }
-      writer.join();
+    if (message.invalidRecords !== undefined) {
+      writer.uint32(74).bytes(message.invalidRecords);
     }
     return writer;
   },
@@ -1100,22 +1099,12 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
             continue;
           }
           case 9: {
-            if (tag === 72) {
-              message.invalidRecords.push(reader.uint32());
-
-              continue;
+            if (tag !== 74) {
+              break;
             }
 
-            if (tag === 74) {
-              const end2 = reader.uint32() + reader.pos;
-              while (reader.pos < end2) {
-                message.invalidRecords.push(reader.uint32());
-              }
-
-              continue;
-            }
-
-            break;
+            message.invalidRecords = Buffer.from(reader.bytes());
+            continue;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -1144,7 +1133,7 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
     message.logAppendTimeMs = object.logAppendTimeMs ?? 0;
     message.partitionCount = object.partitionCount ?? 0;
     message.notWritten = object.notWritten ?? undefined;
-    message.invalidRecords = object.invalidRecords?.map((e) => e) || [];
+    message.invalidRecords = object.invalidRecords ?? undefined;
     return message;
   },
 };
