@@ -200,6 +200,30 @@ export class PartitionQueue {
     this.waiting.splice(at < 0 ? this.waiting.length : at, 0, batch)
   }
 
+  /**
+   * Splits an unwritten batch, and requeues its valid part. Returns the parts that must fail, each with the index of its first invalid
+   * record in its send. A send fails with all its records in the batch, because it may be a transaction.
+   */
+  retryValid(batch: ProducerBatch, bitmap: Buffer): Iterable<readonly [ProducerBatch, number]> {
+    const newPart = (): ProducerBatch =>
+      new ProducerBatch(this.topic, this.partition, batch.order, batch.createdMs, this.#buffers.take(BATCH_BYTES_INITIAL))
+    const records = batch.takeRecords()
+    const valid = newPart()
+    const failed = new Map<SendGroup | undefined, readonly [ProducerBatch, number]>()
+    const parts = records.map(({ group, index }, at) => {
+      if (!(((bitmap[at >> 3] ?? 0) >> (at % 8)) & 1)) return undefined
+      if (!failed.has(group)) failed.set(group, [newPart(), index])
+      return failed.get(group)
+    })
+    records.forEach(({ record, group, index }, at) => {
+      const part = (group ? failed.get(group) : parts[at])?.[0] ?? valid
+      part.append(record, group, index)
+    })
+    valid.isIndivisible = batch.isIndivisible
+    if (valid.recordCount) this.putBack(valid)
+    return failed.values()
+  }
+
   /** Whether an earlier batch is still to be acknowledged. */
   hasEarlierUnsettled(batch: ProducerBatch): boolean {
     return [...this.waiting, ...this.inFlight].some((other) => other.order < batch.order)

@@ -141,7 +141,14 @@ export interface PartitionProduceResult {
   /** The topic's partition count, which lets a producer detect new partitions. 0 if not reported. */
   partitionCount: number;
   /** With an error: true if this request definitely wrote no part of the batch. */
-  notWritten?: boolean | undefined;
+  notWritten?:
+    | boolean
+    | undefined;
+  /**
+   * With INVALID_RECORD: a bitmap of the first 10,000 records that schema.required has refused. Record n of the batch is the bit
+   * 1 << (n % 8) of byte n / 8. Trailing zero bytes are omitted.
+   */
+  invalidRecords?: Buffer | undefined;
 }
 
 /** The partitions to read, with size limits and long-poll settings. */
@@ -978,6 +985,7 @@ function createBasePartitionProduceResult(): PartitionProduceResult {
     logAppendTimeMs: 0,
     partitionCount: 0,
     notWritten: undefined,
+    invalidRecords: undefined,
   };
 }
 
@@ -1006,6 +1014,9 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
     }
     if (message.notWritten !== undefined) {
       writer.uint32(64).bool(message.notWritten);
+    }
+    if (message.invalidRecords !== undefined) {
+      writer.uint32(74).bytes(message.invalidRecords);
     }
     return writer;
   },
@@ -1087,6 +1098,14 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
             message.notWritten = reader.bool();
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.invalidRecords = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1114,6 +1133,7 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
     message.logAppendTimeMs = object.logAppendTimeMs ?? 0;
     message.partitionCount = object.partitionCount ?? 0;
     message.notWritten = object.notWritten ?? undefined;
+    message.invalidRecords = object.invalidRecords ?? undefined;
     return message;
   },
 };
