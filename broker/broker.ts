@@ -57,6 +57,7 @@ import type { Queues } from './queues/queues.ts'
 import type { RemoteQueues } from './queues/remote-queues.ts'
 import type { RemoteJobRetries } from './queues/retries/job-retries.ts'
 import type { ShareGroups } from './queues/shares/share-groups.ts'
+import type { Encoder } from './schemas/encoder.ts'
 import type { FrameDecoder } from './records/framed-records.ts'
 import { OffsetLookups } from './records/offset-lookups.ts'
 import { ProducerPool } from './records/producer-pool.ts'
@@ -189,6 +190,7 @@ export class Broker implements PartitionServices {
     const [{ MoveTasks }] = await Promise.all([import('./queues/move-tasks/tasks.ts'), this.lazyQueues.load()])
     return new MoveTasks(this)
   })
+  readonly lazyEncoder: Lazy<Encoder> = new Lazy(async () => new (await import('./schemas/encoder.ts')).Encoder(this))
   readonly lazyDecoder: Lazy<FrameDecoder> = new Lazy(async () => new (await import('./schemas/decoder.ts')).Decoder(this))
   readonly router: Router<RemoteBroker>
   readonly purgatory: Purgatory

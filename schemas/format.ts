@@ -48,7 +48,9 @@ export interface SchemaFormat {
    * Returns the inverse of `jsonDecoder`: a function that validates JSON text and converts it to the bytes after a record's schema id. That
    * function throws with the path of a field that does not match. `message` names a Protobuf message, and defaults to the first.
    */
-  jsonEncoder?(source: SchemaSource): (json: string, message?: string) => Buffer
+  jsonEncoder(source: SchemaSource): (json: string, message?: string) => Buffer
+  /** Returns a function that finds the `message` with which `jsonEncoder` writes a payload again. It is undefined for the first message. */
+  messageName?(source: SchemaSource): (payload: Buffer) => string | undefined
   /** The result of `format=serialized`, if it differs from the text. */
   serialized?(source: SchemaSource): string
 }

@@ -30,6 +30,19 @@ export function checkLimits({ text, dependencies }: SchemaSource): void {
   }
 }
 
+export interface DecodedPayload {
+  readonly json: string
+  /** The Protobuf message, unless it is the first of its schema. */
+  readonly message?: string | undefined
+}
+
+export type PayloadDecoder = (payload: Buffer) => DecodedPayload
+
+export function payloadDecoder(format: SchemaFormat, source: SchemaSource): PayloadDecoder {
+  const [decode, nameOf] = [format.jsonDecoder(source), format.messageName?.(source)]
+  return (payload) => ({ json: decode(payload), message: nameOf?.(payload) })
+}
+
 /** Classifies an error of `jsonDecoder`'s function. A record that exceeds a limit may be valid, so a filter must not skip it. */
 export function decodingError(caught: unknown): TidemarkError {
   const error = TidemarkError.from(caught, 'SERIALIZATION_FAILED')

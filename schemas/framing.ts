@@ -22,6 +22,8 @@ export interface SchemaNote {
   readonly id?: number
   readonly guid?: string
   readonly type?: SchemaType
+  /** The Protobuf message, unless it is the first of its schema. */
+  readonly message?: string
   readonly error?: Pick<TidemarkError, 'code' | 'message' | 'retriable'>
 }
 
@@ -47,9 +49,12 @@ export function isJsonContainer(payload: Buffer): boolean {
   return (isObjectAt(payload, 0) || isArrayAt(payload, 0)) && isUtf8(payload) && isJson(payload)
 }
 
-export function schemaNote(id: SchemaId, result: { readonly type: SchemaType } | { readonly error: TidemarkError }): SchemaNote {
+export function schemaNote(
+  id: SchemaId,
+  result: { readonly type: SchemaType; readonly message?: string | undefined } | { readonly error: TidemarkError },
+): SchemaNote {
   const name = typeof id === 'number' ? { id } : { guid: id }
-  if ('type' in result) return { ...name, type: result.type }
+  if ('type' in result) return { ...name, type: result.type, ...(result.message !== undefined && { message: result.message }) }
   const { code, message, retriable } = result.error
   return { ...name, error: { code, message, retriable } }
 }

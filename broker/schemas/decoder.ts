@@ -112,11 +112,11 @@ export class Decoder implements FrameDecoder {
       const results = await threads.decode(batch).catch((error: unknown) => this.#refuse(keyOf(sent[progress[0] ?? 0] ?? first), error))
       if (results === undefined) continue
       if (results.length > 0)
-        return results.map((result, at) =>
-          typeof result === 'string'
-            ? { type: (sent[at] as Work).schema.source.type, json: result }
-            : { error: new TidemarkError(result.code, result.message) },
-        )
+        return results.map((result, at) => {
+          const { type } = (sent[at] as Work).schema.source
+          if (typeof result === 'string') return { type, json: result }
+          return 'json' in result ? { type, ...result } : { error: new TidemarkError(result.code, result.message) }
+        })
       const { digest, source, size } = first.schema
       await threads.compile(digest, source, size).catch((error: unknown) => this.#refuse(digest, error))
     }

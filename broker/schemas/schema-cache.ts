@@ -83,8 +83,7 @@ export class SchemaCache {
   }
 
   async #fetch(id: SchemaId): Promise<FoundSchema> {
-    const url = this.#node.config.schemaRegistryUrl
-    if (url !== '') return foundSchema(await new RegistryClient(httpTransport({ url, timeoutMs: EXTERNAL_TIMEOUT_MS })).sourceOf(id), [])
+    if (this.#node.config.schemaRegistryUrl !== '') return foundSchema(await registryOfNode(this.#node).sourceOf(id), [])
     const referenced: string[][] = []
     const registry = new RegistryClient((request) => {
       const [, collection, subject = ''] = request.path.split('/')
@@ -95,6 +94,14 @@ export class SchemaCache {
     const source = await registry.sourceOf(id)
     return foundSchema(source, [own, ...referenced])
   }
+}
+
+/** A client with the node's own permissions. */
+export function registryOfNode(node: RegistryDeps): RegistryClient {
+  const url = node.config.schemaRegistryUrl
+  return new RegistryClient(
+    url === '' ? (request) => callRegistry(THIS_NODE, node, request) : httpTransport({ url, timeoutMs: EXTERNAL_TIMEOUT_MS }),
+  )
 }
 
 function foundSchema(source: SchemaSource, subjects: FoundSchema['subjects']): FoundSchema {

@@ -2,10 +2,11 @@
 import workerpool from 'workerpool'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import type { PreparedSchema, SchemaFormat, SchemaSource } from '../../schemas/format.ts'
-import { checkLimits, decodingError, loadFormat } from '../../schemas/formats.ts'
+import { checkLimits, type DecodedPayload, decodingError, loadFormat, type PayloadDecoder, payloadDecoder } from '../../schemas/formats.ts'
+import { type EncodedPayload, encodePayload, type JsonEncoder, type PayloadInput } from '../../schemas/payload-encoding.ts'
 import { BoundedCache } from './bounded-cache.ts'
 
-/** The total size of the schemas whose decoders are kept. A decoder is many times as large as its schema. */
+/** The total size of the schemas whose decoders or encoders are kept. Each is many times as large as its schema. */
 const DECODERS_SIZE_MAX = 4 * 1024 * 1024
 const DECODER_SIZE_MIN = 2048
 
@@ -14,7 +15,8 @@ const JSON_LENGTH_MAX = 32 * 1024 * 1024
 /** The results of a task exceed this length only if there is just one. */
 const RESULTS_LENGTH_MAX = 512 * 1024
 
-const decoders = new BoundedCache<string, (payload: Buffer) => string>(DECODERS_SIZE_MAX)
+const decoders = new BoundedCache<string, PayloadDecoder>(DECODERS_SIZE_MAX)
+const encoders = new BoundedCache<string, JsonEncoder>(DECODERS_SIZE_MAX)
 
 export interface PayloadBatch {
   /** For each payload, the digest of its schema and its length in `bytes`. */
@@ -25,7 +27,8 @@ export interface PayloadBatch {
   readonly progress: Int32Array
 }
 
-export type PayloadResult = string | { readonly code: ErrorCode; readonly message: string }
+/** A string is JSON without a message name, which is cheaper to transfer than an object. */
+export type PayloadResult = string | DecodedPayload | { readonly code: ErrorCode; readonly message: string }
 
 /** Loads the libraries of a format, and only then starts the task's time limit. */
 async function begin(source: SchemaSource): Promise<SchemaFormat> {
@@ -49,7 +52,8 @@ async function serialized(source: SchemaSource): Promise<string> {
 }
 
 async function compile(digest: string, source: SchemaSource, size: number): Promise<void> {
-  if (decoders.get(digest) === undefined) decoders.set(digest, (await begin(source)).jsonDecoder(source), Math.max(size, DECODER_SIZE_MIN))
+  if (decoders.get(digest) === undefined)
+    decoders.set(digest, payloadDecoder(await begin(source), source), Math.max(size, DECODER_SIZE_MIN))
 }
 
 /** Decodes the leading payloads. Returns no results if the first one needs `compile`. */
@@ -64,16 +68,16 @@ function decode({ digests, lengths, bytes, progress }: PayloadBatch): PayloadRes
     const payload = Buffer.from(bytes.buffer, position, lengths[at])
     const result = decodeOne(decoder, payload)
     position += payload.length
-    resultsLength += (typeof result === 'string' ? result : result.message).length
+    resultsLength += (typeof result === 'string' ? result : 'json' in result ? result.json : result.message).length
     if (at === 0 || resultsLength <= RESULTS_LENGTH_MAX) results.push(result)
   }
   return results
 }
 
-function decodeOne(decoder: (payload: Buffer) => string, payload: Buffer): PayloadResult {
+function decodeOne(decoder: PayloadDecoder, payload: Buffer): PayloadResult {
   try {
-    const json = decoder(payload)
-    if (json.length <= JSON_LENGTH_MAX) return json
+    const decoded = decoder(payload)
+    if (decoded.json.length <= JSON_LENGTH_MAX) return decoded.message === undefined ? decoded.json : decoded
     return { code: 'LIMIT_EXCEEDED', message: `the decoded JSON exceeds the limit of ${JSON_LENGTH_MAX} characters` }
   } catch (error) {
     const { code, message } = decodingError(error)
@@ -81,7 +85,30 @@ function decodeOne(decoder: (payload: Buffer) => string, payload: Buffer): Paylo
   }
 }
 
+/** Encodes the leading inputs. Returns no results if the thread needs `schema`, which is too large to send with every task. */
+async function encode(
+  digest: string,
+  inputs: readonly PayloadInput[],
+  schema?: { readonly source: SchemaSource; readonly size: number },
+): Promise<EncodedPayload[]> {
+  if (schema !== undefined && encoders.get(digest) === undefined)
+    encoders.set(digest, (await begin(schema.source)).jsonEncoder(schema.source), Math.max(schema.size, DECODER_SIZE_MIN))
+  workerpool.workerEmit('started')
+  const encoder = encoders.get(digest)
+  const results: EncodedPayload[] = []
+  let resultsLength = 0
+  for (const input of inputs) {
+    if (encoder === undefined || resultsLength > RESULTS_LENGTH_MAX) break
+    const result = encodePayload(encoder, input)
+    // A view would be sent with all of its underlying buffer.
+    results.push(typeof result === 'string' ? result : new Uint8Array(result))
+    resultsLength += result.length
+  }
+  return results
+}
+
 export interface ThreadTasks {
+  readonly encode: typeof encode
   readonly compile: typeof compile
   readonly decode: typeof decode
   readonly prepare: typeof prepare
@@ -89,4 +116,4 @@ export interface ThreadTasks {
   readonly serialized: typeof serialized
 }
 
-workerpool.worker({ compile, decode, prepare, incompatibilities, serialized } satisfies ThreadTasks)
+workerpool.worker({ compile, decode, encode, prepare, incompatibilities, serialized } satisfies ThreadTasks)

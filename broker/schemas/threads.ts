@@ -22,11 +22,13 @@ const WAITING_TASKS_MAX = 10_000
 
 export class SchemaThreads implements SchemaParser {
   readonly #parsing: SchemaThread
-  /** A second thread, so that a slow registration does not delay readers. */
+  /** Separate threads, so that a slow registration or validation does not delay readers. */
   readonly #decoding: SchemaThread
+  readonly #encoding: SchemaThread
 
   constructor(timers: Timers, limits: ThreadLimits = THREAD_LIMITS) {
     this.#parsing = new SchemaThread(timers, limits)
+    this.#encoding = new SchemaThread(timers, limits)
     this.#decoding = new SchemaThread(timers, limits)
   }
 
@@ -50,7 +52,12 @@ export class SchemaThreads implements SchemaParser {
     return this.#decoding.run('decode', batch)
   }
 
+  encode(...args: Parameters<ThreadTasks['encode']>): ReturnType<ThreadTasks['encode']> {
+    return this.#encoding.run('encode', ...args)
+  }
+
   close(reason: TidemarkError): void {
+    this.#encoding.close(reason)
     this.#decoding.close(reason)
     this.#parsing.close(reason)
   }

@@ -1,6 +1,6 @@
 /**
  * Serves the console's static files, and the endpoints that it needs besides the gRPC API: the caller's principal and permissions,
- * the node's throughput, the lag history of groups and queues, and decoding.
+ * the node's throughput, the lag history of groups and queues, and decoding and encoding.
  */
 import { hasArchiveStates } from '../../../controller/metadata/lookup.ts'
 import { gunzipSync } from 'node:zlib'
@@ -50,6 +50,8 @@ export class Console {
     const path = pathOf(exchange.request)
     const { method } = exchange.request
     if (method === 'POST' && path === '/console/decode') await (await import('./console-decoding.ts')).decodeFields(exchange, this.#broker)
+    else if (method === 'POST' && path === '/console/encode')
+      await (await import('./console-encoding.ts')).encodeFields(exchange, this.#broker)
     else if (method !== 'GET' && method !== 'HEAD') return false
     else if (path === '/console/session') await this.#serveSession(exchange)
     else if (path === '/console/rates') await this.#serveRates(exchange)
@@ -99,6 +101,7 @@ export class Console {
         cluster: allowed('cluster', CLUSTER_NAME),
         topic: allowed('topic', query.get('topic') ?? ''),
         group: allowed('group', query.get('group') ?? ''),
+        subject: allowed('subject', query.get('subject') ?? ''),
       },
     })
   }

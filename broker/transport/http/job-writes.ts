@@ -3,6 +3,7 @@ import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { formatJobId } from '../../../protocol/job-ids.ts'
 import { type CheckedJob, checkJobOptions, type JobOptions, partitionOfJob, planJob } from '../../../protocol/job-options.ts'
 import { elementSources, memberSources } from '../../../protocol/json-source.ts'
+import { parseRecord, RECORD_FIELDS, type RecordInput } from '../../../protocol/record-input.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
@@ -12,9 +13,10 @@ import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
 import { replyError } from './exchange.ts'
 import { isObject, type ParsedJson, withoutNulls } from './json.ts'
 import { checkFields, parseBody } from './queue-jobs.ts'
-import { checkDeliverAt, parseRecord, RECORD_FIELDS } from './record-json.ts'
+import { checkDeliverAt } from './record-json.ts'
 import { BODY_BYTES_MAX, openWriter, replyWritten } from './record-writes.ts'
 import type { BodyExchange } from './request-body.ts'
+import { RequestEncoding } from './request-encoding.ts'
 import { requestTraceOf, withRequestTrace } from './request-trace.ts'
 
 /** A job cannot set its timestamp, because the deduplication window is measured between timestamps. */
@@ -24,7 +26,7 @@ const JOB_FIELDS = [
 ]
 
 interface ParsedJob {
-  readonly record: NewRecord
+  readonly record: RecordInput
   readonly options: CheckedJob
 }
 
@@ -33,6 +35,7 @@ interface Batch {
   /** The body is a single job, not a list. */
   readonly isOne: boolean
   readonly writer: TopicWriter
+  readonly encoding: RequestEncoding
   readonly records: readonly (NewRecord & { readonly token: string })[]
 }
 
@@ -55,9 +58,9 @@ export async function addJobs(exchange: BodyExchange, broker: Broker, context: R
     if (!(error instanceof InvalidJob)) throw withOutcome(TidemarkError.from(error), 'failed')
     return replyError(exchange, withOutcome(TidemarkError.from(error.cause), 'failed'), { index: error.index, written: 0 })
   }
-  const { group, isOne, writer, records } = batch
+  const { group, isOne, writer, encoding, records } = batch
   const results = await writer.write(records, { retryMs: broker.router.failoverMs })
-  replyWritten(exchange, results, isOne ? undefined : 'jobs', (written, index) => {
+  replyWritten(exchange, results, isOne ? undefined : 'jobs', encoding, (written, index) => {
     const { token, partition = written.partition as number } = records[index] as Batch['records'][number]
     return { id: formatJobId({ topic, group, partition, token, offset: written.offset }) }
   })
@@ -67,10 +70,10 @@ export async function addJobs(exchange: BodyExchange, broker: Broker, context: R
 async function readBatch(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<Batch> {
   const { random } = broker.runtime
   const { group, isOne, list } = await readList(exchange)
-  const eachJob = <Job, Result>(all: readonly Job[], step: (job: Job) => Result): Result[] =>
+  const eachJob = <Job, Result>(all: readonly Job[], step: (job: Job, index: number) => Result): Result[] =>
     all.map((job, index) => {
       try {
-        return step(job)
+        return step(job, index)
       } catch (error) {
         throw new InvalidJob(error, isOne ? undefined : index)
       }
@@ -80,16 +83,21 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
   const nowMs = broker.time.atMost()
   const jobs = eachJob(list, (job) => parseJob(job, nowMs))
   const writer = await openWriter(context, broker, topic, { forQueue: true })
-  await broker.lazyQueues.load()
-  await broker.catchUp.ensurePartitions(
+  const encoding = new RequestEncoding(exchange, broker, context.access)
+  const encoded = await encoding.encode(
     topic,
     jobs.map(({ record }) => record),
+    (index) => `job ${index}`,
   )
+  if (encoded.refusal !== undefined) throw new InvalidJob(encoded.refusal, isOne ? undefined : encoded.records.length)
+  await broker.lazyQueues.load()
+  await broker.catchUp.ensurePartitions(topic, encoded.records)
   const dependencies = [...new Set(jobs.flatMap(({ options }) => options.after))]
   const delayMs = jobs.reduce((longest, { options: { due } }) => Math.max(longest, Math.ceil((due?.atMs ?? 0) - nowMs)), 0)
   const prepared = await prepareJobs(context, broker, { topic, group, dependencies, unwritten: [], delayMs })
   const trace = requestTraceOf(exchange.request)
-  const records = eachJob(jobs, ({ record: given, options }) => {
+  const records = eachJob(jobs, ({ options }, index) => {
+    const given = encoded.records[index] as NewRecord
     const { token, headers, due } = planJob(options, given, { topic, random, prepared })
     const partition = partitionOfJob(given, options, token, {
       partitioner: writer.config.partitioner,
@@ -101,7 +109,7 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
     if (refusal !== undefined) throw refusal
     return { ...record, token }
   })
-  return { group, isOne, writer, records }
+  return { group, isOne, writer, encoding, records }
 }
 
 async function readList(exchange: BodyExchange): Promise<Pick<Batch, 'group' | 'isOne'> & { readonly list: readonly ParsedJson[] }> {

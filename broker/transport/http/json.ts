@@ -3,6 +3,9 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/units.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { measureJson } from '../../../protocol/json-source.ts'
+import type { ParsedJson } from '../../../protocol/record-input.ts'
+
+export { isObject, type JsonObject, type ParsedJson, withoutNulls } from '../../../protocol/record-input.ts'
 
 /**
  * The maximum number of values in a JSON body. Two bytes of JSON can become an object of a hundred bytes, so the body size alone does not
@@ -24,14 +27,6 @@ const VALUE_BYTES = 256
 const STARTS_VALUE = Uint8Array.from({ length: 256 }, (_, byte) => Number('\n,[{'.includes(String.fromCharCode(byte))))
 
 const UTF8 = new TextDecoder('utf-8', { fatal: true })
-
-export type JsonObject = Readonly<Record<string, unknown>>
-
-export interface ParsedJson {
-  /** The result of `JSON.parse`. Its numbers may be rounded, so record keys and values are taken from `source`. */
-  readonly json: unknown
-  readonly source: string
-}
 
 /** Parses a JSON body. An empty body is parsed as an empty object. For a syntax error, throws `INVALID_REQUEST` with its position. */
 export function parseJson(bytes: Buffer): unknown {
@@ -89,13 +84,4 @@ export function durationOf(value: unknown, name: string): number {
   } catch (error) {
     throw invalidRequest((error as Error).message)
   }
-}
-
-export function isObject(value: unknown): value is JsonObject {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
-}
-
-/** Removes the null members of an object, because many serializers write null for a field that is not set. */
-export function withoutNulls(object: JsonObject): JsonObject {
-  return Object.fromEntries(Object.entries(object).filter(([, value]) => value !== null))
 }

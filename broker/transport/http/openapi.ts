@@ -38,10 +38,22 @@ const CONTENT = {
   valueBase64: described(text, 'The value in base64, if it is not UTF-8.'),
   headers,
   headersBase64: headers,
+  keySchema: ref('SchemaNote'),
+  valueSchema: ref('SchemaNote'),
 }
 
 const DECODE = described({ type: 'boolean' }, 'Returns keys and values that are framed with a schema id as JSON.')
-const SCHEMA_NOTES = { keySchema: ref('SchemaNote'), valueSchema: ref('SchemaNote') }
+const ENCODE = {
+  encode: described(
+    { type: 'boolean' },
+    "JSON is encoded with the topic's subjects by default. true refuses what does not match, and false disables encoding.",
+  ),
+}
+const writeResult = (properties: Readonly<Record<string, JsonSchema>>): JsonSchema =>
+  object(
+    { ...properties, warning: described(text, "Present if a key or value was not encoded with its subject's latest version.") },
+    Object.keys(properties),
+  )
 
 const PLACEMENT = {
   partition: described(nonNegativeInteger, 'Default: chosen from the key, or any partition if there is no key.'),
@@ -109,6 +121,7 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       id: nonNegativeInteger,
       guid: described(text, 'Replaces id if a header names the schema by its GUID.'),
       type: described({ type: 'string', enum: ['AVRO', 'JSON', 'PROTOBUF'] }, 'Present if the key or value was decoded.'),
+      message: described(text, 'The full name of the Protobuf message, unless it is the first of its schema.'),
       error: described(object({ code: text, message: text, retriable: { type: 'boolean' } }), 'Why it is returned as stored.'),
     },
     [],
@@ -119,15 +132,14 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       offset: nonNegativeInteger,
       timestamp: nonNegativeInteger,
       valueBytes: nonNegativeInteger,
-      ...SCHEMA_NOTES,
       ...CONTENT,
     },
     ['partition', 'offset', 'timestamp', 'headers'],
   ),
   WrittenRecord: {
     oneOf: [
-      object({ partition: nonNegativeInteger, offset: nonNegativeInteger }),
-      object({ deliverAt: described(nonNegativeInteger, 'The due time of a delayed record, in milliseconds since 1970.') }),
+      writeResult({ partition: nonNegativeInteger, offset: nonNegativeInteger }),
+      writeResult({ deliverAt: described(nonNegativeInteger, 'The due time of a delayed record, in milliseconds since 1970.') }),
     ],
   },
   ReceivedJob: object(
@@ -140,7 +152,6 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       leaseMs: nonNegativeInteger,
       id: described(text, 'Present if the job was submitted with add.'),
       after: described(list(text), 'The ids of its dependencies, if it has any.'),
-      ...SCHEMA_NOTES,
       ...CONTENT,
     },
     ['receipt', 'partition', 'offset', 'timestamp', 'attempt', 'leaseMs', 'headers'],
@@ -162,6 +173,7 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       notWritten: described(list(nonNegativeInteger), 'Lines of an upload that were not written.'),
       indeterminate: described(list(nonNegativeInteger), 'Lines of an upload that may have been written.'),
       late: described(list(text), 'Receipts whose lease has ended.'),
+      warning: text,
       lastLine: described(nonNegativeInteger, 'No line of the upload after this one was written.'),
     },
     ['code', 'message', 'retriable', 'retryAfterMs', 'help'],
@@ -195,6 +207,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /topics/{topic}/records': {
     summary: 'Writes one record, a list of records, or an NDJSON stream of records. Responds when they are durable.',
     tag: 'Records',
+    query: ENCODE,
     headers: { 'if-match': described(text, 'Writes only if this is the end offset of the partition.'), ...traceHeaders },
     request: {
       'application/json': { anyOf: [object({ records: list(ref('NewRecord')) }), ref('NewRecord')] },
@@ -202,9 +215,9 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
     },
     response: json({
       anyOf: [
-        object({ records: list(ref('WrittenRecord')) }),
+        writeResult({ records: list(ref('WrittenRecord')) }),
         ref('WrittenRecord'),
-        object({
+        writeResult({
           written: nonNegativeInteger,
           partitions: list(
             object({
@@ -268,9 +281,10 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /queues/{topic}/add': {
     summary: 'Adds one job or a list of jobs. Responds with their ids when they are durable.',
     tag: 'Jobs',
+    query: ENCODE,
     headers: traceHeaders,
     request: json({ anyOf: [object({ group: text, jobs: list(ref('NewJob')) }), object({ group: text, ...NEW_JOB }, ['group'])] }),
-    response: json({ anyOf: [object({ jobs: list(object({ id: text })) }), object({ id: text })] }),
+    response: json({ anyOf: [writeResult({ jobs: list(object({ id: text })) }), writeResult({ id: text })] }),
   },
   'POST /queues/{topic}/receive': {
     summary: 'Leases jobs. No other worker of the group receives them until their leases end.',
@@ -372,10 +386,11 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /transactions': {
     summary: 'Writes records to any topics and acknowledges jobs, atomically. Responds when the transaction has committed.',
     tag: 'Transactions',
+    query: ENCODE,
     headers: traceHeaders,
     request: json(object({ records: list(ref('TransactionRecord')), receipts: list(text) }, [])),
     response: json(
-      object({
+      writeResult({
         records: list(object({ topic: text, partition: nonNegativeInteger, offset: nonNegativeInteger })),
         settled: nonNegativeInteger,
       }),

@@ -18,7 +18,7 @@ import { durationOf, isObject, type JsonObject, type ParsedJson, parseJsonWithSo
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { decodeReceipts, encodeReceipt } from './receipts.ts'
-import { contentOf } from './record-json.ts'
+import { contentOf } from '../../../protocol/record-input.ts'
 import { replyRecords } from './record-output.ts'
 import { type Content, type PendingText, recordText, type Text } from './record-text.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'

@@ -1,5 +1,6 @@
 /** `POST /topics/NAME/records`: writes the records of a JSON body or an NDJSON upload. */
 import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { RECORD_FIELDS, type RecordInput } from '../../../protocol/record-input.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import type { ClusterTime } from '../../membership/cluster-time.ts'
@@ -9,8 +10,9 @@ import { replyError, replyJson } from './exchange.ts'
 import { type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
-import { checkDeliverAt, parseRecord, RECORD_FIELDS, recordListOf } from './record-json.ts'
+import { recordListOf, recordOf } from './record-json.ts'
 import { type BodyExchange, contentType, type LineLimits, unsupportedContentType } from './request-body.ts'
+import { RequestEncoding } from './request-encoding.ts'
 import { type RequestTrace, requestTraceOf, withRequestTrace } from './request-trace.ts'
 import { errorBody } from './status.ts'
 
@@ -31,19 +33,38 @@ const UPLOAD_LIMITS: LineLimits = { lineBytesMax: BODY_BYTES_MAX, compressedRati
 
 const NDJSON = /^application\/(x-ndjson|ndjson|jsonl|jsonlines|x-jsonlines)$/
 
+/** A topic that a request writes to. */
+export interface WriteTarget {
+  readonly topic: string
+  readonly writer: TopicWriter
+  readonly encoding: RequestEncoding
+  readonly trace: RequestTrace
+}
+
+/** The valid records: all of them, or those before the first invalid one. */
+interface ValidRecords<Item> {
+  readonly records: readonly Item[]
+  readonly refusal?: TidemarkError | undefined
+}
+
 export async function writeRecords(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   checkNotInQuery(exchange.request, RECORD_FIELDS)
   const { request } = exchange
   const type = contentType(request)
   if (type !== 'application/json' && !NDJSON.test(type)) throw unsupportedContentType(request, 'application/json or application/x-ndjson')
-  const writer = (caller: RequestContext): Promise<TopicWriter> => openWriter(caller, broker, topic)
+  const open = async (caller: RequestContext): Promise<WriteTarget> => ({
+    topic,
+    encoding: new RequestEncoding(exchange, broker, caller.access),
+    writer: await openWriter(caller, broker, topic),
+    trace: requestTraceOf(request),
+  })
   const expectedOffset = expectedOffsetOf(request.headers['if-match'])
-  if (type === 'application/json') await writeBody(exchange, broker, await writer(context), expectedOffset)
+  if (type === 'application/json') await writeBody(exchange, broker, await open(context), expectedOffset)
   else if (expectedOffset !== undefined)
     throw invalidRequest('if-match requires application/json, because NDJSON lines are written as they arrive')
   else
     await runLongRequest(broker, context, [['write', 'topic', topic]], async (caller) =>
-      writeLines(exchange, broker, await writer(caller), caller.signal),
+      writeLines(exchange, broker, await open(caller), caller.signal),
     )
 }
 
@@ -67,14 +88,14 @@ export async function openWriter(
 }
 
 /** Writes the records of a JSON body and responds. All records are validated before any is written. */
-async function writeBody(exchange: BodyExchange, broker: Broker, writer: TopicWriter, expectedOffset: number | undefined): Promise<void> {
-  const { records, isOne, refusal } = await readRecords(exchange, broker, writer)
+async function writeBody(exchange: BodyExchange, broker: Broker, target: WriteTarget, expectedOffset: number | undefined): Promise<void> {
+  const { records, isOne, refusal } = await readRecords(exchange, broker, target)
   if (refusal !== undefined) {
     replyError(exchange, refusal, { ...(!isOne && { index: records.length }), written: 0 })
     return
   }
-  const results = await writer.write(records, { retryMs: broker.router.failoverMs, expectedOffset })
-  replyWritten(exchange, results, isOne ? undefined : 'records', ({ partition, offset, deliverAtMs }) =>
+  const results = await target.writer.write(records, { retryMs: broker.router.failoverMs, expectedOffset })
+  replyWritten(exchange, results, isOne ? undefined : 'records', target.encoding, ({ partition, offset, deliverAtMs }) =>
     deliverAtMs === undefined ? { partition, offset } : { deliverAt: deliverAtMs },
   )
 }
@@ -84,42 +105,32 @@ export function replyWritten(
   exchange: BodyExchange,
   results: readonly WrittenRecord[],
   listName: string | undefined,
+  { warning }: RequestEncoding,
   successOf: (written: WrittenRecord, index: number) => object,
 ): void {
   const { index, error } = reportedFailure(results) ?? {}
   const entries = results.map((one, at) => (one.error ? { partition: one.partition, error: errorBody(one.error) } : successOf(one, at)))
   const isOne = listName === undefined
-  const body = isOne ? (entries[0] as object) : { [listName]: entries }
+  const body = isOne ? { ...entries[0], warning } : { [listName]: entries, warning }
   if (error === undefined) replyJson(exchange, 200, body)
-  else if (isOne) replyError(exchange, error, error.outcome === 'indeterminate' ? {} : { written: 0 })
+  else if (isOne) replyError(exchange, error, error.outcome === 'indeterminate' ? { warning } : { written: 0, warning })
   else replyError(exchange, error, { index, written: countOf(results), ...body })
 }
 
-interface BodyRecords {
-  /** The valid records: all of them, or those before the first invalid one. */
-  readonly records: readonly NewRecord[]
+interface BodyRecords extends ValidRecords<NewRecord> {
   /** The body is a single record, not a list. */
   readonly isOne: boolean
-  readonly refusal?: TidemarkError
 }
 
 /**
  * Reads and validates the records of a JSON body. This is a separate function, so that the body and its parsed JSON can be
  * garbage-collected while the records are being written.
  */
-async function readRecords({ request, body }: BodyExchange, { time }: Broker, writer: TopicWriter): Promise<BodyRecords> {
+async function readRecords({ body }: BodyExchange, { time }: Broker, target: WriteTarget): Promise<BodyRecords> {
   const parsed = parseJsonWithSource(await body.read(BODY_BYTES_MAX))
   const list = recordListOf(parsed)
-  const isOne = list === undefined
-  const trace = requestTraceOf(request)
-  const records: NewRecord[] = []
-  for (const json of list ?? [parsed]) {
-    const checked = checkedRecord(writer, json, time, trace)
-    const record = checked instanceof Promise ? await checked : checked
-    if (TidemarkError.is(record)) return { records, isOne, refusal: record }
-    records.push(record)
-  }
-  return { records, isOne }
+  const given = parseEach(list ?? [parsed], (json) => recordOf(json, time))
+  return { ...(await checkedRecords(target, given, (index) => `record ${index}`)), isOne: list === undefined }
 }
 
 /**
@@ -135,24 +146,35 @@ function countOf(results: readonly WrittenRecord[]): number {
   return results.filter(({ error }) => error === undefined).length
 }
 
-type Checked = NewRecord | TidemarkError
-
-/**
- * Parses and validates a record, and returns it or the error. Returns a promise only if this node does not know the record's partition and
- * must check with the controller. This saves large bodies the cost of a promise per record.
- */
-export function checkedRecord(writer: TopicWriter, json: ParsedJson, time: ClusterTime, trace: RequestTrace): Checked | Promise<Checked> {
+function parseEach<Item>(items: readonly Item[], parse: (item: Item) => RecordInput): ValidRecords<RecordInput> {
+  const records: RecordInput[] = []
   try {
-    checkDeliverAt(json, time)
-    const record = withRequestTrace(parseRecord(json, time.atMost()), trace, writer)
-    const refusal = writer.refusalOf(record)
-    if (refusal?.code !== 'UNKNOWN_PARTITION') return refusal ?? record
-    return writer.confirmedRefusalOf(record).then(
-      (confirmed) => confirmed ?? record,
-      (error: unknown) => TidemarkError.from(error),
-    )
+    for (const item of items) records.push(parse(item))
+    return { records }
   } catch (error) {
-    return TidemarkError.from(error)
+    return { records, refusal: TidemarkError.from(error) }
+  }
+}
+
+/** Encodes parsed records, and validates them against the settings of their topic. `nameOf` identifies a record in a warning. */
+export async function checkedRecords(
+  { topic, writer, encoding, trace }: WriteTarget,
+  given: ValidRecords<RecordInput>,
+  nameOf: (index: number) => string,
+): Promise<ValidRecords<NewRecord>> {
+  const records: NewRecord[] = []
+  try {
+    const encoded = await encoding.encode(topic, given.records, nameOf)
+    for (const one of encoded.records) {
+      const record = withRequestTrace(one, trace, writer)
+      let refusal = writer.refusalOf(record)
+      if (refusal?.code === 'UNKNOWN_PARTITION') refusal = await writer.confirmedRefusalOf(record)
+      if (refusal !== undefined) return { records, refusal }
+      records.push(record)
+    }
+    return { records, refusal: encoded.refusal ?? given.refusal }
+  } catch (error) {
+    return { records, refusal: TidemarkError.from(error) }
   }
 }
 
@@ -165,31 +187,18 @@ interface Span {
 }
 
 /** Writes lines as they arrive, and stops at the first invalid line. The lines before it are written, and the rest are not. */
-async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicWriter, signal: AbortSignal): Promise<void> {
-  const progress = new UploadProgress()
-  const trace = requestTraceOf(exchange.request)
+async function writeLines(exchange: BodyExchange, broker: Broker, target: WriteTarget, signal: AbortSignal): Promise<void> {
+  const progress = new UploadProgress(target.encoding)
   /** The number of the last line that has been processed. */
   let line = 0
   try {
     for await (const lines of exchange.body.lines(UPLOAD_LIMITS, signal)) {
-      const records: NewRecord[] = []
-      const lineNumbers: number[] = []
-      let invalid: TidemarkError | undefined
-      let last = line
-      for (const text of splitLines(lines)) {
-        last++
-        if (isBlank(text)) continue
-        const checked = parsedLine(writer, text, broker.time, trace)
-        const record = checked instanceof Promise ? await checked : checked
-        if (TidemarkError.is(record)) {
-          invalid = record
-          break
-        }
-        records.push(record)
-        lineNumbers.push(last)
-      }
-      const results = await writer.write(records, { retryMs: UPLOAD_RETRY_MS, waitsForBacklog: true })
-      line = last
+      const texts = splitLines(lines)
+      const lineNumbers = texts.map((text, at) => (isBlank(text) ? 0 : line + at + 1)).filter((number) => number > 0)
+      const given = parseEach(lineNumbers, (number) => parseLine(texts[number - line - 1] as Buffer, broker.time))
+      const { records, refusal: invalid } = await checkedRecords(target, given, (index) => `line ${lineNumbers[index]}`)
+      const results = await target.writer.write(records, { retryMs: UPLOAD_RETRY_MS, waitsForBacklog: true })
+      line = lineNumbers[records.length] ?? line + texts.length
       progress.add(results)
       const failure = reportedFailure(results)
       if (failure !== undefined) {
@@ -219,10 +228,19 @@ function withInterruptionReason(error: TidemarkError, signal: AbortSignal): Tide
 /** The records of an upload that are known to be written. */
 class UploadProgress {
   readonly #spans = new Map<number, Span>()
+  readonly #encoding: RequestEncoding
   #written = 0
 
+  constructor(encoding: RequestEncoding) {
+    this.#encoding = encoding
+  }
+
   get summary(): object {
-    return { written: this.#written, partitions: [...this.#spans.values()].sort((a, b) => a.partition - b.partition) }
+    return {
+      written: this.#written,
+      partitions: [...this.#spans.values()].sort((a, b) => a.partition - b.partition),
+      warning: this.#encoding.warning,
+    }
   }
 
   add(results: readonly WrittenRecord[]): void {
@@ -237,14 +255,16 @@ class UploadProgress {
   }
 }
 
-function parsedLine(writer: TopicWriter, text: Buffer, time: ClusterTime, trace: RequestTrace): Checked | Promise<Checked> {
+function parseLine(text: Buffer, time: ClusterTime): RecordInput {
+  let json: ParsedJson
   try {
-    return checkedRecord(writer, parseJsonWithSource(text), time, trace)
+    json = parseJsonWithSource(text)
   } catch (caught) {
     const error = TidemarkError.from(caught)
-    if (error.code !== 'INVALID_REQUEST' || !text.includes(0x0d)) return error
-    return invalidRequest(`${error.message}; the line contains a carriage return, but NDJSON lines must end with LF or CRLF`)
+    if (error.code !== 'INVALID_REQUEST' || !text.includes(0x0d)) throw error
+    throw invalidRequest(`${error.message}; the line contains a carriage return, but NDJSON lines must end with LF or CRLF`)
   }
+  return recordOf(json, time)
 }
 
 /** Whether a line has only whitespace, optionally after a byte order mark. */

@@ -1,5 +1,6 @@
 /** `POST /transactions`: writes records to any topics and acknowledges jobs, atomically. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { RECORD_FIELDS, type RecordInput } from '../../../protocol/record-input.ts'
 import { authorize } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
@@ -12,9 +13,10 @@ import { replyError, replyJson } from './exchange.ts'
 import { isObject, type ParsedJson, parseJsonWithSource, withoutNulls } from './json.ts'
 import { checkNotInQuery } from './query.ts'
 import { decodeReceipts } from './receipts.ts'
-import { RECORD_FIELDS, recordListOf } from './record-json.ts'
-import { BODY_BYTES_MAX, checkedRecord } from './record-writes.ts'
+import { recordListOf, recordOf } from './record-json.ts'
+import { BODY_BYTES_MAX, checkedRecords } from './record-writes.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
+import { RequestEncoding } from './request-encoding.ts'
 import { type RequestTrace, requestTraceOf } from './request-trace.ts'
 
 const FIELDS = ['records', 'receipts']
@@ -23,7 +25,9 @@ const FIELDS = ['records', 'receipts']
 interface TopicRecords {
   readonly topic: string
   readonly writer: TopicWriter
-  readonly records: NewRecord[]
+  readonly given: RecordInput[]
+  /** The records after encoding and validation. */
+  records: readonly NewRecord[]
   /** The index of each record in the request. */
   readonly indexes: number[]
 }
@@ -31,8 +35,10 @@ interface TopicRecords {
 export async function transact(exchange: BodyExchange, broker: Broker, context: RequestContext): Promise<void> {
   const request = new TransactionRequest(context, broker)
   try {
+    const encoding = new RequestEncoding(exchange, broker, context.access)
     await request.read(exchange)
-    replyJson(exchange, 200, await request.commit())
+    await request.check(encoding, requestTraceOf(exchange.request))
+    replyJson(exchange, 200, { ...(await request.commit()), warning: encoding.warning })
   } catch (caught) {
     const error = TidemarkError.from(caught)
     if (error.code === 'INTERNAL') broker.runtime.log.error('http.failed', { path: exchange.request.url, error })
@@ -45,7 +51,6 @@ class TransactionRequest {
   readonly #broker: Broker
   readonly #topics = new Map<string, TopicRecords>()
   #receipts = new Map<Receipt, string>()
-  #trace: RequestTrace = []
   /** The index of the record that has caused each error. */
   readonly #causes = new Map<string, number>()
   readonly #late = new Set<string | undefined>()
@@ -55,7 +60,7 @@ class TransactionRequest {
     this.#broker = broker
   }
 
-  /** Reads, validates and authorizes the whole request before anything is written. */
+  /** Reads, parses and authorizes the whole request before anything is written. */
   async read({ request, body }: BodyExchange): Promise<void> {
     checkNotInQuery(request, [...FIELDS, ...RECORD_FIELDS])
     if (contentType(request) !== 'application/json') throw unsupportedContentType(request)
@@ -66,7 +71,6 @@ class TransactionRequest {
     if (unknown !== undefined) throw invalidRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected records or receipts`)
     if (Object.keys(fields).length === 0)
       throw invalidRequest('records or receipts is required, as in {"records": [{"topic": "orders", "value": 1}]}')
-    this.#trace = requestTraceOf(request)
     this.#receipts = decodeReceipts(fields.receipts ?? [])
     for (const receipt of this.#receipts.keys()) authorize(this.#context.access, workPermissions(receipt))
     for (const [index, json] of (recordListOf(parsed) ?? []).entries()) {
@@ -79,6 +83,23 @@ class TransactionRequest {
         throw error
       }
     }
+  }
+
+  /** Encodes and validates the records. Throws the error of the first invalid one. */
+  async check(encoding: RequestEncoding, trace: RequestTrace): Promise<void> {
+    const checks = Array.from(this.#topics.values(), async (own) => {
+      const { records, refusal } = await checkedRecords(
+        { ...own, encoding, trace },
+        { records: own.given },
+        (at) => `record ${own.indexes[at]}`,
+      )
+      own.records = records
+      return refusal === undefined ? [] : [{ refusal, index: own.indexes[records.length] as number }]
+    })
+    const [first] = (await Promise.all(checks)).flat().sort((a, b) => a.index - b.index)
+    if (first === undefined) return
+    this.#causes.set(first.refusal.message, first.index)
+    throw first.refusal
   }
 
   /** Returns the body of the response. */
@@ -116,20 +137,17 @@ class TransactionRequest {
       throw invalidRequest('each record needs a topic, as in {"topic": "orders", "key": "c1", "value": {"total": 9}}')
     const topic = this.#topics.get(json.topic)
     if (topic === undefined) return this.#open(json.topic).then(() => this.#add(index, parsed))
-    const accept = (record: NewRecord | TidemarkError): undefined => {
-      if (TidemarkError.is(record)) throw record
-      if (record.due !== undefined) throw delayedRecordError()
-      topic.records.push(record)
-      topic.indexes.push(index)
-    }
-    const checked = checkedRecord(topic.writer, parsed, this.#broker.time, this.#trace)
-    return checked instanceof Promise ? checked.then(accept) : accept(checked)
+    const record = recordOf(parsed, this.#broker.time)
+    if (record.due !== undefined) throw delayedRecordError()
+    topic.given.push(record)
+    topic.indexes.push(index)
+    return undefined
   }
 
   async #open(topic: string): Promise<void> {
     await this.#broker.time.whenKnown()
     const writer = await TopicWriter.open(this.#context, this.#broker, topic, () => Promise.reject(delayedRecordError()))
-    this.#topics.set(topic, { topic, writer, records: [], indexes: [] })
+    this.#topics.set(topic, { topic, writer, given: [], records: [], indexes: [] })
   }
 }
 

@@ -1,0 +1,51 @@
+/** Encodes the records of one request with the subjects of their topics, and keeps the warning for its response. */
+import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
+import type { RecordContent } from '../../../protocol/record-input.ts'
+import type { EncodedRecords, EncodingWarning } from '../../../schemas/record-encoder.ts'
+import type { Access } from '../../access/access.ts'
+import type { Broker } from '../../broker.ts'
+import type { Exchange } from './exchange.ts'
+import { flagOf, valuesOf } from './query.ts'
+
+export class RequestEncoding {
+  readonly #broker: Broker
+  readonly #access: Access
+  /** The query parameter `encode`. */
+  readonly #mode: boolean | undefined
+  #first: EncodingWarning | undefined
+  #unencodedCount = 0
+
+  constructor({ request }: Exchange, broker: Broker, access: Access) {
+    const mode = valuesOf(request, 'encode').at(-1)
+    this.#mode = mode === undefined ? undefined : flagOf(mode, 'encode')
+    this.#broker = broker
+    this.#access = access
+  }
+
+  get warning(): string | undefined {
+    if (this.#first?.isEncoded !== false) return this.#first?.message
+    return `${this.#first.message}; keys and values left without a schema: ${this.#unencodedCount}; encode=true refuses them`
+  }
+
+  /** `nameOf` identifies a record in the warning. */
+  async encode<Content extends RecordContent>(
+    topic: string,
+    records: readonly Content[],
+    nameOf: (index: number) => string,
+  ): Promise<EncodedRecords<Content>> {
+    const isNeeded = this.#mode ?? (hasRegistry(this.#broker) || records.some((one) => one.keyInput?.schema ?? one.valueInput?.schema))
+    if (!isNeeded || records.length === 0) return { records, warnings: [] }
+    const encoder = await this.#broker.lazyEncoder.load()
+    const encoded = await encoder.encode(records, { topic, access: this.#access, isStrict: this.#mode === true })
+    for (const warning of encoded.warnings) {
+      const isFirstUnencoded = !warning.isEncoded && this.#unencodedCount++ === 0
+      if (isFirstUnencoded || this.#first === undefined)
+        this.#first = { ...warning, message: `${nameOf(warning.index)}: ${warning.message}` }
+    }
+    return encoded
+  }
+}
+
+export function hasRegistry({ config, view }: Broker): boolean {
+  return config.schemaRegistryUrl !== '' || view.image.topics.get(SCHEMAS_TOPIC)?.internal === true
+}
