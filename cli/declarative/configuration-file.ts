@@ -2,9 +2,11 @@
 import { dirname } from 'node:path'
 import { readConfiguration } from '../../client/admin/declarative/desired-state.ts'
 import { ConfigurationError } from '../../client/admin/declarative/errors.ts'
-import type { Admin, Configuration, ConfigurationProblem } from '../../client/index.ts'
+import type { Admin, Configuration, ConfigurationProblem, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { forEachConcurrently } from '../../runtime/concurrently.ts'
 import { decodeText } from '../../protocol/text-files.ts'
+import { encoderOf } from '../schemas/schema-options.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { asUsage, plural } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
@@ -41,7 +43,9 @@ export async function withConfigurationFile(
   let problems = await problemsOf(configuration)
   const isValid = inFile.length + problems.length === 0
   try {
-    await withClient(options, async ({ admin }) => {
+    await withClient(options, async (tm) => {
+      const { admin } = tm
+      if (isValid) await warnAboutSubjects(tm, configuration)
       // An invalid file is still compared with the cluster, so that one run reports all problems.
       if (isValid) await work(admin, { configuration, format: (problem) => formatLine(name, yaml.locate(problem)) })
       else await admin.diff(configuration)
@@ -55,6 +59,14 @@ export async function withConfigurationFile(
   // A value that could not be read is absent from the configuration. Do not also report it as missing.
   const reported = new Set(inFile.map(({ line, column }) => `${line}:${column}`))
   await report(name, [...inFile, ...locate(problems).filter(({ line, column }) => !reported.has(`${line}:${column}`))], options)
+}
+
+/** The records of a file are not encoded, because the plan would then change with each version of a schema. */
+async function warnAboutSubjects(tm: Tidemark, { schedules }: Configuration): Promise<void> {
+  const topics = new Set(
+    Object.values(schedules ?? {}).flatMap((one) => (typeof one?.to === 'string' && one.encoding !== 'base64' ? one.to : [])),
+  )
+  await forEachConcurrently([...topics], 32, async (topic) => (await encoderOf(tm, topic, {}))?.warnIfSubject('a schedule in a file'))
 }
 
 /** A function of its own, so that the parsed resources can be garbage-collected before the plan is made. */

@@ -24,6 +24,9 @@ const KILL_AFTER_MS = 1000
 
 const HAS_PROCESS_GROUPS = process.platform !== 'win32'
 
+/** The key and the value that a command receives. */
+export type JobInput = Pick<Job<Buffer, Buffer>, 'rawKey' | 'raw'>
+
 export class JobCommands {
   readonly #program: readonly string[]
   readonly #capturesOutput: boolean
@@ -53,15 +56,15 @@ export class JobCommands {
    * Runs the command for one job, and resolves with its captured output if it exits with status 0. Throws `Reject` for status 65 or too
    * much output, an ordinary error for any other status, and `USAGE` if the command cannot be started. Aborting `signal` terminates it.
    */
-  async run(job: RunningJob<Buffer, Buffer>, signal: AbortSignal): Promise<Buffer> {
-    if (job.after.length === 0) return this.#spawn(job, undefined, signal)
+  async run(job: RunningJob<Buffer, Buffer>, input: JobInput, signal: AbortSignal): Promise<Buffer> {
+    if (job.after.length === 0) return this.#spawn(job, input, undefined, signal)
     // The ids are passed in a file, because an environment variable holds at most 128 KiB on Linux, and less on Windows.
     const directory = mkdtempSync(join(tmpdir(), 'tidemark-job-'))
     this.#directories.add(directory)
     try {
       const afterFile = join(directory, 'after')
       writeFileSync(afterFile, `${job.after.join('\n')}\n`)
-      return await this.#spawn(job, afterFile, signal)
+      return await this.#spawn(job, input, afterFile, signal)
     } finally {
       this.#remove(directory)
     }
@@ -77,10 +80,10 @@ export class JobCommands {
     }
   }
 
-  async #spawn(job: Job<Buffer, Buffer>, afterFile: string | undefined, signal: AbortSignal): Promise<Buffer> {
+  async #spawn(job: Job<Buffer, Buffer>, input: JobInput, afterFile: string | undefined, signal: AbortSignal): Promise<Buffer> {
     const [name = '', ...args] = this.#program
     const child = spawn(name, args, {
-      env: environmentOf(job, afterFile),
+      env: environmentOf(job, input, afterFile),
       stdio: ['pipe', this.#capturesOutput ? 'pipe' : 'inherit', 'inherit'],
       detached: HAS_PROCESS_GROUPS,
     })
@@ -96,7 +99,7 @@ export class JobCommands {
     })
     // Ignore write errors, because not every command reads its input to the end.
     child.stdin?.on('error', () => {})
-    child.stdin?.end(job.raw ?? Buffer.alloc(0))
+    child.stdin?.end(input.raw ?? Buffer.alloc(0))
     let terminated: Promise<void> | undefined
     const abort = (): void => {
       terminated = terminate(child)
@@ -146,7 +149,8 @@ function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
 }
 
 function environmentOf(
-  { id, topic, partition, offset, attempt, rawKey }: Job<Buffer, Buffer>,
+  { id, topic, partition, offset, attempt }: Job<Buffer, Buffer>,
+  { rawKey }: JobInput,
   afterFile: string | undefined,
 ): NodeJS.ProcessEnv {
   return {

@@ -4,13 +4,17 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { parseJobId } from '../../protocol/job-ids.ts'
 import { decodeText } from '../../protocol/text-files.ts'
 import { parseTime } from '../../protocol/times.ts'
+import { textContent } from '../../protocol/record-input.ts'
+import { type EncodeFlags, encodeOne, withEncodeOptions } from '../schemas/schema-options.ts'
+import { decodeFile, FILE_ENCODING } from '../records/text-input.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { RECORD_BYTES_MAX } from '../records/lines.ts'
 import { asUsage, collect, durationOf, headersOf, wholeNumber } from '../terminal/arguments.ts'
 import { readInput } from '../terminal/file-input.ts'
 import { printOne, write } from '../terminal/output.ts'
 
-interface AddFlags {
+interface AddFlags extends EncodeFlags {
+  readonly encoding?: string
   readonly group: string
   readonly file?: string
   readonly key?: string
@@ -26,11 +30,11 @@ interface AddFlags {
 }
 
 export function addQueueAdd(queue: Command): void {
-  queue
-    .command('add <topic> [value]')
+  withEncodeOptions(queue.command('add <topic> [value]'))
     .description('add a job, and print its id')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
-    .option('-f, --file <path>', 'use this file, unchanged, as the value (- is standard input)')
+    .option('-f, --file <path>', 'use this file as the value (- is standard input)')
+    .option(...FILE_ENCODING)
     .option('-k, --key <key>', 'the key of the job')
     .option('-H, --header <name=value>', 'a header of the job; may be repeated', collect)
     .option('-p, --partition <number>', 'add the job to this partition, regardless of its key')
@@ -66,9 +70,12 @@ async function add(topic: string, text: string | undefined, flags: AddFlags, opt
   }
   const { checkJobOptions } = await import('../../protocol/job-options.ts')
   asUsage(() => checkJobOptions(job, Date.now()))
-  const value = text ?? (await readFile(file as string, `--file ${file}`))
+  const value = text ?? decodeFile(await readFile(file as string, `--file ${file}`), `--file ${file}`, flags.encoding)
   await withClient(options, async (tm) => {
-    const id = await tm.queue(topic, { group }).add(value, { ...job, signal: interruptSignal() })
+    const encoded = await encodeOne(tm, topic, textContent({ key, value }, flags.message), flags)
+    const id = await tm
+      .queue(topic, { group })
+      .add(encoded.value as Buffer, { ...job, ...(encoded.key !== null && { key: encoded.key }), signal: interruptSignal() })
     await (options.output === 'table' ? write(`${id}\n`) : printOne({ id }, options.output))
   })
 }

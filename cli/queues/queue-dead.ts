@@ -5,12 +5,13 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { recordJson } from '../../protocol/record-json.ts'
 import { parseTime } from '../../protocol/times.ts'
 import { asUsage, plural, wholeNumber } from '../terminal/arguments.ts'
+import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas/schema-options.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { note, type OutputFormat, printRows, type Row } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { noteIfNoDeadLetterTopic } from './missing-queue.ts'
 
-interface DeadFlags {
+interface DeadFlags extends DecodeFlags {
   readonly group: string
   readonly reason?: string
   readonly key?: string
@@ -46,7 +47,7 @@ const PROGRESS_LOG_MS = 10_000
 
 export function addQueueDead(queue: Command): void {
   const dead = queue.command('dead').description('list, redrive or drop dead letters')
-  withFilterOptions(dead.command('list <topic>').description('list dead letters and their failure reasons')).action(
+  withDecodeOptions(withFilterOptions(dead.command('list <topic>').description('list dead letters and their failure reasons'))).action(
     (topic: string, flags: DeadFlags, command: Command) => list(topic, flags, command.optsWithGlobals()),
   )
   withChangeOptions(dead.command('redrive <topic>').description('write dead letters back to their original partitions')).action(
@@ -73,12 +74,17 @@ function withChangeOptions(command: Command): Command {
 }
 
 function list(topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {
-  return withClient(options, async ({ admin }) => {
+  return withClient(options, async (tm) => {
+    const { admin } = tm
+    const decoder = await recordDecoderOf(tm, flags)
     const letters: DeadLetter[] = []
     const onLetter = (letter: DeadLetter): void => void letters.push(letter)
     const selection = { ...optionsOf(flags), max: wholeNumber(flags.num ?? '100', '--num') }
     await admin.queues.deadLetters.list({ topic, group: flags.group }, { ...selection, onLetter, signal: interruptSignal() })
-    const rows = letters.map((letter) => rowOf(letter, options.output))
+    const rows = await Array.fromAsync(letters, async (letter) => ({
+      ...rowOf(letter, options.output),
+      ...(await decoder?.fieldsOf(letter, options.output)),
+    }))
     await printRows(rows, options.output)
     if (letters.length === 0 && options.output === 'table')
       note(`no unresolved dead letters of group ${flags.group} on topic ${topic} match`)

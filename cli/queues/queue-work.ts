@@ -3,12 +3,14 @@
  * dead-letters it, and any other status retries it.
  */
 import type { Command } from 'commander'
-import type { JobHandler, Queue, WorkOptions } from '../../client/index.ts'
+import type { Job, JobHandler, Queue, WorkOptions } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { collect, durationOf, plural, wholeNumber } from '../terminal/arguments.ts'
+import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas/schema-options.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { onInterrupt } from '../terminal/interrupts.ts'
-import { JobCommands } from './job-commands.ts'
+import type { RecordDecoder } from '../records/consume-decode.ts'
+import { JobCommands, type JobInput } from './job-commands.ts'
 import { note } from '../terminal/output.ts'
 
 /**
@@ -17,7 +19,7 @@ import { note } from '../terminal/output.ts'
  */
 const CLOSE_TIMEOUT = '24d'
 
-interface WorkFlags {
+interface WorkFlags extends DecodeFlags {
   readonly group: string
   readonly concurrency: string
   readonly attempts: string
@@ -35,8 +37,7 @@ interface WorkFlags {
 }
 
 export function addQueueWork(queue: Command): void {
-  queue
-    .command('work <topic> <command...>')
+  withDecodeOptions(queue.command('work <topic> <command...>'))
     .description(
       'run a command for each job: `work emails -g mailers -- ./send.sh`; exit status 0 acknowledges, 65 dead-letters, others retry',
     )
@@ -85,6 +86,7 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
     flags.rateLimitPause === undefined ? undefined : new RateLimited(durationOf(flags.rateLimitPause, '--rate-limit-pause'))
   if (limit === 0) return
   await withClient(options, async (tm) => {
+    const decoder = await recordDecoderOf(tm, flags)
     const stop = new AbortController()
     const commands = new JobCommands(program, flags.results === true, rateLimited)
     onInterrupt(() => {
@@ -94,8 +96,10 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
     })
     let startError: TidemarkError | undefined
     const handler: JobHandler<Buffer, Buffer> = async (job, { signal }) => {
+      const input = decoder === undefined ? job : await decodedInput(decoder, job)
+      signal.throwIfAborted()
       try {
-        return await commands.run(job, signal)
+        return await commands.run(job, input, signal)
       } catch (error) {
         // Stop the worker if the command cannot be started, because every job would fail.
         if (TidemarkError.is(error)) {
@@ -119,6 +123,16 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
     await (limit === undefined ? queue.work(handler, settings) : workLimited(queue, handler, settings, limit))
     if (startError !== undefined) throw startError
   })
+}
+
+/** A value that cannot be decoded fails the attempt, because the command expects JSON. */
+async function decodedInput(decoder: RecordDecoder, job: Job<Buffer, Buffer>): Promise<JobInput> {
+  const [key, value] = [await decoder.decode(job, 'key'), await decoder.decode(job, 'value')]
+  if (value?.schema.error !== undefined) throw new Error(`cannot decode the value: ${value.schema.error.message}`)
+  return {
+    rawKey: key?.json === undefined ? job.rawKey : Buffer.from(key.json),
+    raw: value?.json === undefined ? job.raw : Buffer.from(value.json),
+  }
 }
 
 type Settings = WorkOptions<Buffer, Buffer> & { readonly concurrency: number; readonly signal: AbortSignal }

@@ -4,6 +4,7 @@ import type { Admin, PartitionBacklog, QueueDescription } from '../../client/ind
 import { TidemarkError } from '../../protocol/errors.ts'
 import { plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseConsumeFormat } from '../records/consume-format.ts'
+import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas/schema-options.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { roughly } from '../groups/group.ts'
 import { note, printRows, type Row, write } from '../terminal/output.ts'
@@ -15,7 +16,7 @@ import { addQueueJob, retryOneJob } from './queue-job.ts'
 import { addQueueReset } from './queue-reset.ts'
 import { addQueueWork } from './queue-work.ts'
 
-interface PeekFlags {
+interface PeekFlags extends DecodeFlags {
   readonly group: string
   readonly num: string
   readonly partition: string
@@ -32,8 +33,7 @@ export function addQueue(program: Command): void {
     .description('show job counts, totals, warnings and the expected wait for each partition')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
     .action((topic: string, { group }: { group: string }, command: Command) => stats(topic, group, command.optsWithGlobals()))
-  queue
-    .command('peek <topic>')
+  withDecodeOptions(queue.command('peek <topic>'))
     .description('show the oldest unfinished jobs without leasing them')
     .requiredOption('-g, --group <group>', 'the worker group (required)')
     .option('-p, --partition <number>', 'the partition to show', '0')
@@ -162,30 +162,28 @@ function countsOf(partitions: readonly QueueDescription[], all: readonly QueueDe
   }
 }
 
-function peek(topic: string, { group, num, partition }: PeekFlags, options: GlobalOptions): Promise<void> {
+function peek(topic: string, flags: PeekFlags, options: GlobalOptions): Promise<void> {
+  const { group, num, partition } = flags
   const max = wholeNumber(num, '--num')
   const partitionNumber = wholeNumber(partition, '--partition')
-  return withClient(options, async ({ admin }) => {
+  return withClient(options, async (tm) => {
+    const { admin } = tm
+    const decoder = await recordDecoderOf(tm, flags)
     const jobs = await admin.queues.peek({ topic, group }, partitionNumber, { max })
     const others = (await describeOrNote(admin, { topic, group })).filter((one) => one.partition !== partitionNumber && one.oldestMs > 0)
     if (others.length > 0)
       note(`this is partition ${partitionNumber}; for unfinished jobs in ${plural(others.length, 'other partition')}, use --partition`)
     if (options.output === 'jsonl') {
       const render = parseConsumeFormat('json')
-      await write(Buffer.concat(jobs.map((job) => render(job))))
+      for (const job of jobs) await write(render(job, await decoder?.select(job)))
       return
     }
-    await printRows(
-      jobs.map(({ offset, state, attempts, worker, key, value }) => ({
-        offset,
-        state,
-        attempts,
-        worker: worker || undefined,
-        key: key?.toString(),
-        value: value?.toString(),
-      })),
-      options.output,
-    )
+    const rows = await Array.fromAsync(jobs, async (job) => {
+      const { offset, state, attempts, worker, key, value } = job
+      const decoded = await decoder?.fieldsOf(job, options.output)
+      return { offset, state, attempts, worker: worker || undefined, key: key?.toString(), value: value?.toString(), ...decoded }
+    })
+    await printRows(rows, options.output)
   })
 }
 

@@ -7,6 +7,7 @@ import type { CompressionName, Durability, Producer, Tidemark } from '../../clie
 import { TidemarkError } from '../../protocol/errors.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
 import { COMPRESSIONS, DURABILITIES, durationOf, sizeOf, wholeNumber } from '../terminal/arguments.ts'
+import { encoderOf } from '../schemas/schema-options.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { printOne, type Row } from '../terminal/output.ts'
 import { startProgress } from '../terminal/progress.ts'
@@ -66,6 +67,7 @@ function measure(run: Bench, flags: BenchFlags, options: GlobalOptions): Promise
   return withClient(options, async (tm) => {
     const signal = interruptSignal()
     const topic = await prepare(tm, flags, signal)
+    if (topic.isPresent) (await encoderOf(tm, flags.topic, {}))?.warnIfSubject('bench')
     try {
       await printOne(await run(tm, flags, signal, topic), options.output)
     } finally {

@@ -1,17 +1,22 @@
-/** Decodes framed keys and values for `consume --decode`, and for conditions on their fields. */
+/** Decodes framed keys and values for `--decode`, and for conditions on their fields. */
 import { StoredMessage } from '../../client/consumer/messages.ts'
 import type { Message, Tidemark } from '../../client/index.ts'
 import { registryOf } from '../../client/schemas/registry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter, NOT_JSON } from '../../protocol/filter.ts'
 import { compactJson } from '../../protocol/json-source.ts'
+import { parseExact } from '../../schemas/exact-json.ts'
 import { decodingError } from '../../schemas/formats.ts'
 import { frameOf, isJsonContainer, SCHEMA_ID_HEADERS, schemaNote } from '../../schemas/framing.ts'
+import type { OutputFormat, Row } from '../terminal/output.ts'
 import { startStatusLine } from '../terminal/progress.ts'
 import type { DecodedPart, DecodedParts } from './consume-format.ts'
 import { type SchemaLookup, schemaLookup } from './schema-lookups.ts'
 
 type Bytes = Message<Buffer, Buffer>
+
+/** A delayed record or a table entry has no offset. */
+type Stored = Pick<Bytes, 'topic' | 'key' | 'value'> & Partial<Pick<Bytes, 'headers' | 'partition' | 'offset'>>
 
 export interface DecodeOptions {
   readonly registry: string | undefined
@@ -36,26 +41,44 @@ export class RecordDecoder {
 
   /** Returns undefined if the record does not match. Rejects if that cannot be decided, so that no record is skipped by mistake. */
   async select(message: Bytes): Promise<DecodedParts | undefined> {
-    const value = await this.#decode(message, 'value')
+    const value = await this.decode(message, 'value')
     const content = { key: message.key, value: message.value, headers: StoredMessage.headersOf(message) }
     if (!this.#filter.matches(content, value?.json)) return undefined
-    return this.#printsDecoded ? { key: await this.#decode(message, 'key'), value } : {}
+    return this.#printsDecoded ? { key: await this.decode(message, 'key'), value } : {}
   }
 
-  async #decode(message: Bytes, part: 'key' | 'value'): Promise<DecodedPart | undefined> {
+  /** The fields that replace the stored key and value in a row. Only the JSON formats can embed JSON without rounding its numbers. */
+  async fieldsOf(record: Stored, format: OutputFormat): Promise<Row> {
+    const fields: Record<string, unknown> = {}
+    for (const part of ['key', 'value'] as const) {
+      const { json, schema } = (await this.decode(record, part)) ?? {}
+      if (json !== undefined) fields[part] = format.startsWith('json') ? parseExact(json) : json
+      if (format === 'table') continue
+      if (json !== undefined) fields[`${part}Base64`] = undefined
+      fields[`${part}Schema`] = schema
+    }
+    return fields
+  }
+
+  async decode(message: Stored, part: 'key' | 'value'): Promise<DecodedPart | undefined> {
     const bytes = message[part]
-    const frame = bytes === null ? undefined : frameOf(bytes, message.headers.get(SCHEMA_ID_HEADERS[part]))
+    const frame = bytes === null ? undefined : frameOf(bytes, message.headers?.get(SCHEMA_ID_HEADERS[part]))
     if (frame === undefined) return undefined
     const { id, payload } = frame
     const decoder = await this.#lookUp(id)
     try {
-      if ('decode' in decoder) return { json: compactJson(decoder.decode(payload)), schema: schemaNote(id, decoder) }
+      if ('decode' in decoder) {
+        const decoded = decoder.decode(payload)
+        return { json: compactJson(decoded.json), schema: schemaNote(id, { type: decoder.type, message: decoded.message }) }
+      }
       if (isJsonContainer(payload)) return { json: compactJson(payload.toString()), schema: schemaNote(id, { type: 'JSON' }) }
       throw decoder
     } catch (caught) {
       const error = decodingError(caught)
       const { code, message: reason, retriable } = error
-      const problem = `cannot decode the ${part} at offset ${message.offset} of ${message.topic}-${message.partition} with schema ${id}: ${reason}`
+      const { topic, partition, offset } = message
+      const position = offset === undefined ? `of a record of ${topic}` : `at offset ${offset} of ${topic}-${partition}`
+      const problem = `cannot decode the ${part} ${position} with schema ${id}: ${reason}`
       const isUndecided = part === 'value' && this.#filter.needsFields && code !== 'SERIALIZATION_FAILED'
       if (retriable || isUndecided) throw new TidemarkError(code, problem, { cause: caught })
       this.#status.noteOnce(`${message.topic} ${part} ${code}`, `warning: ${problem} [${code}]; such ${part}s stay as they are stored`)

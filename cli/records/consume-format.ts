@@ -2,12 +2,13 @@
 import type { Message } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { printable } from '../../protocol/printable.ts'
-import { jsonText } from '../terminal/output.ts'
+import type { SchemaNote } from '../../schemas/framing.ts'
+import { jsonText, note } from '../terminal/output.ts'
 
 /** A framed key or value. It has no `json` if it could not be decoded. */
 export interface DecodedPart {
   readonly json?: string
-  readonly schema: object
+  readonly schema: SchemaNote
 }
 
 export type DecodedParts = Readonly<Partial<Record<'key' | 'value', DecodedPart | undefined>>>
@@ -61,7 +62,13 @@ export function parseConsumeFormat(format: string, isTerminal = false): Render {
       parts.push(() => literal)
     }
   }
-  return (message, decoded = {}) => Buffer.concat(parts.map((part) => bytes(part(message, decoded))))
+  let hasWarned = isTerminal
+  return (message, decoded = {}) => {
+    const name = hasWarned ? undefined : (decoded.value?.schema.message ?? decoded.key?.schema.message)
+    if (name !== undefined) note(`warning: the output omits the Protobuf message, such as ${name}; to write the records back, use --json`)
+    hasWarned ||= name !== undefined
+    return Buffer.concat(parts.map((part) => bytes(part(message, decoded))))
+  }
 }
 
 /** Inserts the decoded parts as text, because parsing them would round their numbers. */

@@ -61,7 +61,7 @@ export function hasReturn(line: Buffer): boolean {
 }
 
 /** Whether the bytes look like text: they contain no control characters except whitespace and escape. */
-function isText(bytes: Buffer): boolean {
+export function isText(bytes: Buffer): boolean {
   return bytes.every((byte) => byte >= 0x20 || (byte >= 0x09 && byte <= RETURN) || byte === 0x1b)
 }
 

@@ -1,24 +1,23 @@
 /** `tidemark produce`: sends each line, or each whole file, as a record. */
-import { createReadStream } from 'node:fs'
 import { type Command, Option } from 'commander'
 import type { Acks, CompressionName, OutgoingRecord, Producer } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ACKS, asUsage, collect, COMPRESSIONS, durationOf, headersOf, plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseTime } from '../../protocol/times.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
-import { isBlank, isTruncatedJson, withoutBlankJsonLines } from './json-lines.ts'
-import { hasReturn, RECORD_BYTES_MAX, splitLines } from './lines.ts'
-import { checkUnterminated, produceAtomically } from './produce-atomic.ts'
+import { textInput } from '../../protocol/record-input.ts'
+import { type EncodeFlags, encoderOf, withEncodeOptions } from '../schemas/schema-options.ts'
+import type { TopicEncoder } from '../schemas/topic-encoder.ts'
+import { isBlank } from './json-lines.ts'
+import { produceAtomically } from './produce-atomic.ts'
+import { type InputFlags, lineSplitter, readTexts } from './produce-input.ts'
+import { type InputRecord, parseJsonRecord } from './produce-json.ts'
 import { note } from '../terminal/output.ts'
-import { BYTES, decodeLines, decoderOf } from './text-input.ts'
+import { BYTES, decoderOf } from './text-input.ts'
 
-interface ProduceFlags {
+interface ProduceFlags extends InputFlags, EncodeFlags {
   readonly key?: string
-  readonly keySeparator?: string
   readonly header?: readonly string[]
-  readonly file?: string
-  readonly encoding?: string
-  readonly tombstone?: boolean
   readonly partition?: string
   readonly delay?: string
   readonly deliverAt?: string
@@ -26,12 +25,10 @@ interface ProduceFlags {
   readonly acks: Acks
   readonly deliveryTimeout: string
   readonly compression: CompressionName
-  readonly atomic?: boolean
-  readonly quiet?: boolean
 }
 
 export function addProduce(program: Command): void {
-  program
+  const command = program
     .command('produce <topic> [files...]')
     .description(
       'produce each line of standard input or --file as a record, or each of the given files as one record (- is standard input)',
@@ -41,6 +38,8 @@ export function addProduce(program: Command): void {
     .option('-H, --header <name=value>', 'header to add to every record; may be repeated', collect)
     .option('-Z, --tombstone', 'send empty values as null, which deletes the key in a compacted topic')
     .option('-f, --file <path>', 'read lines from this file instead of standard input')
+    .option('-J, --json', 'each line is a whole record, as `consume --json` prints it')
+    .option('--array', 'the input is one JSON array, and each element takes the place of a line')
     .option(
       '--encoding <name>',
       `input encoding, such as utf-16le or windows-1252; \`${BYTES}\` sends the input unchanged (default: from the byte order mark, or UTF-8)`,
@@ -54,37 +53,32 @@ export function addProduce(program: Command): void {
     .addOption(new Option('--acks <acks>', 'acknowledgements to wait for').choices(ACKS).default('all'))
     .addOption(new Option('--compression <codec>', 'compression codec').choices(COMPRESSIONS).default('none'))
     .option('-q, --quiet', 'do not print the summary')
-    .action((topic: string, files: readonly string[], flags: ProduceFlags, command: Command) =>
-      produce(topic, files, flags, command.optsWithGlobals()),
-    )
+  withEncodeOptions(command).action((topic: string, files: readonly string[], flags: ProduceFlags) =>
+    produce(topic, files, flags, command.optsWithGlobals()),
+  )
 }
 
 function produce(topic: string, files: readonly string[], flags: ProduceFlags, options: GlobalOptions): Promise<void> {
   checkInput(files, flags)
   if (flags.atomic) checkAtomic(flags)
-  const toRecord = recordMaker(flags)
+  const toRecord = inputMaker(flags)
   const pace = createRateLimiter(flags.rate)
   const { acks, compression } = flags
   const deliveryTimeout = durationOf(flags.deliveryTimeout, '--delivery-timeout')
-  const read = (signal: AbortSignal): AsyncIterable<Buffer[]> =>
-    files.length > 0 ? wholeFiles(files, flags, signal) : linesOf(flags, signal)
-  let number = 0
-  async function* readRecords(signal: AbortSignal): AsyncGenerator<OutgoingRecord<Buffer, Buffer>[], void, undefined> {
-    for await (const texts of read(signal)) yield texts.flatMap((text) => toRecord(text, ++number) ?? [])
-  }
   return withClient(options, async (tm) => {
     const signal = interruptSignal()
     const startedMs = performance.now()
+    const encoder = await encoderOf(tm, topic, flags)
+    const readRecords = (own: AbortSignal): AsyncIterable<readonly InputRecord[]> =>
+      recordsOf(readTexts(files, flags, own), toRecord, encoder)
     let count = 0
     if (flags.atomic) count = await produceAtomically(tm, topic, readRecords, { compression, deliveryTimeout, signal })
     else {
       const onFailure = throwUnlessInterrupted(signal)
       const producer = tm.producer({ acks, idempotent: acks === 'all', compression, deliveryTimeout, onFailure })
       await producer.ready({ topic, signal })
-      for await (const texts of read(signal)) {
-        for (const text of texts) {
-          const record = toRecord(text, ++number)
-          if (record === undefined) continue
+      for await (const records of readRecords(signal)) {
+        for (const record of records) {
           await enqueueWhenReady(producer, topic, record, signal)
           await pace(++count)
         }
@@ -92,8 +86,64 @@ function produce(topic: string, files: readonly string[], flags: ProduceFlags, o
       await producer.flush({ signal })
     }
     const seconds = (performance.now() - startedMs) / 1000
+    const { unencodedCount = 0 } = encoder ?? {}
+    if (unencodedCount > 1) note(`warning: ${unencodedCount} keys and values were written without a schema`)
     if (!flags.quiet) note(`${plural(count, 'record')} ${flags.atomic ? 'committed' : 'sent'} to ${topic} in ${seconds.toFixed(2)} s`)
   })
+}
+
+type ToRecord = (text: Buffer, number: number) => InputRecord | undefined
+
+/** Yields the records before the first invalid one, and then throws its error. */
+async function* recordsOf(
+  input: AsyncIterable<Buffer[]>,
+  toRecord: ToRecord,
+  encoder: TopicEncoder | undefined,
+): AsyncGenerator<readonly InputRecord[], void, undefined> {
+  let [number, count] = [0, 0]
+  for await (const texts of input) {
+    const parsed: InputRecord[] = []
+    let invalid: unknown
+    try {
+      for (const text of texts) {
+        const record = toRecord(text, ++number)
+        if (record !== undefined) parsed.push(record)
+      }
+    } catch (error) {
+      invalid = error
+    }
+    const { records = parsed, refusal = invalid } = (await encoder?.encode(parsed, count + 1)) ?? {}
+    count += records.length
+    yield records.map((record) => (record.valueInput === undefined ? record : withoutInputs(record)))
+    if (refusal !== undefined) throw refusal
+  }
+}
+
+function withoutInputs({ keyInput: _key, valueInput: _value, ...record }: InputRecord): InputRecord {
+  return record
+}
+
+/** Adds what the encoder needs to the records of `recordMaker`. With `--json`, the flags override the fields of each record. */
+function inputMaker(flags: ProduceFlags): ToRecord {
+  const { header } = flags
+  const toRecord = recordMaker(flags) as ToRecord
+  const headers = Object.entries(headersOf(header ?? [])).map(([name, value]) => [name, Buffer.from(value)] as const)
+  if (flags.json)
+    return (text, number) => {
+      if (isBlank(text)) return undefined
+      const own = parseJsonRecord(text, number)
+      return { ...own, ...toRecord(text, number), value: own.value, headers: [...(own.headers ?? []), ...headers] }
+    }
+  const opaque = { form: 'bytes' } as const
+  const common = {
+    ...(header !== undefined && { headers }),
+    ...(flags.encoding === BYTES && { keyInput: opaque, valueInput: opaque }),
+    ...(flags.message !== undefined && { valueInput: textInput(flags.message) }),
+  }
+  return (text, number) => {
+    const record = toRecord(text, number)
+    return record && Object.assign(record, common)
+  }
 }
 
 /**
@@ -116,12 +166,16 @@ async function enqueueWhenReady(
   while (!producer.enqueue(topic, record)) await producer.ready({ topic, signal })
 }
 
-function checkInput(files: readonly string[], { file, keySeparator, encoding }: ProduceFlags): void {
+function checkInput(files: readonly string[], flags: ProduceFlags): void {
+  const { file, keySeparator, encoding, json, array } = flags
+  if (json && (flags.key ?? keySeparator ?? flags.tombstone ?? flags.message) !== undefined)
+    throw new TidemarkError('USAGE', '--json cannot be combined with --key, --key-separator, --tombstone or --message')
+  if (array && keySeparator !== undefined) throw new TidemarkError('USAGE', '--array and --key-separator cannot be combined')
   if (encoding !== undefined && encoding !== BYTES) decoderOf(encoding)
-  if (files.length > 0 && (file ?? keySeparator ?? encoding) !== undefined)
+  if (files.length > 0 && (file ?? keySeparator ?? array ?? json) !== undefined)
     throw new TidemarkError(
       'USAGE',
-      `${files.join(' ')}: each file argument is sent unchanged as one record; --file, --key-separator and --encoding apply only to line input`,
+      `${files.join(' ')}: each file argument is sent as one record; --file, --key-separator, --json and --array apply only to line input`,
     )
 }
 
@@ -129,75 +183,6 @@ function checkAtomic({ acks, delay, deliverAt, rate }: ProduceFlags): void {
   const others = { '--delay': delay, '--deliver-at': deliverAt, '--rate': rate, [`--acks ${acks}`]: acks === 'all' ? undefined : acks }
   const [flag] = Object.entries(others).find(([, value]) => value !== undefined) ?? []
   if (flag !== undefined) throw new TidemarkError('USAGE', `--atomic and ${flag} cannot be combined`)
-}
-
-/** Yields the input lines, and warns on standard error about ambiguous input. */
-async function* linesOf(flags: ProduceFlags, signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {
-  const { file, encoding, keySeparator, tombstone, quiet } = flags
-  const name = file ?? 'standard input'
-  const isBinary = encoding === BYTES
-  const mayBeJson = !isBinary && !tombstone && keySeparator === undefined
-  const splitLine = lineSplitter(flags)
-  let firstLine: Buffer | undefined
-  const valueOf = (line: Buffer | undefined): Buffer | null => (line === undefined ? null : (splitLine(line)?.value ?? null))
-  const onUnterminated = flags.atomic ? (line: Buffer) => checkUnterminated(name, valueOf(line), valueOf(firstLine)) : undefined
-  const all = splitLines(decodeLines(readInput(file, signal), name, encoding), { isBinary, onUnterminated })
-  let skippedCount = 0
-  let checksReturns = !isBinary
-  for await (const lines of mayBeJson ? withoutBlankJsonLines(all, (count) => (skippedCount += count)) : all) {
-    firstLine ??= lines[0]
-    if (checksReturns && lines.some(hasReturn)) {
-      checksReturns = false
-      note(`warning: ${name} has a carriage return inside a line; it is kept as part of the record`)
-    }
-    yield lines
-  }
-  if (skippedCount > 0 && !quiet) note(`${plural(skippedCount, 'blank line')} skipped, because the input is NDJSON`)
-}
-
-/** Yields the content of each file, unchanged. */
-async function* wholeFiles(
-  files: readonly string[],
-  { atomic }: ProduceFlags,
-  signal: AbortSignal,
-): AsyncGenerator<Buffer[], void, undefined> {
-  for (const file of files) {
-    const pieces: Buffer[] = []
-    let bytes = 0
-    for await (const piece of readInput(file === '-' ? undefined : file, signal)) {
-      pieces.push(piece)
-      bytes += piece.length
-      if (bytes > RECORD_BYTES_MAX) throw new TidemarkError('USAGE', `${file} exceeds the maximum record size of ${RECORD_BYTES_MAX} bytes`)
-    }
-    const content = Buffer.concat(pieces)
-    if (atomic && isTruncatedJson(content))
-      note(`warning: ${file === '-' ? 'standard input' : file} may be truncated: it is incomplete JSON, and is sent unchanged`)
-    yield [content]
-  }
-}
-
-/**
- * Yields the chunks of a file, or of standard input. Throws `USAGE` if the input is unreadable, and `CANCELLED` on an interrupt, even while
- * waiting for input.
- */
-async function* readInput(file: string | undefined, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
-  const input = file === undefined ? process.stdin : createReadStream(file)
-  const stop = (): void => void input.destroy(new TidemarkError('CANCELLED', 'interrupted'))
-  signal.addEventListener('abort', stop, { once: true })
-  try {
-    for await (const chunk of input) yield chunk as Buffer
-  } catch (error) {
-    if (TidemarkError.is(error)) throw error
-    throw new TidemarkError(
-      'USAGE',
-      `${file ?? 'standard input'} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
-      {
-        cause: error,
-      },
-    )
-  } finally {
-    signal.removeEventListener('abort', stop)
-  }
 }
 
 /**
@@ -228,20 +213,6 @@ export function recordMaker(
         `line ${number} has no key separator ${JSON.stringify(flags.keySeparator)}: ${JSON.stringify(line.toString('utf8', 0, 80))}`,
       )
     return fields && { ...common, ...fields }
-  }
-}
-
-/** Returns a function that finds the key and the value of a line. Its result is undefined if the line lacks the key separator. */
-function lineSplitter(
-  flags: Pick<ProduceFlags, 'keySeparator' | 'tombstone'>,
-): (line: Buffer) => { readonly key?: Buffer; readonly value: Buffer | null } | undefined {
-  const valueOf = (bytes: Buffer): Buffer | null => (flags.tombstone && bytes.length === 0 ? null : bytes)
-  if (flags.keySeparator === undefined) return (line) => ({ value: valueOf(line) })
-  // Shells pass `\t` as a backslash and a `t`, not as a tab.
-  const separator = Buffer.from(flags.keySeparator === '\\t' ? '\t' : flags.keySeparator)
-  return (line) => {
-    const at = line.indexOf(separator)
-    return at < 0 ? undefined : { key: line.subarray(0, at), value: valueOf(line.subarray(at + separator.length)) }
   }
 }
 

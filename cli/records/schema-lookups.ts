@@ -2,13 +2,13 @@
 import { LoadingCache } from '../../client/schemas/loading-cache.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { SchemaType } from '../../schemas/format.ts'
-import { checkLimits, loadFormat } from '../../schemas/formats.ts'
+import { checkLimits, loadFormat, type PayloadDecoder, payloadDecoder } from '../../schemas/formats.ts'
 import type { SchemaId } from '../../schemas/framing.ts'
 import type { RegistryClient } from '../../schemas/registry-client.ts'
 
 interface Decoder {
   readonly type: SchemaType
-  readonly decode: (payload: Buffer) => string
+  readonly decode: PayloadDecoder
 }
 
 type Result = Decoder | TidemarkError
@@ -45,5 +45,5 @@ export function schemaLookup(registry: RegistryClient): SchemaLookup {
 async function loadDecoder(registry: RegistryClient, id: SchemaId): Promise<Decoder> {
   const source = await registry.sourceOf(id)
   checkLimits(source)
-  return { type: source.type, decode: (await loadFormat(source.type)).jsonDecoder(source) }
+  return { type: source.type, decode: payloadDecoder(await loadFormat(source.type), source) }
 }

@@ -2,9 +2,12 @@
  * Decodes text input from pipes and files. A byte order mark (BOM) selects the encoding and is stripped. Without a BOM, the input is
  * assumed to be UTF-8, and input that is clearly UTF-16 is rejected with a hint.
  */
+import { isUtf8 } from 'node:buffer'
 import { TextDecoder } from 'node:util'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { markOf, mayBecomeMark, unmarkedUtf16 } from '../../protocol/text-files.ts'
+import { note } from '../terminal/output.ts'
+import { isText } from './lines.ts'
 
 /** The `--encoding` value that disables decoding. */
 export const BYTES = 'bytes'
@@ -36,6 +39,37 @@ export async function* decodeLines(
   }
   if (!isKnown) yield head
   if (decoder !== undefined) yield decoded(decoder, undefined, name)
+}
+
+export const FILE_ENCODING: readonly [flag: string, description: string] = [
+  '--encoding <name>',
+  `convert --file to UTF-8 from this encoding, such as windows-1252; \`${BYTES}\` disables the warning about other encodings`,
+]
+
+/** Converts a file that is one value to UTF-8. Without `encoding` it stays unchanged, because it can be binary. */
+export function decodeFile(bytes: Buffer, name: string, encoding: string | undefined): Buffer {
+  if (encoding === BYTES) return bytes
+  if (encoding !== undefined) {
+    const decoder = decoderOf(encoding)
+    return Buffer.concat([decoded(decoder, bytes, name), decoded(decoder, undefined, name)])
+  }
+  const [marked] = markOf(bytes) ?? []
+  const guess = unmarkedUtf16(bytes)
+  if (marked !== undefined)
+    note(
+      `warning: ${name} starts with a ${marked} byte order mark, which is stored unless a schema encodes the value; --encoding ${marked} removes it`,
+    )
+  else if (guess !== undefined)
+    note(`warning: ${name} looks like ${guess}, and is sent unchanged; --encoding ${guess} converts it to UTF-8`)
+  else warnIfNotUtf8(bytes, name)
+  return bytes
+}
+
+/** Returns whether the bytes are text in a legacy encoding, whose characters a consumer would replace. */
+export function warnIfNotUtf8(bytes: Buffer, name: string): boolean {
+  if (isUtf8(bytes) || !isText(bytes)) return false
+  note(`warning: ${name} is not UTF-8, and is sent unchanged; to convert it, pass its encoding, such as --encoding windows-1252`)
+  return true
 }
 
 /** Creates a strict decoder for `encoding`. Throws `USAGE` if the encoding is unknown. */

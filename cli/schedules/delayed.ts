@@ -4,6 +4,7 @@ import type { DelayedFilter, DelayedRecord } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isoOf, parseTime } from '../../protocol/times.ts'
 import { asUsage, collect, plural, wholeNumber } from '../terminal/arguments.ts'
+import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas/schema-options.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printOne, printRows, type Row } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
@@ -14,7 +15,7 @@ interface FilterFlags {
   readonly dueBefore?: string
 }
 
-interface ListFlags extends FilterFlags {
+interface ListFlags extends FilterFlags, DecodeFlags {
   readonly num: string
   readonly after?: string
 }
@@ -34,7 +35,7 @@ export function addDelayed(program: Command): void {
     .command('count [topic]')
     .description('count the undelivered delayed records of a topic, or of every topic that has any')
     .action((topic: string | undefined, _flags: object, command: Command) => count(topic, command.optsWithGlobals()))
-  withFilter(delayed.command('list <topic>').description('list delayed records in due order'))
+  withDecodeOptions(withFilter(delayed.command('list <topic>').description('list delayed records in due order')))
     .option('-n, --num <count>', 'the maximum number of records', '100')
     .option('--after <id>', 'continue after the record with this id')
     .action((topic: string, flags: ListFlags, command: Command) => list(topic, flags, command.optsWithGlobals()))
@@ -78,26 +79,29 @@ function list(topic: string, flags: ListFlags, options: GlobalOptions): Promise<
   const max = wholeNumber(flags.num, '--num')
   if (max === 0) throw new TidemarkError('USAGE', '--num is 0, expected a number above 0')
   const selection = { ...filterOf(flags), after: flags.after, limit: max + 1 }
-  return withClient(options, async ({ admin }) => {
+  return withClient(options, async (tm) => {
+    const { admin } = tm
+    const decoder = await recordDecoderOf(tm, flags)
     const rows: Row[] = []
     let [listed, lastId] = [0, '']
     for await (const record of admin.delayed.list(topic, selection)) {
       if (++listed > max) break
       lastId = record.id
-      if (output === 'jsonl') await printOne({ ...record.toJSON() }, output)
-      else rows.push(output === 'table' ? tableRow(record) : { ...record.toJSON() })
+      const decoded = await decoder?.fieldsOf({ topic, key: record.rawKey, value: record.raw, headers: record.headers }, output)
+      if (output === 'jsonl') await printOne({ ...record.toJSON(), ...decoded }, output)
+      else rows.push(output === 'table' ? tableRow(record, decoded) : { ...record.toJSON(), ...decoded })
     }
     await printRows(rows, output)
     if (listed > max) note(`there are more records: raise --num, or continue with --after ${lastId}`)
   })
 }
 
-function tableRow({ id, deliverAt, partition, rawKey, raw }: DelayedRecord): Row {
-  const shortened = (bytes: Buffer | null): string | undefined => {
-    const text = bytes?.toString()
+function tableRow({ id, deliverAt, partition, rawKey, raw }: DelayedRecord, decoded: Row = {}): Row {
+  const shortened = (content: unknown): string | undefined => {
+    const text = content?.toString()
     return text !== undefined && text.length > CELL_LENGTH_MAX ? `${text.slice(0, CELL_LENGTH_MAX)}…` : text
   }
-  return { id, due: isoOf(deliverAt), partition, key: shortened(rawKey), value: shortened(raw) }
+  return { id, due: isoOf(deliverAt), partition, key: shortened(decoded.key ?? rawKey), value: shortened(decoded.value ?? raw) }
 }
 
 function cancel(topic: string, flags: CancelFlags, options: GlobalOptions): Promise<void> {

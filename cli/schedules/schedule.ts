@@ -1,11 +1,15 @@
 /** `tidemark schedule …`: manage cron schedules. */
 import type { Command } from 'commander'
-import type { ScheduleAdmin, ScheduleDescription } from '../../client/index.ts'
+import type { ScheduleAdmin, ScheduleDescription, Tidemark } from '../../client/index.ts'
 import { collect, headersOf, wholeNumber } from '../terminal/arguments.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { frameOf } from '../../schemas/framing.ts'
+import { textContent } from '../../protocol/record-input.ts'
+import { type EncodeFlags, encodeOne, withEncodeOptions } from '../schemas/schema-options.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
 
-interface CreateFlags {
+interface CreateFlags extends EncodeFlags {
   readonly cron: string
   readonly zone?: string
   readonly to: string
@@ -30,8 +34,7 @@ const NO_OWNER = 'has no owner and writes without a permission check'
 
 export function addSchedule(program: Command): void {
   const schedule = program.command('schedule').description('manage cron schedules')
-  schedule
-    .command('create <name>')
+  withEncodeOptions(schedule.command('create <name>'))
     .description('create a schedule; succeeds if an identical one exists')
     .requiredOption(
       '--cron <expression>',
@@ -58,17 +61,44 @@ export function addSchedule(program: Command): void {
       })
 }
 
-function create(name: string, { to, cron, zone, key, value, header, partition }: CreateFlags, options: GlobalOptions): Promise<void> {
-  const record = {
-    value,
-    ...(key !== undefined && { key }),
+function create(name: string, flags: CreateFlags, options: GlobalOptions): Promise<void> {
+  const { to, cron, zone, header, partition } = flags
+  const settings = {
+    to,
+    cron,
+    ...(zone !== undefined && { zone }),
     ...(header !== undefined && { headers: headersOf(header) }),
     ...(partition !== undefined && { partition: wholeNumber(partition, '--partition') }),
   }
-  return withClient(options, async ({ admin }) => {
-    const created = await admin.schedules.create(name, { to, cron, ...(zone !== undefined && { zone }), ...record })
+  return withClient(options, async (tm) => {
+    const { schedules } = tm.admin
+    const record = await encodeOne(tm, to, textContent(flags, flags.message), flags)
+    const created = await schedules.create(name, { ...settings, ...record }).catch(async (error: unknown) => {
+      if (TidemarkError.from(error).code !== 'SCHEDULE_ALREADY_EXISTS') throw error
+      // The same command must still succeed after the topic has got a subject or a new version.
+      const existing = (await schedules.list()).find((one) => one.name === name)
+      const earlier = existing && (await encodeLike(tm, existing, flags).catch(() => undefined))
+      if (earlier === undefined) throw error
+      const same = await schedules.create(name, { ...settings, ...earlier })
+      note(`warning: schedule ${name} exists, and does not use the topic's latest schema; delete and create it to change that`)
+      return same
+    })
     await printRows([rowOf(created, options)], options.output)
   })
+}
+
+/** Encodes the key and the value with the schemas that an existing schedule uses, if any. */
+async function encodeLike(tm: Tidemark, { rawKey, raw }: ScheduleDescription, flags: CreateFlags): ReturnType<typeof encodeOne> {
+  const [keyId, valueId] = [rawKey, raw].map((bytes) => (bytes === null ? undefined : (frameOf(bytes)?.id as number | undefined)))
+  const { key = null, value } = textContent(flags)
+  const framed = {
+    key: keyId === undefined ? null : key,
+    value: valueId === undefined ? null : value,
+    keyInput: { form: 'text', schema: { id: keyId } },
+    valueInput: { form: 'text', schema: { id: valueId, message: flags.message } },
+  } as const
+  const encoded = await encodeOne(tm, flags.to, framed, flags)
+  return { key: encoded.key ?? key, value: encoded.value ?? value }
 }
 
 function list(options: GlobalOptions): Promise<void> {

@@ -1,6 +1,7 @@
 /** `tidemark schema …`: manage the schema registry. */
 import { type Command, Option } from 'commander'
 import { elementSources, memberSources } from '../../protocol/json-source.ts'
+import { nearestName } from '../../protocol/nearest-name.ts'
 import { printable } from '../../protocol/printable.ts'
 import { forEachConcurrently } from '../../runtime/concurrently.ts'
 import { httpTransport } from '../../schemas/http-transport.ts'
@@ -88,7 +89,13 @@ async function show(subject: string | undefined, version: string | undefined, op
     subject === undefined
       ? `/schemas/ids/${wholeNumber(options.id ?? '', '--id')}`
       : `${subjectPath(subject)}/versions/${encodeURIComponent(version ?? 'latest')}?deleted=${options.deleted === true}`
-  const found = await withRegistry(options, (registry) => registry.call<RegistrySchema | SubjectVersion>('GET', path))
+  const found = await withRegistry(options, (registry) =>
+    registry.call<RegistrySchema | SubjectVersion>('GET', path).catch(async (cause: unknown) => {
+      const { code, message } = TidemarkError.from(cause)
+      if (code !== 'UNKNOWN_SCHEMA' || subject === undefined) throw cause
+      throw new TidemarkError(code, message.replace(/\.$/, '') + (await suggestion(registry, subject)), { cause })
+    }),
+  )
   const schemaType = found.schemaType ?? 'AVRO'
   if (options.output !== 'table') return printOne({ ...found, schemaType }, options.output)
   note('subject' in found ? `${found.subject} version ${found.version}: id ${found.id}, ${schemaType}` : `id ${options.id}, ${schemaType}`)
@@ -123,12 +130,20 @@ async function check(subject: string, path: string, options: Options): Promise<v
     const result = await registry.call<{ is_compatible: boolean; messages?: string[] }>('POST', route, body)
     const { is_compatible: compatible, messages: problems = [] } = result
     if ((await registry.find('GET', `${subjectPath(subject)}/versions`)) === undefined)
-      note(`warning: the subject ${subject} has no version to compare with`)
+      note(`warning: the subject ${subject} has no version to compare with${await suggestion(registry, subject)}`)
     if (!compatible) process.exitCode = EXIT.failed
     if (options.output !== 'table') return printOne({ subject, compatible, problems }, options.output)
     const lines = [`${path} is ${compatible ? 'compatible' : 'incompatible'} with ${subject}`, ...problems]
     await write(`${lines.map((line) => printable(line)).join('\n  ')}\n`)
   })
+}
+
+/** The end of a message about a missing subject, which is often a topic name without its suffix. */
+async function suggestion(registry: RegistryClient, subject: string): Promise<string> {
+  const subjects = await registry.call<string[]>('GET', '/subjects').catch((): string[] => [])
+  const suffixed = [`${subject}-value`, `${subject}-key`].find((name) => subjects.includes(name))
+  const nearest = suffixed ?? nearestName(subject, subjects) ?? nearestName(`${subject}-value`, subjects)
+  return nearest === undefined || subjects.includes(subject) ? '' : `; did you mean ${nearest}?`
 }
 
 async function copy(url: string, options: Options): Promise<void> {

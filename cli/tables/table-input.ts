@@ -1,15 +1,15 @@
 /** Reads the keys and values of the `table` commands from arguments, files and standard input. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { markOf } from '../../protocol/text-files.ts'
 import { RECORD_BYTES_MAX } from '../records/lines.ts'
 import { readInput } from '../terminal/file-input.ts'
-import { note } from '../terminal/output.ts'
+import { decodeFile } from '../records/text-input.ts'
 
 export interface KeyFlags {
   readonly keyBase64?: boolean
 }
 
 export interface ValueFlags {
+  readonly encoding?: string
   readonly file?: string
   readonly valueBase64?: boolean
 }
@@ -19,7 +19,7 @@ export function keyOf(text: string, { keyBase64 }: KeyFlags): Buffer {
 }
 
 /** The bytes of the value argument or of `--file`. They are never parsed, so JSON numbers keep all their digits. */
-export async function readValue(text: string | undefined, { file, valueBase64 }: ValueFlags): Promise<Buffer> {
+export async function readValue(text: string | undefined, { file, valueBase64, encoding }: ValueFlags): Promise<Buffer> {
   if (file === undefined) {
     if (text === undefined) throw new TidemarkError('USAGE', 'the value is missing: pass it as an argument, or use --file')
     return valueBase64 ? fromBase64(text, 'value') : Buffer.from(text)
@@ -29,9 +29,7 @@ export async function readValue(text: string | undefined, { file, valueBase64 }:
   const name = file === '-' ? 'standard input' : file
   const value = await readInput(file, name, RECORD_BYTES_MAX)
   if (value === undefined) throw new TidemarkError('USAGE', `${name} exceeds the maximum record size of ${RECORD_BYTES_MAX} bytes`)
-  const [encoding] = markOf(value) ?? []
-  if (encoding !== undefined) note(`warning: ${name} starts with a ${encoding} byte order mark, which is stored as part of the value`)
-  return value
+  return decodeFile(value, name, encoding)
 }
 
 /** Decodes strictly, because `Buffer.from` skips invalid characters. Padding is optional. */

@@ -14,23 +14,27 @@ interface Entries {
   get(key: Buffer): Buffer | undefined
 }
 
+/** Returns the fields that replace a framed key and value. */
+type Decode = (key: Buffer, value: Buffer) => Promise<Row>
+
 /** In the default format, prints only the value: unchanged, except that text ends with a newline unless `isRaw` is set. */
-export async function printEntry(key: Buffer, value: Buffer, format: OutputFormat, isRaw: boolean): Promise<void> {
-  if (format !== 'table') return printOne(rowOf(key, value, format), format)
+export async function printEntry(key: Buffer, stored: Buffer, format: OutputFormat, isRaw: boolean, decoded: Row = {}): Promise<void> {
+  if (format !== 'table') return printOne({ ...rowOf(key, stored, format), ...decoded }, format)
+  const value = typeof decoded.value === 'string' ? Buffer.from(decoded.value) : stored
   const { isTTY } = process.stdout
   await write(isTTY ? printable(textOf(value), '\n\t') : value)
   if (!isRaw && (isTTY || isUtf8(value)) && value.at(-1) !== 0x0a) await write('\n')
 }
 
 /** Prints all entries in the byte order of their keys. */
-export async function printEntries(table: Entries, format: OutputFormat): Promise<void> {
+export async function printEntries(table: Entries, format: OutputFormat, decode?: Decode): Promise<void> {
   const ids = Array.from(table.keys(), (key) => key.toString('latin1')).sort()
   const keyWidth = Math.min(
     KEY_COLUMN_WIDTH_MAX,
     ids.reduce((width, { length }) => Math.max(width, length), 'key'.length),
   )
   let isFirst = true
-  for (const rows of pagesOf(table, ids, format)) {
+  for await (const rows of pagesOf(table, ids, format, decode)) {
     if (rows.length === ids.length) return printRows(rows, format)
     if (format === 'json') await write(`${isFirst ? '[' : ','}${jsonText(rows, 2).slice(1, -2)}`)
     else if (format === 'table') await write([...(isFirst ? [{ key: 'key', value: 'value' }] : []), ...rows].map(lineOf(keyWidth)).join(''))
@@ -41,7 +45,7 @@ export async function printEntries(table: Entries, format: OutputFormat): Promis
 }
 
 /** Yields at least one page. Only the page of an empty table is empty. */
-function* pagesOf(table: Entries, ids: readonly string[], format: OutputFormat): Generator<Row[]> {
+async function* pagesOf(table: Entries, ids: readonly string[], format: OutputFormat, decode?: Decode): AsyncGenerator<Row[]> {
   let rows: Row[] = []
   let bytes = 0
   for (const id of ids) {
@@ -52,7 +56,7 @@ function* pagesOf(table: Entries, ids: readonly string[], format: OutputFormat):
     }
     const key = Buffer.from(id, 'latin1')
     const value = table.get(key) as Buffer
-    rows.push(rowOf(key, value, format))
+    rows.push({ ...rowOf(key, value, format), ...(decode && (await decode(key, value))) })
     bytes += key.length + value.length
   }
   yield rows
