@@ -15,6 +15,7 @@ export interface SchemaNote {
   readonly id?: number
   readonly guid?: string
   readonly type?: SchemaType
+  readonly message?: string
   readonly error?: { readonly message: string }
 }
 
@@ -157,8 +158,9 @@ export interface NewRecord {
   readonly partition?: number
 }
 
+/** Writes the records unchanged. */
 export async function writeRecords(topic: string, records: readonly NewRecord[]): Promise<void> {
-  await httpRequest(recordsOf(topic), {
+  await httpRequest(`${recordsOf(topic)}?encode=false`, {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify({ records }),

@@ -23,15 +23,16 @@ export interface Session {
   readonly allowed: Readonly<Record<ResourceType, readonly string[]>>
 }
 
-export type ResourceType = 'cluster' | 'topic' | 'group'
+export type ResourceType = 'cluster' | 'topic' | 'group' | 'subject'
 
 export interface Resource {
   readonly topic?: string
   readonly group?: string
+  readonly subject?: string
 }
 
-export function loadSession({ topic = '', group = '' }: Resource = {}): Promise<Session> {
-  const path = `/console/session?${new URLSearchParams({ topic, group })}`
+export function loadSession({ topic = '', group = '', subject = '' }: Resource = {}): Promise<Session> {
+  const path = `/console/session?${new URLSearchParams({ topic, group, subject })}`
   return shared(`${path} ${isLoggedIn()}`, async () => {
     let session: Session | undefined
     try {
@@ -52,7 +53,7 @@ export interface UserPermissions {
   readonly canChange: (operation: string, type: ResourceType) => boolean
 }
 
-/** The user's permissions on the cluster and on the given topic and group. Everything is denied until they have loaded. */
+/** The user's permissions on the cluster and on the given topic, group and subject. Everything is denied until they have loaded. */
 export function usePermissions(resource: Resource = {}): UserPermissions {
   const { value } = useLoaded(() => loadSession(resource), [resource], 0)
   const allows: UserPermissions['allows'] = (operation, type) => value?.allowed[type].includes(operation) === true

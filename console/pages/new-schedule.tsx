@@ -1,12 +1,12 @@
 /** The dialog that creates a schedule and previews its next runs. */
 import { useState } from 'preact/hooks'
-import { base64Of } from '../api/base64.ts'
 import { call } from '../api/call.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { TextField } from '../parts/field.tsx'
 import { timeInSeconds } from '../parts/format.ts'
 import { Problem } from '../parts/notices.tsx'
+import { useRecordFields } from '../parts/record-fields.tsx'
 
 /** The browser's time zone. */
 const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone
@@ -16,18 +16,14 @@ export function NewSchedule({ onClose, onDone }: { readonly onClose: () => void;
   const [topic, setTopic] = useState('')
   const [cron, setCron] = useState('0 3 * * *')
   const [zone, setZone] = useState(ZONE)
-  const [key, setKey] = useState('')
-  const [value, setValue] = useState('')
-  const create = async (): Promise<void> => {
-    const bytesOf = (text: string): string => base64Of(new TextEncoder().encode(text))
-    const record = { ...(key !== '' && { key: bytesOf(key) }), value: bytesOf(value) }
-    await call('Schedules', 'createSchedule', { schedule: { name, topic, cron, zone, record } })
-    onDone()
-  }
+  const { fields, hasWarning, submit } = useRecordFields(topic, 4)
+  const create = (): Promise<unknown> =>
+    submit((record) => call('Schedules', 'createSchedule', { schedule: { name, topic, cron, zone, record } }).then(onDone))
   return (
     <Dialog
       title="New schedule"
-      action="Create"
+      action={hasWarning ? 'Create anyway' : 'Create'}
+      isDangerous={hasWarning}
       onAction={create}
       onClose={onClose}
       isDisabled={name === '' || topic === '' || cron === ''}
@@ -40,11 +36,7 @@ export function NewSchedule({ onClose, onDone }: { readonly onClose: () => void;
         <TextField label="Cron (minute hour day month weekday)" value={cron} onValue={setCron} />
         <TextField label="Time zone" value={zone} onValue={setZone} hint="UTC" />
       </div>
-      <TextField label="Key (optional)" value={key} onValue={setKey} />
-      <label class="field">
-        <span>Value</span>
-        <textarea rows={4} value={value} onInput={({ currentTarget }) => setValue(currentTarget.value)} spellcheck={false} />
-      </label>
+      {fields}
       {topic !== '' && cron !== '' && <NextTimes topic={topic} cron={cron} zone={zone} />}
     </Dialog>
   )

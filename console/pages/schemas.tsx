@@ -7,6 +7,7 @@ import { plural } from '../parts/format.ts'
 import { Head, Loading, Problem } from '../parts/notices.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
+import { SchemaButton } from './schema-dialog.tsx'
 
 const COLUMNS: readonly Column<string>[] = [
   { title: 'Subject', isWide: true, value: (subject) => subject, cell: (subject) => <a href={hrefOf(['schemas', subject])}>{subject}</a> },
@@ -24,6 +25,7 @@ export function SchemasPage({ route }: { readonly route: Route }) {
         <button type="button" onClick={reload}>
           Refresh
         </button>
+        <SchemaButton onDone={reload} />
       </Head>
       <Problem error={error} />
       {rows === undefined ? (

@@ -14,6 +14,8 @@ import { indentJson } from '../parts/json.ts'
 import { Figure, Head, Loading, Problem } from '../parts/notices.tsx'
 import { hrefOf, type Route, setQuery } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
+import { CompatibilityButton } from './compatibility-dialog.tsx'
+import { SchemaButton } from './schema-dialog.tsx'
 
 const REFERENCE_COLUMNS: readonly Column<SchemaReference>[] = [
   { title: 'Name', value: ({ name }) => name },
@@ -27,12 +29,12 @@ const REFERENCE_COLUMNS: readonly Column<SchemaReference>[] = [
 ]
 
 export function SubjectPage({ subject, route }: { readonly subject: string; readonly route: Route }) {
-  const { value, error } = useLoaded((signal) => listVersions(subject, signal), [subject])
+  const { value, error, reload } = useLoaded((signal) => listVersions(subject, signal), [subject])
+  if (value !== undefined) return <Versions subject={subject} versions={value} route={route} listError={error} reload={reload} />
   return (
     <>
       <Head title={subject} />
-      <Problem error={error} />
-      {value === undefined ? error === undefined && <Loading /> : <Versions subject={subject} versions={value} route={route} />}
+      {error === undefined ? <Loading /> : <Problem error={error} />}
     </>
   )
 }
@@ -41,16 +43,23 @@ interface VersionsProps {
   readonly subject: string
   readonly versions: readonly number[]
   readonly route: Route
+  readonly listError: Error | undefined
+  readonly reload: () => void
 }
 
-function Versions({ subject, versions, route: { query } }: VersionsProps) {
+function Versions({ subject, versions, route: { query }, listError, reload }: VersionsProps) {
   const [version, compared] = [query.get('version') ?? String(versions.at(-1)), query.get('compare') ?? '']
   const level = useLoaded((signal) => readLevel(subject, signal), [subject])
   const { value, error } = useLoaded((signal) => readVersion(subject, version, signal), [subject, version], 0)
+  const text = useMemo(() => (value === undefined ? '' : textOf(value)), [value])
   const options = Object.fromEntries(versions.map((one) => [one, String(one)]))
   return (
     <>
-      <Problem error={error ?? (isDenied(level.error) ? undefined : level.error)} />
+      <Head title={subject}>
+        <CompatibilityButton subject={subject} current={level.value} onDone={level.reload} />
+        {value !== undefined && <SchemaButton base={{ ...value, schema: text }} onDone={reload} />}
+      </Head>
+      <Problem error={listError ?? error ?? (isDenied(level.error) ? undefined : level.error)} />
       <dl class="figures">
         <Figure label="Versions">{count(versions.length)}</Figure>
         <Figure label="Compatibility">{level.value ?? (isDenied(level.error) ? 'requires describe-configs' : '–')}</Figure>

@@ -2,32 +2,27 @@
 import { useState } from 'preact/hooks'
 import { writeRecords } from '../api/records.ts'
 import { Dialog } from '../parts/dialog.tsx'
+import { TextArea } from '../parts/field.tsx'
+import { useRecordFields } from '../parts/record-fields.tsx'
 
 export function WriteDialog({ topic, onClose }: { readonly topic: string; readonly onClose: () => void }) {
-  const [key, setKey] = useState('')
-  const [value, setValue] = useState('')
+  const record = useRecordFields(topic, 8)
   const [headers, setHeaders] = useState('')
-  const write = (): Promise<void> => writeRecords(topic, [{ ...(key !== '' && { key }), value, headers: parseHeaders(headers) }])
+  const write = (): Promise<unknown> =>
+    record.submit(({ key, value }) =>
+      writeRecords(topic, [{ ...(key !== undefined && { keyBase64: key }), valueBase64: value, headers: parseHeaders(headers) }]),
+    )
   return (
-    <Dialog title={`Write to ${topic}`} action="Write" onAction={write} onClose={onClose} isDisabled={value === ''}>
-      <label class="field">
-        <span>Key (optional)</span>
-        <input value={key} onInput={({ currentTarget }) => setKey(currentTarget.value)} spellcheck={false} />
-      </label>
-      <label class="field">
-        <span>Value</span>
-        <textarea rows={8} value={value} onInput={({ currentTarget }) => setValue(currentTarget.value)} spellcheck={false} />
-      </label>
-      <label class="field">
-        <span>Headers (optional, one per line)</span>
-        <textarea
-          rows={3}
-          value={headers}
-          placeholder="type=order.paid"
-          onInput={({ currentTarget }) => setHeaders(currentTarget.value)}
-          spellcheck={false}
-        />
-      </label>
+    <Dialog
+      title={`Write to ${topic}`}
+      action={record.hasWarning ? 'Write anyway' : 'Write'}
+      isDangerous={record.hasWarning}
+      onAction={write}
+      onClose={onClose}
+      isDisabled={record.isEmpty}
+    >
+      {record.fields}
+      <TextArea label="Headers (optional, one per line)" rows={3} hint="type=order.paid" value={headers} onValue={setHeaders} />
     </Dialog>
   )
 }

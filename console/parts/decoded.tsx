@@ -5,8 +5,10 @@ import { shortOf } from './content.ts'
 import { SCHEMA_FORMATS } from './format.ts'
 import type { Column } from './table.tsx'
 
-function textOf({ id, guid, type, error }: SchemaNote): string {
-  return type === undefined ? `Not decoded with schema ${id ?? guid}: ${error?.message}` : `${SCHEMA_FORMATS[type]}, schema ${id ?? guid}`
+function textOf({ id, guid, type, message, error }: SchemaNote): string {
+  return type === undefined
+    ? `Not decoded with schema ${id ?? guid}: ${error?.message}`
+    : `${SCHEMA_FORMATS[type]}, schema ${id ?? guid}${message ? `, ${message}` : ''}`
 }
 
 export function SchemaHint({ content: { schema } }: { readonly content: Content }) {

@@ -8,8 +8,8 @@ interface DialogProps {
   readonly children: ComponentChildren
   /** The label of the submit button. */
   readonly action: string
-  /** Performs the change. The dialog closes if it resolves, and shows the error if it rejects. */
-  readonly onAction: () => Promise<void>
+  /** Performs the change. The dialog closes unless it resolves with false, and shows the error if it rejects. */
+  readonly onAction: () => Promise<unknown>
   readonly onClose: () => void
   /** Styles the submit button as dangerous, for a change that cannot be undone. */
   readonly isDangerous?: boolean
@@ -30,8 +30,8 @@ export function Dialog({ title, children, action, onAction, onClose, isDangerous
     setBusy(true)
     setError(undefined)
     try {
-      await onAction()
-      onClose()
+      if ((await onAction()) === false) setBusy(false)
+      else onClose()
     } catch (problem) {
       setError(problem as Error)
       setBusy(false)

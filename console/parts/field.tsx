@@ -20,6 +20,21 @@ export function TextField({ label, value, onValue, hint }: FieldProps & { readon
   )
 }
 
+export function TextArea({ label, value, onValue, rows, hint }: FieldProps & { readonly rows: number; readonly hint?: string }) {
+  return (
+    <label class="field">
+      <span>{label}</span>
+      <textarea
+        rows={rows}
+        value={value}
+        placeholder={hint}
+        onInput={({ currentTarget }) => onValue(currentTarget.value)}
+        spellcheck={false}
+      />
+    </label>
+  )
+}
+
 export function PasswordField({ label, value, onValue }: FieldProps) {
   return (
     <label class="field">
@@ -46,18 +61,7 @@ export function Choice({ label, value, onValue, options }: FieldProps & { readon
 
 /** The conditions of a record filter, one per line. */
 export function FilterField({ value, onValue }: Omit<FieldProps, 'label'>) {
-  return (
-    <label class="field">
-      <span>Filter (optional, one condition per line)</span>
-      <textarea
-        rows={3}
-        value={value}
-        placeholder="header.type=order.*"
-        onInput={({ currentTarget }) => onValue(currentTarget.value)}
-        spellcheck={false}
-      />
-    </label>
-  )
+  return <TextArea label="Filter (optional, one condition per line)" rows={3} hint="header.type=order.*" value={value} onValue={onValue} />
 }
 
 /** Splits the text of a `FilterField` into conditions. */
