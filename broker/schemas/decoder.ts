@@ -35,7 +35,7 @@ export class Decoder implements FrameDecoder {
 
   constructor(node: DecoderDeps) {
     this.#node = node
-    this.#schemas = new SchemaCache(node)
+    this.#schemas = new SchemaCache(node, 'READ')
   }
 
   async *decode(frames: readonly Frame[], options: DecodeOptions): AsyncGenerator<Decoded> {

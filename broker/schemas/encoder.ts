@@ -27,7 +27,7 @@ export class Encoder {
   constructor(node: DecoderDeps & TopicSubjectCacheDeps) {
     this.subjects = new TopicSubjectCache(node)
     this.#node = node
-    this.#schemas = new SchemaCache(node)
+    this.#schemas = new SchemaCache(node, 'WRITE')
   }
 
   async encode<Content extends RecordContent>(

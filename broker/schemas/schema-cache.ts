@@ -9,6 +9,7 @@ import type { SchemaSource } from '../../schemas/format.ts'
 import type { SchemaId } from '../../schemas/framing.ts'
 import { httpTransport } from '../../schemas/http-transport.ts'
 import { RegistryClient } from '../../schemas/registry-client.ts'
+import type { RuleMode } from '../../schemas/rules.ts'
 import type { Access } from '../access/access.ts'
 import type { DecodeOptions } from '../records/framed-records.ts'
 import { THIS_NODE } from '../records/router.ts'
@@ -39,10 +40,12 @@ export type Lookup = FoundSchema | TidemarkError
 
 export class SchemaCache {
   readonly #node: RegistryDeps
+  readonly #mode: RuleMode
   readonly #cache = new BoundedCache<SchemaId, { readonly lookup: Lookup; readonly atMs: number }>(CACHE_BYTES)
   readonly #pending = new Map<SchemaId, { readonly done: Promise<void>; readonly sinceMs: number }>()
 
-  constructor(node: RegistryDeps) {
+  constructor(node: RegistryDeps, mode: RuleMode) {
+    this.#mode = mode
     this.#node = node
   }
 
@@ -83,7 +86,7 @@ export class SchemaCache {
   }
 
   async #fetch(id: SchemaId): Promise<FoundSchema> {
-    if (this.#node.config.schemaRegistryUrl !== '') return foundSchema(await registryOfNode(this.#node).sourceOf(id), [])
+    if (this.#node.config.schemaRegistryUrl !== '') return foundSchema(await registryOfNode(this.#node).sourceOf(id, { mode: this.#mode }), [])
     const referenced: string[][] = []
     const registry = new RegistryClient((request) => {
       const [, collection, subject = ''] = request.path.split('/')

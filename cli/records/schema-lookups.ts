@@ -43,7 +43,7 @@ export function schemaLookup(registry: RegistryClient): SchemaLookup {
 }
 
 async function loadDecoder(registry: RegistryClient, id: SchemaId): Promise<Decoder> {
-  const source = await registry.sourceOf(id)
+  const source = await registry.sourceOf(id, { mode: 'READ' })
   checkLimits(source)
   return { type: source.type, decode: payloadDecoder(await loadFormat(source.type), source) }
 }

@@ -32,7 +32,7 @@ export class TopicEncoder {
       : untilAborted(lookup, AbortSignal.timeout(SUBJECTS_WAIT_MS)).catch(() => new TidemarkError('REGISTRY_UNAVAILABLE')))
     if (isStrict) requireSubjects(topic, subjects)
     const encoders = new LoadingCache(async (id: SchemaId) => {
-      const source = await registry.sourceOf(id)
+      const source = await registry.sourceOf(id, { mode: 'WRITE' })
       checkLimits(source)
       return (await loadFormat(source.type)).jsonEncoder(source)
     })

@@ -158,9 +158,8 @@ export interface NewRecord {
   readonly partition?: number
 }
 
-/** Writes the records unchanged. */
 export async function writeRecords(topic: string, records: readonly NewRecord[]): Promise<void> {
-  await httpRequest(`${recordsOf(topic)}?encode=false`, {
+  await httpRequest(recordsOf(topic), {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify({ records }),
