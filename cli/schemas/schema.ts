@@ -98,7 +98,7 @@ async function show(subject: string | undefined, version: string | undefined, op
   )
   const schemaType = found.schemaType ?? 'AVRO'
   if (options.output !== 'table') return printOne({ ...found, schemaType }, options.output)
-  note('subject' in found ? `${found.subject} version ${found.version}: id ${found.id}, ${schemaType}` : `id ${options.id}, ${schemaType}`)
+  note('id' in found ? `${found.subject} version ${found.version}: id ${found.id}, ${schemaType}` : `id ${options.id}, ${schemaType}`)
   for (const reference of found.references ?? []) note(`reference ${reference.name}=${reference.subject}:${reference.version}`)
   await write(`${printable(schemaType === 'PROTOBUF' ? found.schema.trimEnd() : indentJson(found.schema.trim()), '\n\t')}\n`)
 }

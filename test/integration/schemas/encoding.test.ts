@@ -139,7 +139,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it('selects a Protobuf message, and warns about output that omits it', async () => {
     const id = await create('events', EVENTS)
-    await cli('produce events --message Debited --atomic', '{"n":5}\n')
+    expect(await cli('produce events --message Debited --atomic', '{"n":5}\n')).toMatchObject({ code: 0 })
     expect(await cli('consume events --offset start -n 1 --decode')).toMatchObject({
       stdout: '{"n":5}\n',
       stderr: matching(/Debited.*--json/),
