@@ -19,12 +19,11 @@ export interface EncoderOptions {
   readonly encode: (id: SchemaId, inputs: readonly PayloadInput[]) => Promise<readonly EncodedPayload[]>
 }
 
-export interface EncodingWarning {
+export interface EncodingWarning extends Pick<TidemarkError, 'code' | 'message'> {
   readonly index: number
   /** False if the key or value was left unchanged. */
   readonly isEncoded: boolean
   readonly part: Part
-  readonly message: string
 }
 
 export interface EncodedRecords<Content> {
@@ -66,7 +65,7 @@ export async function encodeRecords<Content extends RecordContent>(
           warnings: warnings.filter((one) => one.index < index),
           refusal: new TidemarkError(code, message, { outcome: 'failed' }),
         }
-      warnings.push({ index, part, message, isEncoded: encoded !== undefined })
+      warnings.push({ index, part, code, message, isEncoded: encoded !== undefined })
     }
     records.push({ ...record, key: fields.key[index]?.encoded ?? record.key, value: fields.value[index]?.encoded ?? record.value })
   }

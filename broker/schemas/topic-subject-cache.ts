@@ -14,10 +14,14 @@ import type { RegistryDeps } from './operations/registry.ts'
 import { registryOfNode } from './schema-cache.ts'
 
 const TOPICS_MAX = 10_000
-const EXPIRY_MS = 10_000
 
-/** The ages at which an entry that is in use is refreshed in the background. */
-const REFRESH_MS = { failed: 500, expiring: EXPIRY_MS / 2, tracked: 60_000 }
+/** The age at which an entry that is in use is refreshed in the background, and the age at which a write waits for that. */
+const AGES: Readonly<Record<Entry['state'], { readonly refreshMs: number; readonly expiryMs: number }>> = {
+  tracked: { refreshMs: 60_000, expiryMs: Number.POSITIVE_INFINITY },
+  remote: { refreshMs: 500, expiryMs: 1000 },
+  external: { refreshMs: 5000, expiryMs: 10_000 },
+  failed: { refreshMs: 500, expiryMs: 10_000 },
+}
 
 export type TopicSubjectCacheDeps = RegistryDeps & Pick<PartitionServices, 'partitions'>
 
@@ -29,7 +33,7 @@ interface Stamp {
 
 interface Entry extends Stamp {
   readonly subjects: TopicSubjects | TidemarkError
-  readonly state: keyof typeof REFRESH_MS
+  readonly state: 'tracked' | 'remote' | 'external' | 'failed'
 }
 
 interface Refresh extends Stamp {
@@ -51,7 +55,7 @@ export class TopicSubjectCache {
     const now = { atMs: clock.monotonic(), offset: this.#localOffset() }
     const entry = this.#entries.get(topic)
     if (entry !== undefined && isValid(entry, now) && (!isStrict || hasSubjects(entry))) {
-      if (now.atMs - entry.atMs > REFRESH_MS[entry.state]) this.#refresh(topic, now)
+      if (now.atMs - entry.atMs > AGES[entry.state].refreshMs) this.#refresh(topic, now)
       return entry.subjects
     }
     const { done, atMs } = this.#refresh(topic, now)
@@ -93,7 +97,7 @@ export class TopicSubjectCache {
       return {
         ...start,
         subjects: await findSubjects(registryOfNode(this.#node), topic),
-        state: offset === undefined ? 'expiring' : 'tracked',
+        state: offset !== undefined ? 'tracked' : this.#node.config.schemaRegistryUrl === '' ? 'remote' : 'external',
       }
     } catch (error) {
       const [previous, atMs] = [this.#entries.get(topic), this.#node.runtime.clock.monotonic()]
@@ -110,7 +114,7 @@ export class TopicSubjectCache {
 }
 
 function isValid({ offset, state, atMs }: Entry, now: Stamp): boolean {
-  return offset === now.offset && (state === 'tracked' || now.atMs - atMs < EXPIRY_MS)
+  return offset === now.offset && now.atMs - atMs < AGES[state].expiryMs
 }
 
 function hasSubjects(entry: Entry | undefined): boolean {

@@ -30,6 +30,7 @@ const SKIP_REASON_TEXT: Readonly<Record<DeadLetterSkipReason, string>> = {
   superseded: 'the key has a newer value or was deleted',
   unverifiable: 'the topic is compacted and the original record is no longer in it',
   'no-key': 'the topic is compacted and the record has no key',
+  'no-schema': 'the record does not have the schema that the topic requires',
   'too-large': 'larger than max.message.bytes, even compressed, or than max.decompressed.message.bytes',
   'no-partition': 'the original partition does not exist',
   leased: 'leased by a worker or an older client',

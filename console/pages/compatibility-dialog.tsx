@@ -20,7 +20,7 @@ export function CompatibilityButton({ subject, current = '', onDone }: Props) {
   return (
     <>
       <button type="button" onClick={() => select(current)}>
-        Set compatibility
+        Set compatibility …
       </button>
       {level !== undefined && (
         <Dialog

@@ -8,7 +8,7 @@ import { Dialog } from '../parts/dialog.tsx'
 import { Choice, TextArea, TextField } from '../parts/field.tsx'
 import { SCHEMA_FORMATS } from '../parts/format.ts'
 import { Problem } from '../parts/notices.tsx'
-import { hrefOf } from '../parts/route.ts'
+import { go, hrefOf } from '../parts/route.ts'
 
 interface Props {
   /** The version to start from. Without it, the user names the subject. */
@@ -27,7 +27,7 @@ export function SchemaButton(props: Props) {
   return (
     <>
       <button type="button" class={mayRegister ? 'primary' : undefined} onClick={() => setOpen(true)}>
-        {title}
+        {title} …
       </button>
       {isOpen && <SchemaDialog {...props} title={title} mayRegister={mayRegister} onClose={() => setOpen(false)} />}
     </>
@@ -60,7 +60,7 @@ function SchemaDialog({
     setChecked(undefined)
     const { version } = await registerSchema(subject, schemaOf())
     onDone()
-    location.hash = hrefOf(['schemas', subject], { version })
+    go(hrefOf(['schemas', subject], { version }))
   }
   const isIncomplete = subject === '' || text.trim() === ''
   return (
@@ -75,7 +75,7 @@ function SchemaDialog({
         <TextField label="Subject" hint="TOPIC-value" value={subject} onValue={setSubject} />
         <Choice label="Format" value={type} onValue={setType} options={SCHEMA_FORMATS} />
       </div>
-      <TextArea label="Definition" rows={12} value={text} onValue={setText} />
+      <TextArea label="Definition" rows={10} value={text} onValue={setText} />
       <TextArea
         label="References (optional, one per line)"
         hint="NAME=SUBJECT:VERSION"

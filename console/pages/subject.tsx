@@ -1,5 +1,5 @@
 /** One subject of the schema registry: a version with its references, or its differences from another version. */
-import { useMemo } from 'preact/hooks'
+import { useMemo, useRef } from 'preact/hooks'
 import type { SchemaReference, SubjectVersion } from '../../schemas/registry-api.ts'
 import { isDenied } from '../api/failures.ts'
 import { listVersions, readLevel, readVersion } from '../api/schemas.ts'
@@ -51,13 +51,15 @@ function Versions({ subject, versions, route: { query }, listError, reload }: Ve
   const [version, compared] = [query.get('version') ?? String(versions.at(-1)), query.get('compare') ?? '']
   const level = useLoaded((signal) => readLevel(subject, signal), [subject])
   const { value, error } = useLoaded((signal) => readVersion(subject, version, signal), [subject, version], 0)
-  const text = useMemo(() => (value === undefined ? '' : textOf(value)), [value])
+  // Keep the last version while the next one loads, so that another user's registration does not close the dialog.
+  const base = useRef<SubjectVersion>(undefined)
+  base.current = useMemo(() => value && { ...value, schema: textOf(value) }, [value]) ?? base.current
   const options = Object.fromEntries(versions.map((one) => [one, String(one)]))
   return (
     <>
       <Head title={subject}>
         <CompatibilityButton subject={subject} current={level.value} onDone={level.reload} />
-        {value !== undefined && <SchemaButton base={{ ...value, schema: text }} onDone={reload} />}
+        {base.current !== undefined && <SchemaButton base={base.current} onDone={reload} />}
       </Head>
       <Problem error={listError ?? error ?? (isDenied(level.error) ? undefined : level.error)} />
       <dl class="figures">

@@ -8,6 +8,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { prepareJobs } from '../../queues/operations/job-dependencies.ts'
+import { invalidRecordError } from '../../records/schema-check.ts'
 import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
 import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
 import { replyError } from './exchange.ts'
@@ -16,7 +17,7 @@ import { checkFields, parseBody } from './queue-jobs.ts'
 import { checkDeliverAt } from './record-json.ts'
 import { BODY_BYTES_MAX, openWriter, replyWritten } from './record-writes.ts'
 import type { BodyExchange } from './request-body.ts'
-import { RequestEncoding } from './request-encoding.ts'
+import { RequestEncoding, withCause } from './request-encoding.ts'
 import { requestTraceOf, withRequestTrace } from './request-trace.ts'
 
 /** A job cannot set its timestamp, because the deduplication window is measured between timestamps. */
@@ -109,6 +110,9 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
     if (refusal !== undefined) throw refusal
     return { ...record, token }
   })
+  const [invalid] = await writer.findInvalid(records)
+  if (invalid !== undefined)
+    throw new InvalidJob(withCause(invalidRecordError(invalid.reason), encoded, invalid.index), isOne ? undefined : invalid.index)
   return { group, isOne, writer, encoding, records }
 }
 

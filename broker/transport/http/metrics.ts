@@ -102,6 +102,12 @@ const SAMPLES: readonly Sample[] = [
     read: (broker) => broker.counters.produceFailedCount,
   },
   {
+    name: 'tidemark_schema_refused_total',
+    help: 'Records refused because of schema.required',
+    type: 'counter',
+    read: (broker) => broker.counters.schemaRefusedCount,
+  },
+  {
     name: 'tidemark_produce_inflight_bytes',
     help: 'Bytes of batches not yet acknowledged',
     type: 'gauge',

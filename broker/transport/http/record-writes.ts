@@ -12,7 +12,7 @@ import { interruptionOf, runLongRequest } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { recordListOf, recordOf } from './record-json.ts'
 import { type BodyExchange, contentType, type LineLimits, unsupportedContentType } from './request-body.ts'
-import { RequestEncoding } from './request-encoding.ts'
+import { RequestEncoding, withCause } from './request-encoding.ts'
 import { type RequestTrace, requestTraceOf, withRequestTrace } from './request-trace.ts'
 import { errorBody } from './status.ts'
 
@@ -168,8 +168,8 @@ export async function checkedRecords(
     for (const one of encoded.records) {
       const record = withRequestTrace(one, trace, writer)
       let refusal = writer.refusalOf(record)
-      if (refusal?.code === 'UNKNOWN_PARTITION') refusal = await writer.confirmedRefusalOf(record)
-      if (refusal !== undefined) return { records, refusal }
+      if (refusal?.code === 'UNKNOWN_PARTITION' || writer.requiresSchema) refusal = await writer.confirmedRefusalOf(record)
+      if (refusal !== undefined) return { records, refusal: writer.requiresSchema ? withCause(refusal, encoded, records.length) : refusal }
       records.push(record)
     }
     return { records, refusal: encoded.refusal ?? given.refusal }

@@ -1,4 +1,5 @@
 /** Encodes the records of one request with the subjects of their topics, and keeps the warning for its response. */
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
 import type { RecordContent } from '../../../protocol/record-input.ts'
 import type { EncodedRecords, EncodingWarning } from '../../../schemas/record-encoder.ts'
@@ -44,6 +45,14 @@ export class RequestEncoding {
     }
     return encoded
   }
+}
+
+/** Adds to a refusal by `schema.required` why the record was not encoded. The write can be retried if the registry was unavailable. */
+export function withCause(refusal: TidemarkError, { warnings }: EncodedRecords<unknown>, index: number): TidemarkError {
+  const cause = warnings.findLast((one) => one.index === index && !one.isEncoded)
+  if (cause === undefined || refusal.code !== 'INVALID_RECORD') return refusal
+  const code = cause.code === 'REGISTRY_UNAVAILABLE' ? cause.code : refusal.code
+  return new TidemarkError(code, `${refusal.message}; ${cause.message}`, { outcome: 'failed' })
 }
 
 export function hasRegistry({ config, view }: Broker): boolean {

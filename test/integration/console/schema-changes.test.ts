@@ -20,7 +20,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await cluster.createTopic('orders', { partitions: 1 })
     expect((await post(cluster, '/console/encode', { topic: 'orders', value: 1 })).status).toBe(400)
     const page = await open(context, cluster, '#/schemas', look)
-    const click = (name: string) => page.getByRole('button', { name, exact: true }).click()
+    const click = (name: string) => page.getByRole('button', { name: new RegExp(`^${name}( …)?$`) }).click()
     const fill = (name: string, text: string) => page.getByRole('dialog').getByRole('textbox', { name }).first().fill(text)
     const submit = (name: string) => click(name).then(() => page.getByRole('dialog').waitFor({ state: 'detached' }))
     await click('Register schema')

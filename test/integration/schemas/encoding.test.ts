@@ -49,11 +49,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     return () => cluster.close().finally(() => rmSync(cwd, { recursive: true }))
   })
 
-  it('encodes on every HTTP route from the moment of the registration, and warns about or refuses the rest', async () => {
+  it('encodes on every HTTP route once the topic has subjects, and warns about or refuses the rest', async () => {
     await cluster.createTopic('web', { partitions: 1 })
     expect((await post(cluster, '/topics/web/records', { value: 'plain' })).body).toEqual({ partition: 0, offset: 0 })
     expect((await post(cluster, '/topics/web/records?encode=true', { value: 1 })).body).toMatchObject({ code: 'UNKNOWN_SCHEMA' })
     const [id, keyId] = [await registry.register('web-value', COUNT), await registry.register('web-key', { schema: '"string"' })]
+    // The secured entry node has no replica of the registry, so its cache must expire.
+    const probe = async () => (await post(cluster, '/topics/web/records', { value: {} })).body
+    if (isSecured) await expect.poll(probe, { timeout: 30_000 }).toMatchObject({ warning: matching(/does not match/) })
     for (const [path, before, after, headers] of [
       ['/topics/web/records', '{"records":[{', '}]}', {}],
       ['/topics/web/records', '\n{', '}\n', NDJSON],
@@ -81,6 +84,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await post(cluster, '/topics/web/records', { value: { n: 1 } }, headers)).body).toMatchObject({
       warning: matching(/needs read/),
     })
+  })
+
+  it('encodes for a topic that requires a schema, whose refusal names the mismatch', async () => {
+    await create('required', COUNT, { 'schema.required': 'value' })
+    for (const [path, fields] of [
+      ['/topics/required/records', {}],
+      ['/queues/required/add', { group: 'g' }],
+    ] as const) {
+      expect(await post(cluster, path, { ...fields, value: { n: 1 } })).toMatchObject({ status: 200 })
+      expect((await post(cluster, path, { ...fields, value: {} })).body).toMatchObject({
+        code: 'INVALID_RECORD',
+        message: matching(/does not match version 1/),
+      })
+    }
   })
 
   it('writes decoded records back byte for byte', async () => {
@@ -189,4 +206,6 @@ it('encodes with an external registry, and keeps writing while it is down', asyn
   expect(await recordsOf(cluster, 'known')).toMatchObject([{ value: framed(id, 2) }, { value: framed(id, 2) }])
   expect(await send('plain')).toMatchObject({ offset: 0, warning: matching(/not checked for a subject plain-value/) })
   expect(await send('plain', '?encode=true')).toMatchObject({ code: 'REGISTRY_UNAVAILABLE', retriable: true })
+  await cluster.createTopic('required', { configs: { 'schema.required': 'value' } })
+  expect(await send('required')).toMatchObject({ code: 'REGISTRY_UNAVAILABLE', retriable: true })
 })
