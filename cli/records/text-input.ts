@@ -55,7 +55,7 @@ export function decodeFile(bytes: Buffer, name: string, encoding: string | undef
   }
   const [marked] = markOf(bytes) ?? []
   const guess = unmarkedUtf16(bytes)
-  if (marked !== undefined)
+  if (marked !== undefined && (marked !== 'utf-8' || isText(bytes)))
     note(
       `warning: ${name} starts with a ${marked} byte order mark, which is stored unless a schema encodes the value; --encoding ${marked} removes it`,
     )
