@@ -103,14 +103,14 @@ async function* recordsOf(
   let [number, count] = [0, 0]
   for await (const texts of input) {
     const parsed: InputRecord[] = []
-    let invalid: unknown
+    let invalid: TidemarkError | undefined
     try {
       for (const text of texts) {
         const record = toRecord(text, ++number)
         if (record !== undefined) parsed.push(record)
       }
     } catch (error) {
-      invalid = error
+      invalid = TidemarkError.from(error)
     }
     const { records = parsed, refusal = invalid } = (await encoder?.encode(parsed, count + 1)) ?? {}
     count += records.length
