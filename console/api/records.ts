@@ -15,6 +15,7 @@ export interface SchemaNote {
   readonly id?: number
   readonly guid?: string
   readonly type?: SchemaType
+  readonly message?: string
   readonly error?: { readonly message: string }
 }
 

@@ -1,5 +1,5 @@
 /** One subject of the schema registry: a version with its references, or its differences from another version. */
-import { useMemo } from 'preact/hooks'
+import { useMemo, useRef } from 'preact/hooks'
 import type { SchemaReference, SubjectVersion } from '../../schemas/registry-api.ts'
 import { isDenied } from '../api/failures.ts'
 import { listVersions, readLevel, readVersion } from '../api/schemas.ts'
@@ -14,6 +14,8 @@ import { indentJson } from '../parts/json.ts'
 import { Figure, Head, Loading, Problem } from '../parts/notices.tsx'
 import { hrefOf, type Route, setQuery } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
+import { CompatibilityButton } from './compatibility-dialog.tsx'
+import { SchemaButton } from './schema-dialog.tsx'
 
 const REFERENCE_COLUMNS: readonly Column<SchemaReference>[] = [
   { title: 'Name', value: ({ name }) => name },
@@ -27,12 +29,12 @@ const REFERENCE_COLUMNS: readonly Column<SchemaReference>[] = [
 ]
 
 export function SubjectPage({ subject, route }: { readonly subject: string; readonly route: Route }) {
-  const { value, error } = useLoaded((signal) => listVersions(subject, signal), [subject])
+  const { value, error, reload } = useLoaded((signal) => listVersions(subject, signal), [subject])
+  if (value !== undefined) return <Versions subject={subject} versions={value} route={route} listError={error} reload={reload} />
   return (
     <>
       <Head title={subject} />
-      <Problem error={error} />
-      {value === undefined ? error === undefined && <Loading /> : <Versions subject={subject} versions={value} route={route} />}
+      {error === undefined ? <Loading /> : <Problem error={error} />}
     </>
   )
 }
@@ -41,16 +43,25 @@ interface VersionsProps {
   readonly subject: string
   readonly versions: readonly number[]
   readonly route: Route
+  readonly listError: Error | undefined
+  readonly reload: () => void
 }
 
-function Versions({ subject, versions, route: { query } }: VersionsProps) {
+function Versions({ subject, versions, route: { query }, listError, reload }: VersionsProps) {
   const [version, compared] = [query.get('version') ?? String(versions.at(-1)), query.get('compare') ?? '']
   const level = useLoaded((signal) => readLevel(subject, signal), [subject])
   const { value, error } = useLoaded((signal) => readVersion(subject, version, signal), [subject, version], 0)
+  // Keep the last version while the next one loads, so that another user's registration does not close the dialog.
+  const base = useRef<SubjectVersion>(undefined)
+  base.current = useMemo(() => value && { ...value, schema: textOf(value) }, [value]) ?? base.current
   const options = Object.fromEntries(versions.map((one) => [one, String(one)]))
   return (
     <>
-      <Problem error={error ?? (isDenied(level.error) ? undefined : level.error)} />
+      <Head title={subject}>
+        <CompatibilityButton subject={subject} current={level.value} onDone={level.reload} />
+        {base.current !== undefined && <SchemaButton base={base.current} onDone={reload} />}
+      </Head>
+      <Problem error={listError ?? error ?? (isDenied(level.error) ? undefined : level.error)} />
       <dl class="figures">
         <Figure label="Versions">{count(versions.length)}</Figure>
         <Figure label="Compatibility">{level.value ?? (isDenied(level.error) ? 'requires describe-configs' : '–')}</Figure>
