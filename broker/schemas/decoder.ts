@@ -46,12 +46,15 @@ export class Decoder implements FrameDecoder {
     for (const { id, payload } of frames) {
       let hasFailed = false
       // JSON without a member is ambiguous: `{}` is also two Avro integers.
-      if (isJsonContainer(payload) && payload.includes('":')) chunk.push(asJson(payload))
+      const isJson = isJsonContainer(payload) && payload.includes('":')
+      // JSON is readable without its schema, unless an external registry has a rule for it.
+      if (isJson && this.#node.config.schemaRegistryUrl === '') chunk.push(asJson(payload))
       else {
         const schema = lookups.get(id) ?? (await find(id))
         hasFailed = !lookups.has(id) && TidemarkError.is(schema)
         lookups.set(id, schema)
-        if (!TidemarkError.is(schema)) chunk.push({ schema, payload })
+        if (isJson && !(TidemarkError.is(schema) && schema.code === 'INVALID_SCHEMA')) chunk.push(asJson(payload))
+        else if (!TidemarkError.is(schema)) chunk.push({ schema, payload })
         else chunk.push(schema.code === 'UNKNOWN_SCHEMA' && isJsonContainer(payload) ? asJson(payload) : { error: schema })
       }
       bytes += payload.length

@@ -1,6 +1,6 @@
 /** The JSON form of the types that contain no other values: bytes are base64, and logical types are in their readable form. */
 import { isJsonObject, isSameNumber, numberText } from '../exact-json.ts'
-import { shortestFloat } from '../protobuf/descriptors.ts'
+import { shortestFloat } from '../floats.ts'
 import { avsc, type Type } from './avsc.ts'
 import { scaledInteger } from './decimals.ts'
 import { narrowLong } from './input.ts'

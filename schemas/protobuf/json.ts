@@ -17,7 +17,7 @@ import {
 import { isReflectMessage, type ReflectMap, type ReflectMessage, reflect } from '@bufbuild/protobuf/reflect'
 import { BinaryWriter } from '@bufbuild/protobuf/wire'
 import { AnySchema, isWrapperDesc, FeatureSet_FieldPresence as Presence, StructSchema, ValueSchema } from '@bufbuild/protobuf/wkt'
-import { shortestFloat } from './descriptors.ts'
+import { shortestFloat } from '../floats.ts'
 import { decodeMessage, MESSAGE_DEPTH_MAX } from './payload.ts'
 
 const HAS_SPECIAL_JSON = /^google\.protobuf\.(Any|Timestamp|Duration|FieldMask|Struct|Value|ListValue)$/

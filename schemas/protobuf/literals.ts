@@ -2,7 +2,8 @@
 import { isUtf8 } from 'node:buffer'
 import { fromText } from '@bufbuild/protobuf/txtpb'
 import * as pb from '@bufbuild/protobuf/wkt'
-import { keywordOf, shortestFloat } from './descriptors.ts'
+import { shortestFloat } from '../floats.ts'
+import { keywordOf } from './descriptors.ts'
 
 const ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t', '"': '\\"', "'": "\\'", '\\': '\\\\' }
 
