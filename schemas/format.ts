@@ -43,9 +43,10 @@ export interface SchemaFormat {
   incompatibilities(reader: SchemaSource, writer: SchemaSource): string[]
   /**
    * Returns a function that converts the bytes after a record's schema id to JSON text, without rounding numbers. That function throws if
-   * it cannot decode the bytes. It does not validate JSON against its schema.
+   * it cannot decode the bytes. It does not validate JSON against its schema. `namesBranches` marks the ambiguous values of Avro unions for
+   * `jsonEncoder`. That can change their paths, so filters must not use it.
    */
-  jsonDecoder(source: SchemaSource): (payload: Buffer) => string
+  jsonDecoder(source: SchemaSource, namesBranches?: boolean): (payload: Buffer) => string
   /**
    * Returns the inverse of `jsonDecoder`: a function that validates JSON text and converts it to the bytes after a record's schema id. That
    * function throws with the path of a field that does not match. `message` names a Protobuf message, and defaults to the first.

@@ -61,8 +61,8 @@ export interface DecodedPayload {
 
 export type PayloadDecoder = (payload: Buffer) => DecodedPayload
 
-export function payloadDecoder(format: SchemaFormat, source: SchemaSource): PayloadDecoder {
-  const [decode, nameOf] = [format.jsonDecoder(source), format.messageName?.(source)]
+export function payloadDecoder(format: SchemaFormat, source: SchemaSource, namesBranches = false): PayloadDecoder {
+  const [decode, nameOf] = [format.jsonDecoder(source, namesBranches), format.messageName?.(source)]
   return (payload) => ({ json: decode(payload), message: nameOf?.(payload) })
 }
 

@@ -41,10 +41,10 @@ export class RecordDecoder {
 
   /** Returns undefined if the record does not match. Rejects if that cannot be decided, so that no record is skipped by mistake. */
   async select(message: Bytes): Promise<DecodedParts | undefined> {
-    const value = await this.decode(message, 'value')
+    const value = this.#filter.needsFields ? await this.decode(message, 'value', 'decodeForFilter') : undefined
     const content = { key: message.key, value: message.value, headers: StoredMessage.headersOf(message) }
     if (!this.#filter.matches(content, value?.json)) return undefined
-    return this.#printsDecoded ? { key: await this.decode(message, 'key'), value } : {}
+    return this.#printsDecoded ? { key: await this.decode(message, 'key'), value: await this.decode(message, 'value') } : {}
   }
 
   /** The fields that replace the stored key and value in a row. Only the JSON formats can embed JSON without rounding its numbers. */
@@ -60,7 +60,7 @@ export class RecordDecoder {
     return fields
   }
 
-  async decode(message: Stored, part: 'key' | 'value'): Promise<DecodedPart | undefined> {
+  async decode(message: Stored, part: 'key' | 'value', form: 'decode' | 'decodeForFilter' = 'decode'): Promise<DecodedPart | undefined> {
     const bytes = message[part]
     const frame = bytes === null ? undefined : frameOf(bytes, message.headers?.get(SCHEMA_ID_HEADERS[part]))
     if (frame === undefined) return undefined
@@ -68,7 +68,7 @@ export class RecordDecoder {
     const decoder = await this.#lookUp(id)
     try {
       if ('decode' in decoder) {
-        const decoded = decoder.decode(payload)
+        const decoded = decoder[form](payload)
         return { json: compactJson(decoded.json), schema: schemaNote(id, { type: decoder.type, message: decoded.message }) }
       }
       if (decoder.code !== 'INVALID_SCHEMA' && isJsonContainer(payload)) return { json: compactJson(payload.toString()), schema: schemaNote(id, { type: 'JSON' }) }

@@ -9,6 +9,7 @@ import type { RegistryClient } from '../../schemas/registry-client.ts'
 interface Decoder {
   readonly type: SchemaType
   readonly decode: PayloadDecoder
+  readonly decodeForFilter: PayloadDecoder
 }
 
 type Result = Decoder | TidemarkError
@@ -45,5 +46,6 @@ export function schemaLookup(registry: RegistryClient): SchemaLookup {
 async function loadDecoder(registry: RegistryClient, id: SchemaId): Promise<Decoder> {
   const source = await registry.sourceOf(id, { mode: 'READ' })
   checkLimits(source)
-  return { type: source.type, decode: payloadDecoder(await loadFormat(source.type), source) }
+  const format = await loadFormat(source.type)
+  return { type: source.type, decode: payloadDecoder(format, source, true), decodeForFilter: payloadDecoder(format, source) }
 }

@@ -19,10 +19,10 @@ export const avroFormat: SchemaFormat = {
 
   incompatibilities: (reader, writer) => resolve(parseAvro(reader), parseAvro(writer)).problems,
 
-  jsonDecoder(source) {
+  jsonDecoder(source, namesBranches = false) {
     const type = parseAvro(source)
     const decode = payloadDecoder(type, type)
-    return (payload) => valueJson(type, decode(payload, 0))
+    return (payload) => valueJson(type, decode(payload, 0), namesBranches)
   },
 
   jsonEncoder(source) {

@@ -1,6 +1,6 @@
 /**
- * Converts a decoded value to JSON for display and filters. Unlike Avro's JSON encoding, it names the branch of a union only if
- * `json-input.ts` would not select that branch for the plain value.
+ * Converts a decoded value to JSON for display and filters. Unlike Avro's JSON encoding, it names the branch of a union only on
+ * request, and only if `json-input.ts` would not select that branch for the plain value.
  */
 import type { JsonObject } from '../exact-json.ts'
 import type { Type } from './avsc.ts'
@@ -12,22 +12,25 @@ import { ArrayType, MapType, RecordType, UnionType } from './types.ts'
 /** For the branches of each union, whether another branch may have the same JSON. */
 const overlaps = new WeakMap<UnionType, Map<Type, boolean>>()
 
-export function valueJson(type: Type, value: unknown): string {
-  if (type instanceof UnionType) return branchJson(type, ...(type.unwrap(value) as [Type, unknown]))
-  if (type instanceof ArrayType) return `[${(value as unknown[]).map((item) => valueJson(type.itemsType, item)).join(',')}]`
+export function valueJson(type: Type, value: unknown, namesBranches: boolean): string {
+  if (type instanceof UnionType) {
+    const [branch, content] = type.unwrap(value) as [Type, unknown]
+    return namesBranches ? branchJson(type, branch, content) : valueJson(branch, content, false)
+  }
+  if (type instanceof ArrayType) return `[${(value as unknown[]).map((item) => valueJson(type.itemsType, item, namesBranches)).join(',')}]`
   const object = value as JsonObject
   if (type instanceof RecordType)
-    return `{${type.fields.map((field) => `"${field.name}":${valueJson(field.type, object[field.name])}`).join(',')}}`
+    return `{${type.fields.map((field) => `"${field.name}":${valueJson(field.type, object[field.name], namesBranches)}`).join(',')}}`
   if (type instanceof MapType) {
-    const members = Object.entries(object).map(([key, item]) => `${JSON.stringify(key)}:${valueJson(type.valuesType, item)}`)
+    const members = Object.entries(object).map(([key, item]) => `${JSON.stringify(key)}:${valueJson(type.valuesType, item, namesBranches)}`)
     return `{${members.join(',')}}`
   }
   return scalarJson(type, value)
 }
 
-/** A decimal point and an additional member are preferred to a wrapper, because they do not affect filters on the value. */
+/** A decimal point and an additional member are preferred to a wrapper, because they keep the paths of the value. */
 function branchJson(union: UnionType, branch: Type, value: unknown): string {
-  const json = valueJson(branch, value)
+  const json = valueJson(branch, value, true)
   if (!mayBeMistaken(union, branch, value) || selectedBranch(union, json) === branch) return json
   if (isFloatingPoint(branch) && /^-?\d+$/.test(json) && selectedBranch(union, `${json}.0`) === branch) return `${json}.0`
   const name = JSON.stringify(branch.branchName)

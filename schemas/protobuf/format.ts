@@ -2,7 +2,7 @@
 import { toBinary } from '@bufbuild/protobuf'
 import { reflect } from '@bufbuild/protobuf/reflect'
 import { FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt'
-import type { PreparedSchema, SchemaFormat, SchemaSource } from '../format.ts'
+import type { SchemaFormat } from '../format.ts'
 import { incompatibilities } from './compatibility.ts'
 import { compile, orInvalidSchema } from './compiler.ts'
 import { encodeJson } from './json-encoder.ts'
@@ -12,12 +12,7 @@ import { decodeMessage, messageIndexes, messageNamed, selectMessage } from './pa
 import { withPlaceholders } from './placeholders.ts'
 import { printProto } from './printer.ts'
 
-interface ProtobufFormat extends Required<SchemaFormat> {
-  prepare(source: SchemaSource): PreparedSchema & { readonly imported: string }
-  messageName(source: SchemaSource): (payload: Buffer) => string | undefined
-}
-
-export const protobufFormat: ProtobufFormat = {
+export const protobufFormat: Required<SchemaFormat> = {
   prepare: (source) =>
     orInvalidSchema(() => {
       const input = compile(source, 'all')

@@ -21,7 +21,7 @@ describe('Avro schemas', () => {
 
   it('resolves references that repeat a definition or have a hyphen in the namespace', () => {
     const references = ['db-1.A', 'db-1.B'].map((name) => record(name, field('e', enumOf('X', 'Y'))))
-    expect(avroFormat.jsonDecoder(source(['db-1.A', { type: 'db-1.B' }], ...references))(hex('0202'))).toBe('{"@type":"db_1.B","e":"Y"}')
+    expect(avroFormat.jsonDecoder(source(['db-1.A', { type: 'db-1.B' }], ...references))(hex('0202'))).toBe('{"e":"Y"}')
   })
 
   it.each<[unknown, string]>([

@@ -25,7 +25,7 @@ it.each<[string, unknown, unknown]>([
   ['1', logical('long', 'date'), 1],
   ['"ZA=="', { ...PRICE, scale: 6 }, hex('64')],
 ])('decodes %s and writes it back', (json, schema, value) => {
-  expect(avroFormat.jsonDecoder(source(schema))(encode(schema, value))).toBe(json)
+  expect(avroFormat.jsonDecoder(source(schema), true)(encode(schema, value))).toBe(json)
   expect(encodeJson(schema, json)).toEqual(encode(schema, value))
 })
 
@@ -60,7 +60,7 @@ it.each<[string, unknown, string]>([
 it('converts nested unions of similar records without trying every combination', () => {
   const schema = record('A', field('x', ['null', 'A', record('B', field('x', ['null', 'A', 'B']), field('y', 'int'))]), field('y', 'null'))
   const json = `${'{"x":'.repeat(60)}null${',"y":null}'.repeat(60)}`
-  expect(avroFormat.jsonDecoder(source(schema))(encodeJson(schema, json) as Buffer)).toBe(json)
+  expect(avroFormat.jsonDecoder(source(schema), true)(encodeJson(schema, json) as Buffer)).toBe(json)
 })
 
 it.each<[unknown, unknown, unknown]>([
