@@ -13,6 +13,8 @@ export interface EncoderOptions {
   readonly topic: string
   /** The error if it is unknown whether the topic has subjects. */
   readonly subjects: TopicSubjects | TidemarkError
+  /** If false, only a key or value that names a schema is encoded. The topic's consumers may expect the others as they are. */
+  readonly isWanted: boolean
   /** Refuses a key or value that cannot be encoded. Otherwise it is left unchanged, with a warning. */
   readonly isStrict: boolean
   /** Returns one result for each input. Rejects if the schema cannot be used. */
@@ -90,7 +92,11 @@ async function encodePart(records: readonly RecordContent[], part: Part, options
   const { topic, subjects } = options
   const subject = TidemarkError.is(subjects) ? subjects : subjects[part]
   const fields = records.map((record) => fieldOf(record, part, subject !== undefined))
-  const present = fields.filter((field) => field !== undefined)
+  if (!options.isWanted && !TidemarkError.is(subject))
+    for (const field of fields)
+      if (field !== undefined && field.schema === undefined)
+        field.problem = { code: 'SERIALIZATION_FAILED', message: `is not encoded with the schema of subject ${topic}-${part}` }
+  const present = fields.filter((field): field is Field => field !== undefined && field.problem === undefined)
   let failure = TidemarkError.is(subject) ? subject : undefined
   for (const [id, group] of Map.groupBy(present, ({ header, schema }) => header?.id ?? schema?.id)) {
     // Stop at the first failure, because every record can name another id.

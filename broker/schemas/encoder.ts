@@ -15,7 +15,7 @@ const CHUNK_LENGTH = 128 * 1024
 /** Default values can make a payload far larger than its JSON, and only the JSON counts towards the memory budget of request bodies. */
 const GROWTH_BYTES_MAX = 16 * 1024 * 1024
 
-export interface EncodeOptions extends Pick<EncoderOptions, 'topic' | 'isStrict'> {
+export interface EncodeOptions extends Pick<EncoderOptions, 'topic' | 'isWanted' | 'isStrict'> {
   readonly access: Access
 }
 
@@ -32,7 +32,7 @@ export class Encoder {
 
   async encode<Content extends RecordContent>(
     records: readonly Content[],
-    { topic, isStrict, access }: EncodeOptions,
+    { topic, isWanted, isStrict, access }: EncodeOptions,
   ): Promise<EncodedRecords<Content>> {
     const subjects = await this.subjects.find(topic, isStrict)
     if (isStrict) requireSubjects(topic, subjects)
@@ -52,7 +52,7 @@ export class Encoder {
       }
       return payloads
     }
-    return encodeRecords(records, { topic, subjects, isStrict, encode })
+    return encodeRecords(records, { topic, subjects, isWanted, isStrict, encode })
   }
 
   /** Returns the results of one or more inputs from `start` on. */

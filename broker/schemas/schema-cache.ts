@@ -86,7 +86,8 @@ export class SchemaCache {
   }
 
   async #fetch(id: SchemaId): Promise<FoundSchema> {
-    if (this.#node.config.schemaRegistryUrl !== '') return foundSchema(await registryOfNode(this.#node).sourceOf(id, { mode: this.#mode }), [])
+    if (this.#node.config.schemaRegistryUrl !== '')
+      return foundSchema(await registryOfNode(this.#node).sourceOf(id, { mode: this.#mode }), [])
     const referenced: string[][] = []
     const registry = new RegistryClient((request) => {
       const [, collection, subject = ''] = request.path.split('/')

@@ -71,7 +71,8 @@ export class RecordDecoder {
         const decoded = decoder[form](payload)
         return { json: compactJson(decoded.json), schema: schemaNote(id, { type: decoder.type, message: decoded.message }) }
       }
-      if (decoder.code !== 'INVALID_SCHEMA' && isJsonContainer(payload)) return { json: compactJson(payload.toString()), schema: schemaNote(id, { type: 'JSON' }) }
+      if (decoder.code !== 'INVALID_SCHEMA' && isJsonContainer(payload))
+        return { json: compactJson(payload.toString()), schema: schemaNote(id, { type: 'JSON' }) }
       throw decoder
     } catch (caught) {
       const error = decodingError(caught)

@@ -23,7 +23,11 @@ export class TopicEncoder {
     this.#options = options
   }
 
-  static async open(tm: Tidemark, topic: string, flags: { readonly encode?: boolean; readonly registry?: string }): Promise<TopicEncoder> {
+  static async open(
+    tm: Tidemark,
+    topic: string,
+    flags: { readonly encode?: boolean; readonly message?: string; readonly registry?: string },
+  ): Promise<TopicEncoder> {
     const { encode: isStrict = false, registry: url } = flags
     const registry = registryOf(tm, url === undefined ? undefined : { url })
     const lookup = findSubjects(registry, topic)
@@ -40,7 +44,8 @@ export class TopicEncoder {
       const encoder = await encoders.get(id)
       return inputs.map((input) => encodePayload(encoder, input))
     }
-    return new TopicEncoder({ topic, subjects, isStrict, encode })
+    const isWanted = isStrict || (flags.message ?? url) !== undefined || (needsEncoding([], subjects) && (await requiresSchema(tm, topic)))
+    return new TopicEncoder({ topic, subjects, isWanted, isStrict, encode })
   }
 
   /** `firstNumber` is the position of the first record in the input, if the command writes several. */
@@ -52,7 +57,7 @@ export class TopicEncoder {
       if (!isEncoded) this.unencodedCount++
       const effect = isEncoded
         ? ''
-        : '; it is written unchanged, so consumers that expect a schema cannot read it; --encode refuses such records'
+        : '; it is written unchanged, so consumers that expect a schema cannot read it; --encode encodes or refuses such records'
       this.#status.noteOnce(`${part} ${isEncoded}`, `warning: ${nameOf(index)}${message}${effect}`)
     }
     return { ...encoded, refusal: refusal && new TidemarkError(refusal.code, nameOf(encoded.records.length) + refusal.message) }
@@ -65,4 +70,12 @@ export class TopicEncoder {
     if (name !== undefined)
       note(`warning: ${writer} does not encode with subject ${name}, so consumers that expect that schema cannot read its records`)
   }
+}
+
+/** False if the setting cannot be read. The write then reports a missing topic or schema. */
+function requiresSchema({ admin }: Tidemark, topic: string): Promise<boolean> {
+  return admin.describeTopic(topic).then(
+    ({ configs }) => (configs['schema.required'] ?? 'none') !== 'none',
+    () => false,
+  )
 }

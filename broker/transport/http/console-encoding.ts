@@ -30,7 +30,7 @@ export async function encodeFields(exchange: BodyExchange, broker: Broker): Prom
     return replyJson(exchange, 200, { subjects })
   }
   const encoding = new RequestEncoding(exchange, broker, access)
-  const { records, refusal, warnings } = await encoding.encode(topic, [textContent({ key, value }, message)], String)
+  const { records, refusal, warnings } = await encoding.encode(topic, [textContent({ key, value }, message)], String, true)
   if (refusal !== undefined) throw refusal
   replyJson(exchange, 200, { key: records[0]?.key?.toString('base64'), value: records[0]?.value?.toString('base64'), warnings })
 }

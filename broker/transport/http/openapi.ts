@@ -46,7 +46,7 @@ const DECODE = described({ type: 'boolean' }, 'Returns keys and values that are 
 const ENCODE = {
   encode: described(
     { type: 'boolean' },
-    "JSON is encoded with the topic's subjects by default. true refuses what does not match, and false disables encoding.",
+    "true encodes JSON with the topic's subjects, and refuses what does not match. false writes it unchanged, without a warning.",
   ),
 }
 const writeResult = (properties: Readonly<Record<string, JsonSchema>>): JsonSchema =>

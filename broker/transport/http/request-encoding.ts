@@ -5,6 +5,7 @@ import type { RecordContent } from '../../../protocol/record-input.ts'
 import type { EncodedRecords, EncodingWarning } from '../../../schemas/record-encoder.ts'
 import type { Access } from '../../access/access.ts'
 import type { Broker } from '../../broker.ts'
+import { requiresSchema } from '../../records/schema-check.ts'
 import type { Exchange } from './exchange.ts'
 import { flagOf, valuesOf } from './query.ts'
 
@@ -25,7 +26,7 @@ export class RequestEncoding {
 
   get warning(): string | undefined {
     if (this.#first?.isEncoded !== false) return this.#first?.message
-    return `${this.#first.message}; keys and values left without a schema: ${this.#unencodedCount}; encode=true refuses them`
+    return `${this.#first.message}; keys and values left without a schema: ${this.#unencodedCount}; encode=true encodes or refuses them`
   }
 
   /** `nameOf` identifies a record in the warning. */
@@ -33,11 +34,12 @@ export class RequestEncoding {
     topic: string,
     records: readonly Content[],
     nameOf: (index: number) => string,
+    isWanted: boolean = this.#mode ?? requiresSchema(this.#broker.view.image.topics.get(topic)),
   ): Promise<EncodedRecords<Content>> {
     const isNeeded = this.#mode ?? (hasRegistry(this.#broker) || records.some((one) => one.keyInput?.schema ?? one.valueInput?.schema))
     if (!isNeeded || records.length === 0) return { records, warnings: [] }
     const encoder = await this.#broker.lazyEncoder.load()
-    const encoded = await encoder.encode(records, { topic, access: this.#access, isStrict: this.#mode === true })
+    const encoded = await encoder.encode(records, { topic, access: this.#access, isWanted, isStrict: this.#mode === true })
     for (const warning of encoded.warnings) {
       const isFirstUnencoded = !warning.isEncoded && this.#unencodedCount++ === 0
       if (isFirstUnencoded || this.#first === undefined)

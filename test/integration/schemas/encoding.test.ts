@@ -55,8 +55,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await post(cluster, '/topics/web/records?encode=true', { value: 1 })).body).toMatchObject({ code: 'UNKNOWN_SCHEMA' })
     const [id, keyId] = [await registry.register('web-value', COUNT), await registry.register('web-key', { schema: '"string"' })]
     // The secured entry node has no replica of the registry, so its cache must expire.
-    const probe = async () => (await post(cluster, '/topics/web/records', { value: {} })).body
-    if (isSecured) await expect.poll(probe, { timeout: 30_000 }).toMatchObject({ warning: matching(/does not match/) })
+    const probe = async () => (await post(cluster, '/topics/web/records', { key: 'k', value: {} })).body
+    if (isSecured) await expect.poll(probe, { timeout: 30_000 }).toMatchObject({ warning: matching(/the key is not encoded/) })
     for (const [path, before, after, headers] of [
       ['/topics/web/records', '{"records":[{', '}]}', {}],
       ['/topics/web/records', '\n{', '}\n', NDJSON],
@@ -65,15 +65,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     ] as const) {
       const send = async (value: string, query = '') =>
         (await post(cluster, path + query, `${before}"key":"7","value":${value}${after}`, headers)).body
-      expect(await send(LARGEST)).not.toHaveProperty('warning')
+      expect(await send(LARGEST, '?encode=true')).not.toHaveProperty('warning')
       expect(await send('{"n":[]}', '?encode=true')).toMatchObject({ code: 'SERIALIZATION_FAILED', message: matching(/web-value: .*n/) })
-      expect(await send('{"n":[]}')).toMatchObject({ warning: matching(/^(record 0|job 0|line 2): the value .* web-value/) })
+      expect(await send(LARGEST)).toMatchObject({ warning: matching(/^(record 0|job 0|line 2): the key .* web-key.*: 2;/) })
       expect(await send(LARGEST, '?encode=false')).not.toHaveProperty('warning')
       await expect
         .poll(async () => (await recordsOf(cluster, 'web')).slice(-3), { timeout: 30_000 })
         .toMatchObject([
           { key: framed(keyId, 2, 0x37), value: framed(id, ...LARGEST_BYTES) },
-          { value: Buffer.from('{"n":[]}') },
+          { key: Buffer.from('7'), value: Buffer.from(LARGEST) },
           { key: Buffer.from('7'), value: Buffer.from(LARGEST) },
         ])
     }
@@ -81,13 +81,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await post(cluster, '/topics/web/records?encode=true', upload, NDJSON)).body).toMatchObject({ line: 2502, written: 2500 })
     if (!isSecured) return
     const { headers } = await cluster.createUser('writer', [{ operation: 'write', topic: 'web' }])
-    expect((await post(cluster, '/topics/web/records', { value: { n: 1 } }, headers)).body).toMatchObject({
-      warning: matching(/needs read/),
+    expect((await post(cluster, '/topics/web/records?encode=true', { value: { n: 1 } }, headers)).body).toMatchObject({
+      message: matching(/needs read/),
     })
   })
 
   it('encodes for a topic that requires a schema, whose refusal names the mismatch', async () => {
     await create('required', COUNT, { 'schema.required': 'value' })
+    expect(await cli('produce required -q', LARGEST)).toMatchObject({ code: 0, stderr: '' })
     for (const [path, fields] of [
       ['/topics/required/records', {}],
       ['/queues/required/add', { group: 'g' }],
@@ -135,15 +136,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('produce uses the newest version that matches, and stops at a mismatch with --encode', async () => {
     const first = await create('lines', avroRecord('Count', 'n', 'removed'))
     const id = await registry.register('lines-value', COUNT)
-    const { stderr } = await cli('produce lines', `${LARGEST}\n{"n":1,"removed":2}\ntext\n`)
+    const { stderr } = await cli('produce lines --encode', `${LARGEST}\n{"n":1,"removed":2}\ntext\n`)
     expect(stderr).toMatch(/record 2: the value is encoded with version 1.*\n.*record 3: the value does not match .* lines-value/)
+    expect(await cli('produce lines', LARGEST)).toMatchObject({ code: 0, stderr: matching(/not encoded .* lines-value.*--encode/) })
+    expect(await cli('produce lines --no-encode -q', 'text')).toMatchObject({ code: 0, stderr: '' })
     expect(await cli('produce lines --encode', '{"n":3}\n{}\n{"n":4}\n')).toMatchObject({ code: 1, stderr: matching(/record 2: /) })
-    expect(await valuesOf('lines')).toEqual([framed(id, ...LARGEST_BYTES), framed(first, 2, 4), Buffer.from('text'), framed(id, 6)])
+    expect(await valuesOf('lines')).toEqual([
+      framed(id, ...LARGEST_BYTES),
+      framed(first, 2, 4),
+      Buffer.from(LARGEST),
+      Buffer.from('text'),
+      framed(id, 6),
+    ])
   })
 
   it('adds and shows jobs', async () => {
     await create('jobs')
-    expect(await cli(`queue add jobs -g g ${LARGEST}`)).toMatchObject({ code: 0, stderr: '' })
+    expect(await cli(`queue add jobs --encode -g g ${LARGEST}`)).toMatchObject({ code: 0, stderr: '' })
     expect((await cli('queue peek jobs -g g --decode')).stdout).toContain(LARGEST)
     const echo = `${process.execPath} -e process.stdin.pipe(process.stdout);process.exitCode=65`
     expect((await cli(`queue work jobs -g g -n 1 --decode -- ${echo}`)).stdout).toBe(LARGEST)
@@ -166,13 +175,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it('encodes table values, delayed records and schedules', async () => {
     const id = await create('state', COUNT, { 'cleanup.policy': 'compact' })
-    await cli('table set state k {"n":1}')
+    await cli('table set --encode state k {"n":1}')
     expect(await valuesOf('state')).toEqual([framed(id, 2)])
     expect((await cli('table get state k --decode')).stdout).toBe('{"n":1}\n')
     expect((await cli('table list state --decode')).stdout).toContain('{"n":1}')
-    await post(cluster, '/topics/state/records', { key: 'k', value: { n: 2 }, delay: '1h' })
+    await post(cluster, '/topics/state/records?encode=true', { key: 'k', value: { n: 2 }, delay: '1h' })
     expect(JSON.parse((await cli('delayed list state --decode -o json')).stdout)).toMatchObject([{ value: { n: 2 }, valueSchema: { id } }])
-    const schedule = 'schedule create yearly --cron @yearly --to state -k k --value {"n":3}'
+    const schedule = 'schedule create yearly --encode --cron @yearly --to state -k k --value {"n":3}'
     await cli(schedule)
     await registry.register('state-value', avroRecord('Count', { name: 'n', type: 'double' }))
     expect(await cli(schedule)).toMatchObject({ code: 0, stderr: matching(/latest schema/) })
@@ -200,7 +209,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it('bounds the bytes that default values add to a request', async () => {
     await create('padded', avroRecord('Padded', { name: 'text', type: 'string', default: 'x'.repeat(500_000) }))
-    const { body } = await post(cluster, '/topics/padded/records', { records: Array(100).fill({ value: {} }) })
+    const { body } = await post(cluster, '/topics/padded/records?encode=true', { records: Array(100).fill({ value: {} }) })
     expect(body).toMatchObject({ code: 'LIMIT_EXCEEDED', written: 0 })
   })
 })
@@ -213,7 +222,7 @@ it('encodes with an external registry, and keeps writing while it is down', asyn
   const send = async (topic: string, query = '') => (await post(cluster, `/topics/${topic}/records${query}`, { value: { n: 1 } })).body
   await send('known', '?encode=true')
   await external.entry.stop()
-  await send('known')
+  await send('known', '?encode=true')
   expect(await recordsOf(cluster, 'known')).toMatchObject([{ value: framed(id, 2) }, { value: framed(id, 2) }])
   expect(await send('plain')).toMatchObject({ offset: 0, warning: matching(/not checked for a subject plain-value/) })
   expect(await send('plain', '?encode=true')).toMatchObject({ code: 'REGISTRY_UNAVAILABLE', retriable: true })
