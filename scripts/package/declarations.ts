@@ -28,7 +28,9 @@ export function writeDeclarations(entries: readonly string[], directory: string)
   for (const name of reachable(entries, importsOf)) {
     const file = join(directory, `${name}.d.cts`)
     mkdirSync(dirname(file), { recursive: true })
-    writeFileSync(file, (entries.includes(name) ? LIBRARIES : '') + convert(read(name)))
+    // The package has the comments of the generated messages in its `.proto` files.
+    const text = name.startsWith('protocol/gen/') ? read(name).replaceAll(/^ *\/\*\*.*?\*\/\r?\n/gms, '') : read(name)
+    writeFileSync(file, (entries.includes(name) ? LIBRARIES : '') + convert(text))
   }
   for (const name of entries) writeFileSync(join(directory, `${name}.d.ts`), "export * from './index.cjs'\n")
 }
