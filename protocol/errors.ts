@@ -63,7 +63,7 @@ export const ERRORS = {
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
     text: 'the record is not valid for this topic',
-    help: 'See the message. For example, every record in a compacted topic needs a key.',
+    help: 'A compacted topic needs keys, and a topic with schema.required needs a registered schema of its subject.',
   },
   RECORD_TOO_LARGE: {
     number: 10,

@@ -87,7 +87,7 @@ function produce(topic: string, files: readonly string[], flags: ProduceFlags, o
     }
     const seconds = (performance.now() - startedMs) / 1000
     const { unencodedCount = 0 } = encoder ?? {}
-    if (unencodedCount > 1) note(`warning: ${unencodedCount} keys and values were written without a schema`)
+    if (unencodedCount > 1) note(`warning: ${unencodedCount} keys or values were written without a schema`)
     if (!flags.quiet) note(`${plural(count, 'record')} ${flags.atomic ? 'committed' : 'sent'} to ${topic} in ${seconds.toFixed(2)} s`)
   })
 }

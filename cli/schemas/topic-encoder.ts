@@ -44,8 +44,9 @@ export class TopicEncoder {
       const encoder = await encoders.get(id)
       return inputs.map((input) => encodePayload(encoder, input))
     }
-    const isWanted = isStrict || (flags.message ?? url) !== undefined || (needsEncoding([], subjects) && (await requiresSchema(tm, topic)))
-    return new TopicEncoder({ topic, subjects, isWanted, isStrict, encode })
+    // The leader would refuse a whole batch, so stop at the invalid record. Without the list of subjects, leave the decision to it.
+    const refuses = isStrict || (!TidemarkError.is(subjects) && needsEncoding([], subjects) && (await requiresSchema(tm, topic)))
+    return new TopicEncoder({ topic, subjects, isWanted: refuses || (flags.message ?? url) !== undefined, isStrict: refuses, encode })
   }
 
   /** `firstNumber` is the position of the first record in the input, if the command writes several. */

@@ -88,7 +88,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it('encodes for a topic that requires a schema, whose refusal names the mismatch', async () => {
     await create('required', COUNT, { 'schema.required': 'value' })
-    expect(await cli('produce required -q', LARGEST)).toMatchObject({ code: 0, stderr: '' })
+    expect(await cli('produce required', `${LARGEST}\n{}\n${LARGEST}`)).toMatchObject({ code: 1, stderr: matching(/^error: record 2: /) })
+    expect(await valuesOf('required')).toHaveLength(1)
     for (const [path, fields] of [
       ['/topics/required/records', {}],
       ['/queues/required/add', { group: 'g' }],
