@@ -51,10 +51,10 @@ import type { MoveTasks, RemoteMoveTasks } from './queues/move-tasks/tasks.ts'
 import type { RemotePeek } from './queues/operations/at-leader.ts'
 import type { RemoteDeadLetters } from './queues/operations/dead-letters.ts'
 import type { RemoteJobs } from './queues/operations/jobs.ts'
-import type { RemoteJobOptions } from './queues/options/option-services.ts'
-import type { RemoteJobStatus } from './queues/results/job-queries.ts'
+import type { RemoteJobOptions } from './queues/coordinator/option-services.ts'
+import type { RemoteJobStatus } from './queues/status/job-queries.ts'
 import type { Queues } from './queues/queues.ts'
-import type { RemoteQueues } from './queues/remote-queues.ts'
+import type { RemoteQueues } from './queues/coordinator/remote-queues.ts'
 import type { RemoteJobRetries } from './queues/retries/job-retries.ts'
 import type { ShareGroups } from './queues/shares/share-groups.ts'
 import type { Encoder } from './schemas/encoder.ts'
@@ -329,7 +329,7 @@ export class Broker implements PartitionServices {
       const [{ groupReceiver }] = await Promise.all([import('./groups/marker-receiver.ts'), this.lazyGroups.load()])
       return groupReceiver(this, participant)
     }
-    const [{ queueReceiver }] = await Promise.all([import('./queues/marker-receiver.ts'), this.lazyQueues.load()])
+    const [{ queueReceiver }] = await Promise.all([import('./queues/coordinator/marker-receiver.ts'), this.lazyQueues.load()])
     return queueReceiver(this, participant)
   }
 

@@ -3,8 +3,8 @@
  * Backoffs share their clock with leases, so their end times are moved instead of the clock.
  */
 import type { Broker } from '../broker/broker.ts'
-import { Draft } from '../broker/queues/draft.ts'
-import type { Job, QueueRecord, QueueState } from '../broker/queues/queue-state.ts'
+import { Draft } from '../broker/queues/state/draft.ts'
+import type { Job, QueueRecord, QueueState } from '../broker/queues/state/queue-state.ts'
 import { QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../protocol/internal-topics.ts'
 
 export class NodeWaits {

@@ -1,5 +1,5 @@
 /** Derives the completions and failed attempts per minute from the totals of queue partitions, and keeps them for an hour. Pure. */
-import type { QueueTotals } from '../queues/queue-state.ts'
+import type { QueueTotals } from '../queues/state/queue-state.ts'
 import { LagCurves, POINT_MS } from './lag-curves.ts'
 
 type Totals = Pick<QueueTotals, 'completed' | 'failed'>

@@ -7,8 +7,8 @@ import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/purge-queues.ts'
 import { type Rerun, type RerunRequest } from './operations/rerun-job.ts'
 import type { PartitionOutcome, QueueName, ResetQueueRequest, SetFilterRequest, TopicPositions } from './operations/reset-queues.ts'
-import { type CancelJobRequest, type OneJobRequest } from './results/job-queries.ts'
-import type { JobStatus } from './results/job-status.ts'
+import { type CancelJobRequest, type OneJobRequest } from './status/job-queries.ts'
+import type { JobStatus } from './status/job-status.ts'
 
 export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {
   requested: ({ group, topic }) => ({ action: 'purge', type: 'group', name: group, details: `of ${topic}` }),

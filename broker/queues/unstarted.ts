@@ -5,8 +5,8 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { sqsGroupOf } from '../../protocol/queue-rules.ts'
-import { NO_TOTALS } from './queue-state.ts'
-import type { QueueSummary } from './queue-summary.ts'
+import { NO_TOTALS } from './state/queue-state.ts'
+import type { QueueSummary } from './coordinator/queue-summary.ts'
 
 export interface PartitionSummary extends QueueSummary {
   /**

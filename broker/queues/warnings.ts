@@ -4,8 +4,8 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { isoOf } from '../../protocol/times.ts'
 import type { QueueSettings } from '../config/node-config.ts'
-import type { LiveQueue } from './live-queue.ts'
-import { optionWarningsOf } from './options/option-warnings.ts'
+import type { LiveQueue } from './coordinator/live-queue.ts'
+import { optionWarningsOf } from './option-warnings.ts'
 
 /** How long the warning about expired jobs is shown. The totals keep the count permanently. */
 const EXPIRED_WARNING_MS = 24 * 3_600_000

@@ -3,7 +3,7 @@ import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { checkResourceName, nameInUse, type ResourceKind } from '../../controller/metadata/named-resources.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import type { ListQueuesDeps } from '../queues/list-queues.ts'
-import type { QueueSummary } from '../queues/queue-summary.ts'
+import type { QueueSummary } from '../queues/coordinator/queue-summary.ts'
 import type { RouteServices } from './services.ts'
 
 export type GroupNameDeps = RouteServices & ListQueuesDeps & Readonly<Record<'lazyGroups' | 'lazyQueues', { load(): Promise<unknown> }>>

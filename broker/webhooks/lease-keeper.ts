@@ -7,7 +7,7 @@
  */
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 import type { ReceivedJob } from '../queues/operations/jobs.ts'
-import type { Settlement } from '../queues/round.ts'
+import type { Settlement } from '../queues/state/round.ts'
 
 const LEASE_MIN_MS = 5000
 const LEASE_MAX_MS = 30_000

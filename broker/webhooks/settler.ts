@@ -2,7 +2,7 @@
  * Sends settlements to the queue, with one request in flight per partition. Each request waits for a disk write, so the settlements that
  * arrive meanwhile are batched into the next request.
  */
-import type { Settlement } from '../queues/round.ts'
+import type { Settlement } from '../queues/state/round.ts'
 
 interface Batch {
   readonly settlements: Settlement[]

@@ -2,7 +2,7 @@
 import '../../broker/groups/group-transactions.ts'
 import '../../broker/groups/marker-receiver.ts'
 import '../../broker/groups/operations/stage-offsets.ts'
-import '../../broker/queues/marker-receiver.ts'
+import '../../broker/queues/coordinator/marker-receiver.ts'
 import '../../broker/records/transactional-lookups.ts'
 import '../../broker/transactions/transactions.ts'
 import '../../broker/transport/grpc/remote-transactions.ts'

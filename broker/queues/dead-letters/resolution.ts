@@ -1,11 +1,11 @@
 /**
  * Reads and changes whether dead letters are resolved. The workers of a dead-letter target may order its jobs by key, so a letter can be
- * in a key backlog (see `../intake.ts`), where only its key identifies it as unfinished. Pure.
+ * in a key backlog (see `../state/intake.ts`), where only its key identifies it as unfinished. Pure.
  */
-import { Draft } from '../draft.ts'
-import { type FinishRequest, finishJobs } from '../finish-jobs.ts'
-import { FINISHED_JOB, type QueueRecord, type QueueState } from '../queue-state.ts'
-import type { KeyHashes } from '../results/job-status.ts'
+import { Draft } from '../state/draft.ts'
+import { type FinishRequest, finishJobs } from '../state/finish-jobs.ts'
+import { FINISHED_JOB, type QueueRecord, type QueueState } from '../state/queue-state.ts'
+import type { KeyHashes } from '../status/job-status.ts'
 
 export function isUnresolved(state: QueueState, offset: number, keys: KeyHashes): boolean {
   if (state.isUnfinished(offset)) return true

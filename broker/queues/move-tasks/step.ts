@@ -17,7 +17,7 @@ import { DeadLetterPages, type PagesDeps } from '../dead-letters/pages.ts'
 import { planRedrive } from '../dead-letters/plan.ts'
 import { Redrive } from '../dead-letters/redrive.ts'
 import { workPermissions } from '../operations/queues.ts'
-import { queueKey } from '../queue-records.ts'
+import { queueKey } from '../state/queue-records.ts'
 import { MOVE_RATE_MAX, stepIdOf } from './task-state.ts'
 
 export type StepDeps = PagesDeps & Pick<AccessServices, 'guard' | 'catchUp'>

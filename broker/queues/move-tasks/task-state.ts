@@ -5,8 +5,8 @@
 import { asBuffer } from '../../../protocol/buffers.ts'
 import { type MoveTask, RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
-import { Draft } from '../draft.ts'
-import type { QueueRecord, QueueState } from '../queue-state.ts'
+import { Draft } from '../state/draft.ts'
+import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 
 export const TASKS_MAX = 10
 

@@ -10,7 +10,7 @@ import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
 import type { FailingTasks } from '../../limits/failing-tasks.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'
-import type { QueueRecord, QueueState } from '../queue-state.ts'
+import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 import { moveMessages, type StepDeps } from './step.ts'
 import { activeTaskOf, storeTask, tasksOf } from './task-state.ts'
 

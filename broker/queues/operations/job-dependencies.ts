@@ -10,12 +10,12 @@ import { missingResultError } from '../../../protocol/job-states.ts'
 import { forEachConcurrently } from '../../../runtime/concurrently.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount } from '../../limits/request-checks.ts'
-import { mayReadQueue } from '../options/leader-options.ts'
-import { queuesOf } from '../options/record-options.ts'
-import { recordsAt, type TokenSearchDeps } from '../options/token-search.ts'
+import { mayReadQueue } from '../leader/leader-options.ts'
+import { queuesOf } from '../leader/record-options.ts'
+import { recordsAt, type TokenSearchDeps } from '../status/token-search.ts'
 import type { Queues } from '../queues.ts'
-import { placeOf, type QueuePlace } from '../results/job-queries.ts'
-import { hasEnded, type JobStatus } from '../results/job-status.ts'
+import { placeOf, type QueuePlace } from '../status/job-queries.ts'
+import { hasEnded, type JobStatus } from '../status/job-status.ts'
 
 export type JobDependencyDeps = TokenSearchDeps & { readonly queues: Queues }
 

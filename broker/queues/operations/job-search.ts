@@ -11,7 +11,7 @@ import { waitAtMost } from '../../../protocol/retry.ts'
 import { routineAbort } from '../../../runtime/abort.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
-import type { DeliveredJob, JobResponse } from '../job-request.ts'
+import type { DeliveredJob, JobResponse } from '../leader/job-request.ts'
 
 /** If a partition has not responded within this time, the search continues with the next one. */
 const SLOW_MS = 250

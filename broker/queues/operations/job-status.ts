@@ -9,7 +9,7 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { LONG_POLL_GRACE_MS, type Router } from '../../records/router.ts'
-import { mayReadQueue } from '../options/leader-options.ts'
+import { mayReadQueue } from '../leader/leader-options.ts'
 import type { Queues } from '../queues.ts'
 import {
   type CancelJobRequest,
@@ -18,8 +18,8 @@ import {
   placeOf,
   type QueuePartition,
   type RemoteJobStatus,
-} from '../results/job-queries.ts'
-import { hasEnded, type JobStatus } from '../results/job-status.ts'
+} from '../status/job-queries.ts'
+import { hasEnded, type JobStatus } from '../status/job-status.ts'
 import { freeDedupeOf } from './free-dedupe.ts'
 import { type JobDependencyDeps, withDependencies } from './job-dependencies.ts'
 import { workPermissions } from './queues.ts'

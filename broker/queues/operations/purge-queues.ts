@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { type LogPositionsDeps, lookUpPositions } from '../../records/log-positions.ts'
-import { refreshLeader, type SharedCallDeps } from '../policies/shared-calls.ts'
+import { refreshLeader, type SharedCallDeps } from '../coordinator/shared-calls.ts'
 import type { QueueName } from './reset-queues.ts'
 
 export type PurgeQueuesDeps = SharedCallDeps & LogPositionsDeps

@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { TransactionStep } from '../../transactions/operations/atomic-write.ts'
-import type { Settlement } from '../round.ts'
+import type { Settlement } from '../state/round.ts'
 import { type JobsDeps, settleJobs, type Worker } from './jobs.ts'
 
 /** How long a transaction waits for another one that has acknowledged the same job. That one may in turn be waiting for this one. */

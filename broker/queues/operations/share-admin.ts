@@ -13,7 +13,7 @@ import type { GroupResult } from '../../groups/operations/groups.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { QUEUE_DELETION, SHARE_OFFSET_RESET } from '../audit-changes.ts'
 import { listQueues } from '../list-queues.ts'
-import type { QueueSummary } from '../queue-summary.ts'
+import type { QueueSummary } from '../coordinator/queue-summary.ts'
 import type { ShareGroups } from '../shares/share-groups.ts'
 import type { ResetQueuesDeps } from './reset-queues.ts'
 import {

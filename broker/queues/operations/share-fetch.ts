@@ -12,10 +12,10 @@ import { PARTITIONS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
 import { checkCount, checkLength } from '../../limits/request-checks.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
-import type { JobResponse } from '../job-request.ts'
-import type { PartitionQueue } from '../partition-queue.ts'
+import type { JobResponse } from '../leader/job-request.ts'
+import type { PartitionQueue } from '../leader/partition-queue.ts'
 import type { Queues } from '../queues.ts'
-import type { DecidedLease, Settlement } from '../round.ts'
+import type { DecidedLease, Settlement } from '../state/round.ts'
 import { checkMayLease } from '../webhook-queues.ts'
 
 export type ShareFetchDeps = Pick<

@@ -7,8 +7,8 @@ import { waitAtMost } from '../../../protocol/retry.ts'
 import type { Access } from '../../access/access.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { type ListQueuesDeps, listQueues } from '../list-queues.ts'
-import type { QueueSummary } from '../queue-summary.ts'
-import type { QueuePlace } from '../results/job-queries.ts'
+import type { QueueSummary } from '../coordinator/queue-summary.ts'
+import type { QueuePlace } from '../status/job-queries.ts'
 
 export type UnknownGroupDeps = ListQueuesDeps & Pick<NodeServices, 'runtime'>
 

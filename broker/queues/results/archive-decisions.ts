@@ -1,6 +1,6 @@
 /** The state changes that move outcomes to the results topic, and that drop the index entries of expired ones. Pure. */
 import { isTimedToken } from '../../../protocol/job-ids.ts'
-import type { QueueRecord, QueueState } from '../queue-state.ts'
+import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 import { endIndexOf, PAGE_OFFSETS, pageOf, withEntries } from './index-page.ts'
 import { withTokens } from './page-tokens.ts'
 import { type JobOutcome, type ResultRecord, type ResultsLocation, sizeOfOutcome } from './result-state.ts'

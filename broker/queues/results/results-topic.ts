@@ -14,9 +14,9 @@ import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { logRangeOf, recordPortions } from '../../records/read-batches.ts'
 import { batchAt } from '../batch-at.ts'
 import { type CompanionTopicDeps, companionTopic } from '../companion-topic.ts'
-import type { DeadLettersDeps } from '../dead-letters.ts'
-import type { QueueId } from '../queue-state.ts'
-import { refusalOf } from '../write-failures.ts'
+import type { DeadLettersDeps } from '../dead-letters/writer.ts'
+import type { QueueId } from '../state/queue-state.ts'
+import { refusalOf } from '../coordinator/write-failures.ts'
 import type { JobOutcome, ResultsLocation } from './result-state.ts'
 
 export type ResultsTopicDeps = CompanionTopicDeps & DeadLettersDeps & LogPositionsDeps

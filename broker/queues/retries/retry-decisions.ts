@@ -1,11 +1,11 @@
 /** The state changes that make a job run again or earlier. Pure. */
 import type { RedrivenJob } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
-import { Draft } from '../draft.ts'
-import type { ScannedJob } from '../intake.ts'
-import { hashOfToken } from '../options/claim-table.ts'
-import { copyTokenOf } from '../options/record-options.ts'
-import { latestKeyOf, reviewIfOutdated, supersedeReturned } from '../policies/latest.ts'
-import { NEW_JOB, type QueueRecord, type QueueState } from '../queue-state.ts'
+import { Draft } from '../state/draft.ts'
+import type { ScannedJob } from '../state/intake.ts'
+import { hashOfToken } from '../deduplication/claim-table.ts'
+import { copyTokenOf } from '../leader/record-options.ts'
+import { latestKeyOf, reviewIfOutdated, supersedeReturned } from '../limits/latest.ts'
+import { NEW_JOB, type QueueRecord, type QueueState } from '../state/queue-state.ts'
 
 export interface Revival {
   /** The job's record, with its key hash and digest. */

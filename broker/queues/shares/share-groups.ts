@@ -2,7 +2,7 @@
  * The membership of Kafka's share groups, kept in memory by the group coordinator.
  *
  * Members send their subscriptions and receive an assignment. Nothing else depends on the membership: leases are stored in the queue state
- * (`../queue-state.ts`), and native workers use the queue without joining a group. A new coordinator can therefore start without members,
+ * (`../state/queue-state.ts`), and native workers use the queue without joining a group. A new coordinator can therefore start without members,
  * and the members rejoin.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'

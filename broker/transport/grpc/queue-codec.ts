@@ -16,12 +16,12 @@ import {
 import { ORDERINGS, policyOf } from '../../../protocol/queue-policy.ts'
 import { encodeOrdering, explainRefusedPolicy } from '../../../protocol/queue-policy-wire.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
-import type { JobResponse } from '../../queues/job-request.ts'
+import type { JobResponse } from '../../queues/leader/job-request.ts'
 import type { PeekedJob, QueueDescription } from '../../queues/operations/describe-queues.ts'
 import type { PurgeResult } from '../../queues/operations/purge-queues.ts'
 import type { PartitionWorkRequest } from '../../queues/operations/queues.ts'
 import type { ResetQueueRequest, SetFilterRequest } from '../../queues/operations/reset-queues.ts'
-import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
+import type { Settlement, SettlementOutcome } from '../../queues/state/round.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 
 const POLICY_ORDERS: readonly JobOrder[] = [JobOrder.FROM_POLICY, JobOrder.FROM_CONCURRENCY_POLICY, JobOrder.FROM_SHARED_POLICY]

@@ -7,10 +7,10 @@ import type {
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { JobOrder } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { ORDERINGS } from '../../../protocol/queue-policy.ts'
-import type { ScannedRange } from '../../queues/intake.ts'
-import { NO_TOTALS, type QueueId } from '../../queues/queue-state.ts'
-import type { QueueListing } from '../../queues/queue-summary.ts'
-import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
+import type { ScannedRange } from '../../queues/state/intake.ts'
+import { NO_TOTALS, type QueueId } from '../../queues/state/queue-state.ts'
+import type { QueueListing } from '../../queues/coordinator/queue-summary.ts'
+import type { RoundRequest, RoundResponse } from '../../queues/state/round.ts'
 import { decodeSettlement, encodeSettlement } from './queue-codec.ts'
 
 export interface DecideRequest {

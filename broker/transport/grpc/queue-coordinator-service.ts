@@ -14,7 +14,7 @@ import type {
   VerifyPermitsRequest,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Broker } from '../../broker.ts'
-import { changeShared, hasPolicies } from '../../queues/policies/shared-calls.ts'
+import { changeShared, hasPolicies } from '../../queues/coordinator/shared-calls.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { handlersFor, same, unary } from './calls.ts'
 import { decodeDecideRequest, encodeDecided, encodeListing } from './queue-coordinator-codec.ts'

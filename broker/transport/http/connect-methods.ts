@@ -9,7 +9,7 @@ import type {
 } from '../../../protocol/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import type { JobResponse } from '../../queues/job-request.ts'
+import type { JobResponse } from '../../queues/leader/job-request.ts'
 import { listOffsetsAtLeaders, type PeekRequest, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
 import { handlersFor, same } from '../grpc/calls.ts'
 import { handleUnaryFetch } from '../grpc/fetch-calls.ts'

@@ -1,9 +1,9 @@
 /** `ReceiveMessage`. The visibility timeout is a lease, and every request is a new worker. */
 import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
-import { UNLIMITED_ATTEMPTS } from '../../queues/attempts.ts'
+import { UNLIMITED_ATTEMPTS } from '../../queues/state/attempts.ts'
 import { type ReceivedJob, type ReceiveRequest, receiveJobs, reserveJobs } from '../../queues/operations/jobs.ts'
 import { workPermissions } from '../../queues/operations/queues.ts'
-import { SQS_WORKER_PREFIX } from '../../queues/sqs-rules.ts'
+import { SQS_WORKER_PREFIX } from '../../queues/state/sqs-rules.ts'
 import { reply } from '../http/exchange.ts'
 import { runLongRequest, throwIfRevoked } from '../http/long-request.ts'
 import { replyRecords } from '../http/record-output.ts'

@@ -1,8 +1,8 @@
 /** A job that crashes its worker exhausts its own attempts, but not those of the worker's other jobs. */
 import { describe, expect, it } from 'vitest'
-import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
-import type { GrantedLease } from '../../../broker/queues/lease-jobs.ts'
-import type { Settlement } from '../../../broker/queues/round.ts'
+import { applyTimeouts } from '../../../broker/queues/state/decide-round.ts'
+import type { GrantedLease } from '../../../broker/queues/state/lease-jobs.ts'
+import type { Settlement } from '../../../broker/queues/state/round.ts'
 import { webhookWorkerId } from '../../../broker/queues/webhook-queues.ts'
 import { nodeRandom } from '../../../runtime/node.ts'
 import { Played } from './played.ts'

@@ -1,7 +1,7 @@
 /** The table of deduplication ids and its index, compared with simple models. */
 import { expect, it } from 'vitest'
-import { ClaimIndex } from '../../../broker/queues/options/claim-index.ts'
-import { type ClaimRecord, ClaimTable, claimOf } from '../../../broker/queues/options/claim-table.ts'
+import { ClaimIndex } from '../../../broker/queues/deduplication/claim-index.ts'
+import { type ClaimRecord, ClaimTable, claimOf } from '../../../broker/queues/deduplication/claim-table.ts'
 import { fc } from '../../support/properties.ts'
 
 const RULES = { windowMs: 100, hasRoom: () => true, isLost: () => false }

@@ -1,7 +1,7 @@
 /** Which record is copied to the dead-letter topic. The node is the leader of the record's partition. */
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
-import { type CopyResults, DeadLetterWriter } from '../../../broker/queues/dead-letters.ts'
+import { type CopyResults, DeadLetterWriter } from '../../../broker/queues/dead-letters/writer.ts'
 import { ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { Router } from '../../../broker/records/router.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'

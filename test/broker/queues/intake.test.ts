@@ -2,12 +2,12 @@
  * Jobs that wait behind an unfinished job with the same key (backlogs), and the accounting of jobs whose records are removed from the log.
  */
 import { describe, expect, it } from 'vitest'
-import { finishJobs, purge, restart } from '../../../broker/queues/finish-jobs.ts'
-import { KEY_BACKLOGS_MAX } from '../../../broker/queues/intake.ts'
-import { encodeRecord } from '../../../broker/queues/queue-records.ts'
-import type { QueueRecord } from '../../../broker/queues/queue-state.ts'
-import type { GrantedLease } from '../../../broker/queues/lease-jobs.ts'
-import type { SettlementOutcome, Settlement } from '../../../broker/queues/round.ts'
+import { finishJobs, purge, restart } from '../../../broker/queues/state/finish-jobs.ts'
+import { KEY_BACKLOGS_MAX } from '../../../broker/queues/state/intake.ts'
+import { encodeRecord } from '../../../broker/queues/state/queue-records.ts'
+import type { QueueRecord } from '../../../broker/queues/state/queue-state.ts'
+import type { GrantedLease } from '../../../broker/queues/state/lease-jobs.ts'
+import type { SettlementOutcome, Settlement } from '../../../broker/queues/state/round.ts'
 import { QueueProgressValue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'

@@ -1,9 +1,9 @@
 /** The states of a job that is acknowledged in a transaction. */
 import { expect, it } from 'vitest'
-import { decideRound } from '../../../broker/queues/decide-round.ts'
-import { expireJobs, purge } from '../../../broker/queues/finish-jobs.ts'
-import { endAcks } from '../../../broker/queues/pending-acks.ts'
-import type { Settlement, SettlementOutcome } from '../../../broker/queues/round.ts'
+import { decideRound } from '../../../broker/queues/state/decide-round.ts'
+import { expireJobs, purge } from '../../../broker/queues/state/finish-jobs.ts'
+import { endAcks } from '../../../broker/queues/state/pending-acks.ts'
+import type { Settlement, SettlementOutcome } from '../../../broker/queues/state/round.ts'
 import { markerEffect } from '../../../broker/transactions/markers.ts'
 import { Played } from './played.ts'
 

@@ -1,11 +1,11 @@
 /** Drives the queue state of one partition as the partition leader would. Every state record is encoded and decoded again. */
-import { DEFAULT_LEASE_RULES } from '../../../broker/queues/attempts.ts'
-import { decideRound, type WorkerResult } from '../../../broker/queues/decide-round.ts'
-import { finishDead } from '../../../broker/queues/finish-jobs.ts'
-import { rescanOffset, type ScannedRange } from '../../../broker/queues/intake.ts'
-import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
-import { type Job, NO_TOTALS, type QueueRecord, QueueState } from '../../../broker/queues/queue-state.ts'
-import type { RoundPolicy, RoundRequest, Settlement } from '../../../broker/queues/round.ts'
+import { DEFAULT_LEASE_RULES } from '../../../broker/queues/state/attempts.ts'
+import { decideRound, type WorkerResult } from '../../../broker/queues/state/decide-round.ts'
+import { finishDead } from '../../../broker/queues/state/finish-jobs.ts'
+import { rescanOffset, type ScannedRange } from '../../../broker/queues/state/intake.ts'
+import { decodeRecord, encodeRecord } from '../../../broker/queues/state/queue-records.ts'
+import { type Job, NO_TOTALS, type QueueRecord, QueueState } from '../../../broker/queues/state/queue-state.ts'
+import type { RoundPolicy, RoundRequest, Settlement } from '../../../broker/queues/state/round.ts'
 
 const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
 

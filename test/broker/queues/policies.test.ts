@@ -1,11 +1,11 @@
 /** Filters, `ordering: 'latest'` and limits in the state machine of a queue. */
 import { describe, expect, it } from 'vitest'
-import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
-import { expireJobs, finishJobs } from '../../../broker/queues/finish-jobs.ts'
-import { endAcks } from '../../../broker/queues/pending-acks.ts'
-import { RateTurns } from '../../../broker/queues/policies/rate-turns.ts'
-import { decideShared, type SharedRequest } from '../../../broker/queues/policies/shared-state.ts'
-import type { RoundRequest, Settlement, SettlementOutcome } from '../../../broker/queues/round.ts'
+import { applyTimeouts } from '../../../broker/queues/state/decide-round.ts'
+import { expireJobs, finishJobs } from '../../../broker/queues/state/finish-jobs.ts'
+import { endAcks } from '../../../broker/queues/state/pending-acks.ts'
+import { RateTurns } from '../../../broker/queues/limits/rate-turns.ts'
+import { decideShared, type SharedRequest } from '../../../broker/queues/limits/shared-state.ts'
+import type { RoundRequest, Settlement, SettlementOutcome } from '../../../broker/queues/state/round.ts'
 import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 

@@ -1,12 +1,12 @@
 /** The outcomes of jobs in the queue state: their index, their archiving, and cancellation. */
 import { describe, expect, it } from 'vitest'
-import { deleteState, purge, restart } from '../../../broker/queues/finish-jobs.ts'
-import { endAcks } from '../../../broker/queues/pending-acks.ts'
+import { deleteState, purge, restart } from '../../../broker/queues/state/finish-jobs.ts'
+import { endAcks } from '../../../broker/queues/state/pending-acks.ts'
 import { Archiver } from '../../../broker/queues/results/archiver.ts'
 import { dropExpiredPages, indexStep, nextStep, relocate } from '../../../broker/queues/results/archive-decisions.ts'
 import { type IndexPage, PAGE_OFFSETS, positionIn, withEntries } from '../../../broker/queues/results/index-page.ts'
-import { cancelJob, lookUpJob } from '../../../broker/queues/results/job-status.ts'
-import type { SettlementOutcome } from '../../../broker/queues/round.ts'
+import { cancelJob, lookUpJob } from '../../../broker/queues/status/job-status.ts'
+import type { SettlementOutcome } from '../../../broker/queues/state/round.ts'
 import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 

@@ -1,7 +1,7 @@
 /** For any worker behaviour and timing, each job is leased to at most one worker at a time, and a completed job stays completed. */
 import { describe, expect, it } from 'vitest'
-import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
-import type { SettlementOutcome } from '../../../broker/queues/round.ts'
+import { applyTimeouts } from '../../../broker/queues/state/decide-round.ts'
+import type { SettlementOutcome } from '../../../broker/queues/state/round.ts'
 import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 

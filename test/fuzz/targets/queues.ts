@@ -1,8 +1,8 @@
 /** Fuzz targets for the records of `__queue_state`. */
 import { decodeJournal } from '../../../broker/queues/dead-letters/letter-queue.ts'
-import { type ClaimRecord, ClaimTable, claimOf } from '../../../broker/queues/options/claim-table.ts'
-import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
-import { BLOCK_OFFSETS, QueueState } from '../../../broker/queues/queue-state.ts'
+import { type ClaimRecord, ClaimTable, claimOf } from '../../../broker/queues/deduplication/claim-table.ts'
+import { decodeRecord, encodeRecord } from '../../../broker/queues/state/queue-records.ts'
+import { BLOCK_OFFSETS, QueueState } from '../../../broker/queues/state/queue-state.ts'
 import { type IndexPage, PAGE_OFFSETS, positionIn, withEntries } from '../../../broker/queues/results/index-page.ts'
 import { asBuffer } from '../../../protocol/buffers.ts'
 import { QueueBlockValue, QueueRecordKey, QueueRecordState } from '../../../protocol/gen/tidemark/v1/queue_records.ts'

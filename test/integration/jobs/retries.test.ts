@@ -1,7 +1,7 @@
 /** Retrying and redriving failed jobs under their ids. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { DeadLetterWriter } from '../../../broker/queues/dead-letters.ts'
-import { ResultHolds } from '../../../broker/queues/options/result-holds.ts'
+import { DeadLetterWriter } from '../../../broker/queues/dead-letters/writer.ts'
+import { ResultHolds } from '../../../broker/queues/dependencies/result-holds.ts'
 import { JobRetries } from '../../../broker/queues/retries/job-retries.ts'
 import { TidemarkError } from '../../../client/index.ts'
 import { SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'

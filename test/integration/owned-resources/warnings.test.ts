@@ -1,6 +1,6 @@
 /** The health warnings for the ways in which only webhooks, only schedules or only delayed records are blocked. */
 import { afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
-import { JobReader } from '../../../broker/queues/job-reader.ts'
+import { JobReader } from '../../../broker/queues/leader/job-reader.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
 import { ScheduleShard } from '../../../broker/schedules/schedule-shard.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'

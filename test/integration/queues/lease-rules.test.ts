@@ -1,7 +1,7 @@
 /** Late settlement, plain expiry, the complete purge and job retention, with workers that use HTTP. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
-import { UNLIMITED_ATTEMPTS } from '../../../broker/queues/attempts.ts'
+import { UNLIMITED_ATTEMPTS } from '../../../broker/queues/state/attempts.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 
 const SETTINGS = { retentionCheckMs: 100, queues: { ...defaultNodeConfig().queues, statePartitions: 2 } }

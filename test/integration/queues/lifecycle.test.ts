@@ -1,8 +1,8 @@
 /** A queue over its lifetime: retention, topic growth, crashes, limits, resets, deletion and restarts. */
 import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
-import { QueueCoordinator } from '../../../broker/queues/coordinator.ts'
-import { PartitionQueue } from '../../../broker/queues/partition-queue.ts'
+import { QueueCoordinator } from '../../../broker/queues/coordinator/coordinator.ts'
+import { PartitionQueue } from '../../../broker/queues/leader/partition-queue.ts'
 import type { QueueDescription, QueueName, WorkOptions } from '../../../client/index.ts'
 import { targetOf } from '../grpc-support.ts'
 import { fromAllNodes, queueSettings, times } from '../jobs/job-support.ts'

@@ -1,7 +1,6 @@
 /** Deliberate bugs (mutants) in job ids, deduplication, dependencies and retries. */
 import type { Mutant } from './mutant.ts'
 
-const OPTIONS = 'broker/queues/options'
 const FAILOVERS = ['test/sim/scenarios/job-failovers.test.ts']
 const RETRIES = ['test/sim/pipelines/jobs/retries.test.ts']
 const WAITS = ['test/sim/scenarios/job-waits.test.ts']
@@ -10,7 +9,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   {
     id: 'JB01',
     what: 'a new leader keeps the deduplication ids of lost records',
-    file: `${OPTIONS}/deduplicator.ts`,
+    file: 'broker/queues/deduplication/deduplicator.ts',
     find: 'if (forgetFrom !== undefined)',
     replace: 'if (false)',
     tests: FAILOVERS,
@@ -18,7 +17,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   {
     id: 'JB02',
     what: 'an unblocked job starts while a younger job of its key is running',
-    file: 'broker/queues/queue-state.ts',
+    file: 'broker/queues/state/queue-state.ts',
     find: 'waits ? 1 : at + 1',
     replace: 'at + 1',
     tests: FAILOVERS,
@@ -26,7 +25,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   {
     id: 'JB03',
     what: 'deduplication ids are evicted by the clock, although a partition lags',
-    file: `${OPTIONS}/deduplicator.ts`,
+    file: 'broker/queues/deduplication/deduplicator.ts',
     find: 'eviction.watermarkMs - keptMs',
     replace: 'broker.time.atMost() - keptMs',
     tests: WAITS,
@@ -34,7 +33,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   {
     id: 'JB04',
     what: 'the sweep removes the cancellation of a job that is still unread',
-    file: `${OPTIONS}/cancellation-sweeper.ts`,
+    file: 'broker/queues/status/cancellation-sweeper.ts',
     find: ' && where < from',
     replace: '',
     tests: WAITS,
@@ -42,7 +41,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   {
     id: 'JB05',
     what: 'a result is not held for the delay of its dependent job',
-    file: `${OPTIONS}/result-holds.ts`,
+    file: 'broker/queues/dependencies/result-holds.ts',
     find: ' + hold.delayMs',
     replace: '',
     tests: WAITS,
@@ -50,7 +49,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   {
     id: 'JB06',
     what: 'a job starts when the first of its dependencies has completed',
-    file: `${OPTIONS}/dependents.ts`,
+    file: 'broker/queues/dependencies/dependents.ts',
     find: 'else if (open.size === 0) waitFor(failures.takeUnconfirmed())',
     replace: 'else decide(undefined)',
     tests: ['test/sim/pipelines/jobs/jobs.test.ts'],

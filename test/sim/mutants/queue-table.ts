@@ -5,14 +5,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q01',
     what: 'a worker can acknowledge a job that is now leased to another worker',
-    file: 'broker/queues/settle-jobs.ts',
+    file: 'broker/queues/state/settle-jobs.ts',
     find: "job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)",
     replace: "job?.state !== 'leased' || worker === '' || attempt === 0",
   },
   {
     id: 'Q02',
     what: 'extending a lease does not move its expiry',
-    file: 'broker/queues/settle-jobs.ts',
+    file: 'broker/queues/state/settle-jobs.ts',
     find: 'draft.set(offset, { ...job, isolation, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })',
     replace: 'draft.set(offset, { ...job, isolation, leaseMs: outcome.leaseMs })',
     tests: ['test/broker/queues/work.test.ts'],
@@ -20,7 +20,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q03',
     what: 'a new coordinator expires inherited leases by its own clock',
-    file: 'broker/queues/coordinator.ts',
+    file: 'broker/queues/coordinator/coordinator.ts',
     find: '      for (const { state } of shard.entities.values()) state.restartLeases(nowMs)\n',
     replace: '',
     tests: ['test/sim/scenarios/queues.test.ts'],
@@ -36,14 +36,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q05',
     what: 'scanned records that cannot be leased yet are skipped',
-    file: 'broker/queues/intake.ts',
+    file: 'broker/queues/state/intake.ts',
     find: '    if (offset < next) continue\n',
     replace: '    if (offset < next || offset >= draft.nextOffset + 2) continue\n',
   },
   {
     id: 'Q06',
     what: 'two jobs with the same key are leased in one round',
-    file: 'broker/queues/draft.ts',
+    file: 'broker/queues/state/draft.ts',
     find: '    if (oldest !== undefined) return oldest === offset\n',
     replace: '',
     tests: ['test/broker/queues/work.test.ts'],
@@ -51,14 +51,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q07',
     what: 'a job is delivered while an earlier job with its key is unfinished',
-    file: 'broker/queues/queue-state.ts',
+    file: 'broker/queues/state/queue-state.ts',
     find: "        if (isWithinLimit === undefined && job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'\n",
     replace: '',
   },
   {
     id: 'Q08',
     what: 'a dead job counts as finished before its copy is durable',
-    file: 'broker/queues/dead-letter-mover.ts',
+    file: 'broker/queues/dead-letters/mover.ts',
     find: '    const error = await copying.then(\n',
     replace:
       "    copying.catch(() => {})\n    for (const offset of offsets) results.set(offset, 'copied')\n    const error = await Promise.resolve().then(\n",
@@ -74,7 +74,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q10',
     what: 'a round that is retried after a lost response is applied twice',
-    file: 'broker/queues/decide-round.ts',
+    file: 'broker/queues/state/decide-round.ts',
     find: 'last !== undefined && last.id === round',
     replace: 'last !== undefined && last.id === round && round === undefined',
     tests: ['test/broker/queues/work.test.ts'],
@@ -82,7 +82,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q11',
     what: 'records written at the offsets of lost records are skipped',
-    file: 'broker/queues/decide-round.ts',
+    file: 'broker/queues/state/decide-round.ts',
     find: '  draft.truncate(upTo, epoch)\n',
     replace: '  draft.truncate(Number.POSITIVE_INFINITY, epoch)\n',
     tests: ['test/sim/scenarios/queues.test.ts'],
@@ -90,7 +90,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q12',
     what: 'a lease expiry that several jobs share exhausts their attempts',
-    file: 'broker/queues/attempts.ts',
+    file: 'broker/queues/state/attempts.ts',
     find: "if (job.isolation === 'alone') return",
     replace: 'if (job.attempts > 0) return',
     tests: ['test/broker/queues/attempts.test.ts'],
@@ -106,21 +106,21 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q14',
     what: 'retention ignores retention.hold.unfinished',
-    file: 'broker/queues/retention-guard.ts',
+    file: 'broker/queues/leader/retention-guard.ts',
     find: 'Math.min(highWatermark, limit, resultsLimit,',
     replace: 'Math.min(Math.max(highWatermark, limit), resultsLimit,',
   },
   {
     id: 'Q15',
     what: 'a queue that starts at the latest offset skips the records of a new partition',
-    file: 'broker/queues/partition-queue.ts',
+    file: 'broker/queues/leader/partition-queue.ts',
     find: '(await this.#parts.isAddedLater()) ? 0 : start',
     replace: '(await this.#parts.isAddedLater()) ? start : start',
   },
   {
     id: 'Q16',
     what: 'a new job overtakes the backlog of its key',
-    file: 'broker/queues/intake.ts',
+    file: 'broker/queues/state/intake.ts',
     find: 'else if (backlog !== undefined) draft',
     replace: 'else if (backlog !== undefined && draft.trackedCountOf(key) > 1) draft',
     tests: ['test/broker/queues/intake.test.ts'],
@@ -128,14 +128,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q30',
     what: 'the newest waiting job of a key is superseded instead of the older ones',
-    file: 'broker/queues/policies/latest.ts',
+    file: 'broker/queues/limits/latest.ts',
     find: 'const newest = offsets.pop()',
     replace: 'const newest = offsets.shift()',
   },
   {
     id: 'Q31',
     what: 'a key gets one more lease than its limit allows',
-    file: 'broker/queues/policies/key-limits.ts',
+    file: 'broker/queues/limits/key-limits.ts',
     find: 'return count < this.perKey',
     replace: 'return count <= this.perKey',
     tests: ['test/broker/queues/policies.test.ts'],
@@ -143,7 +143,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q32',
     what: 'a new coordinator returns the permits of the leases that it has inherited',
-    file: 'broker/queues/policies/concurrency/partition-permits.ts',
+    file: 'broker/queues/limits/concurrency/partition-permits.ts',
     find: 'respond: () => state.counts.leased,',
     replace: 'respond: () => (isTakeover ? 0 : state.counts.leased),',
     tests: ['test/sim/scenarios/worker-limits.test.ts'],
@@ -151,7 +151,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q33',
     what: 'the pause after a rate-limited job is lost in a failover',
-    file: 'broker/queues/queue-records.ts',
+    file: 'broker/queues/state/queue-records.ts',
     find: 'pause: shared.pause',
     replace: 'pause: undefined',
     tests: ['test/sim/scenarios/worker-limits.test.ts'],
@@ -159,7 +159,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q50',
     what: 'a late extension exceeds the limit of its key',
-    file: 'broker/queues/late-settlements.ts',
+    file: 'broker/queues/state/late-settlements.ts',
     find: 'return isAllowed',
     replace: 'return true',
     tests: ['test/broker/queues/lease-rules.test.ts'],
@@ -167,7 +167,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q51',
     what: 'the last lease holder is lost in a failover',
-    file: 'broker/queues/queue-records.ts',
+    file: 'broker/queues/state/queue-records.ts',
     find: "if (job.worker !== '' &&",
     replace: "if (job.state === 'leased' &&",
     tests: ['test/sim/scenarios/lease-rules.test.ts'],
@@ -175,7 +175,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q52',
     what: 'a job that is leased at every retention check outlives jobs.retention.ms',
-    file: 'broker/queues/decide-round.ts',
+    file: 'broker/queues/state/decide-round.ts',
     find: 'context.cutoffOffset ?? 0',
     replace: '0',
     tests: ['test/sim/scenarios/lease-rules.test.ts'],

@@ -427,7 +427,7 @@ const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'XQ01',
     what: 'a job is acknowledged in a transaction without its lease',
-    file: 'broker/queues/settle-jobs.ts',
+    file: 'broker/queues/state/settle-jobs.ts',
     find: 'job.worker !== worker || (attempt !== 0 && job.attempts !== attempt))',
     replace: "(outcome.kind !== 'done-in-transaction' && (job.worker !== worker || (attempt !== 0 && job.attempts !== attempt))))",
     tests: PENDING_ACKS,
@@ -435,7 +435,7 @@ const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'XQ02',
     what: 'a job is settled again while its acknowledgement is pending',
-    file: 'broker/queues/settle-jobs.ts',
+    file: 'broker/queues/state/settle-jobs.ts',
     find: 'job.transaction !== undefined && !keepsLease',
     replace: 'job.transaction !== undefined && offset < 0',
     tests: PENDING_ACKS,
@@ -443,7 +443,7 @@ const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'XQ03',
     what: 'an abort completes the acknowledged jobs',
-    file: 'broker/queues/pending-acks.ts',
+    file: 'broker/queues/state/pending-acks.ts',
     find: "if (effect === 'commit') complete(",
     replace: 'if (effect.length > 0) complete(',
     tests: PENDING_ACKS,
@@ -451,7 +451,7 @@ const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'XQ04',
     what: 'a pending acknowledgement is lost in a failover',
-    file: 'broker/queues/queue-records.ts',
+    file: 'broker/queues/state/queue-records.ts',
     find: 'block[offset] = { ...job, transaction }',
     replace: 'block[offset] = job',
     tests: PENDING_ACKS,
@@ -459,7 +459,7 @@ const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'XQ05',
     what: 'a lease expires while its acknowledgement is pending',
-    file: 'broker/queues/queue-state.ts',
+    file: 'broker/queues/state/queue-state.ts',
     find: ' && job.transaction === undefined',
     replace: '',
     tests: PENDING_ACKS,
@@ -467,7 +467,7 @@ const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'XQ06',
     what: 'a deposed queue coordinator can refuse a transactional acknowledgement',
-    file: 'broker/queues/decide-round.ts',
+    file: 'broker/queues/state/decide-round.ts',
     find: 'request.calls.some(acknowledgesInTransaction)',
     replace: 'request.calls.length < 0',
     tests: PENDING_ACKS,
@@ -475,7 +475,7 @@ const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'XQ07',
     what: 'a deposed queue coordinator can confirm a marker',
-    file: 'broker/queues/queue-transactions.ts',
+    file: 'broker/queues/coordinator/queue-transactions.ts',
     find: 'result.records.length > 0 ? result.records : leadershipProof(state)',
     replace: 'result.records',
     tests: SCENARIOS,

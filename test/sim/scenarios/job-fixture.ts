@@ -1,6 +1,6 @@
 /** The fixture of the scenarios for job options. */
 import type { QueueSettings } from '../../../broker/config/node-config.ts'
-import { queueKey } from '../../../broker/queues/queue-records.ts'
+import { queueKey } from '../../../broker/queues/state/queue-records.ts'
 import type { AddOptions, RunningJob } from '../../../client/index.ts'
 import type { SimClient } from '../cluster.ts'
 import '../job-modules.ts'

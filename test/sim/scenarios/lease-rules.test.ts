@@ -1,7 +1,7 @@
 /** Late settlement, plain expiry, the complete purge and job retention while nodes fail. */
 import { expect, it, vi } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
-import { UNLIMITED_ATTEMPTS } from '../../../broker/queues/attempts.ts'
+import { UNLIMITED_ATTEMPTS } from '../../../broker/queues/state/attempts.ts'
 import { ensureQueue } from '../../../broker/queues/operations/ensure-queue.ts'
 import { type ReceiveRequest, receiveJobs, settleJobs } from '../../../broker/queues/operations/jobs.ts'
 import { nodeContext } from '../../../broker/records/node-context.ts'

@@ -15,7 +15,7 @@ import {
   type ShareResult,
   shareFetch,
 } from '../../../queues/operations/share-fetch.ts'
-import type { Settlement, SettlementOutcome } from '../../../queues/round.ts'
+import type { Settlement, SettlementOutcome } from '../../../queues/state/round.ts'
 import type { ShareSession } from '../../../queues/shares/share-sessions.ts'
 import type { KafkaCall, PendingResponse } from '../call.ts'
 import { errorFieldsOf, KAFKA_CODE, kafkaCodeOf } from '../errors.ts'

@@ -1,7 +1,7 @@
 /** Leasing jobs from several partitions whose leaders respond at different speeds, in virtual time. */
 import { expect, it } from 'vitest'
 import { JobSearch } from '../../../../broker/queues/operations/job-search.ts'
-import type { DeliveredJob } from '../../../../broker/queues/job-request.ts'
+import type { DeliveredJob } from '../../../../broker/queues/leader/job-request.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { sleep } from '../../../../protocol/retry.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'

@@ -1,7 +1,7 @@
 /** Applies a plan of jobs and the simulation's faults to a cluster, waits for the queues to drain, and collects the outcome. */
-import type { QueueCoordinator } from '../../../../broker/queues/coordinator.ts'
-import type { QueueState } from '../../../../broker/queues/queue-state.ts'
-import type { QueueSummary } from '../../../../broker/queues/queue-summary.ts'
+import type { QueueCoordinator } from '../../../../broker/queues/coordinator/coordinator.ts'
+import type { QueueState } from '../../../../broker/queues/state/queue-state.ts'
+import type { QueueSummary } from '../../../../broker/queues/coordinator/queue-summary.ts'
 import type { Tidemark } from '../../../../client/index.ts'
 import { parseJobId } from '../../../../protocol/job-ids.ts'
 import { between, streamOf } from '../../../support/random.ts'

@@ -1,5 +1,5 @@
 /** The observations of a run of the jobs workload. The times are virtual. */
-import type { QueueSummary } from '../../../../broker/queues/queue-summary.ts'
+import type { QueueSummary } from '../../../../broker/queues/coordinator/queue-summary.ts'
 import { type JobStatus, type Tidemark, topic } from '../../../../client/index.ts'
 import type { JobPlan } from './plan.ts'
 

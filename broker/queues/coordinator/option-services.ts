@@ -1,0 +1,77 @@
+/** What the background work for job options needs from the node, and the calls that its parts share. */
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { type FreeIdsRequest, type FreeIdsResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import type { TopicPartition } from '../../../protocol/ids.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
+import { type RoutedCall, type Router, THIS_NODE } from '../../records/router.ts'
+import type { ListQueuesDeps } from '../list-queues.ts'
+import type { SharedId } from '../limits/shared-state.ts'
+import type { QueueId } from '../state/queue-state.ts'
+import type { QueueSummary } from './queue-summary.ts'
+import type { JobRequestsDeps } from '../status/job-requests.ts'
+import type { ClaimResult } from '../deduplication/claim-table.ts'
+import type { ClaimCall } from '../leader/leader-options.ts'
+import { OPTIONS_PARTITION, type ResultHold } from '../state/option-state.ts'
+
+export const TIMEOUT_MS = 5000
+
+export type ClaimRequest = SharedId & ClaimCall & { readonly partition: number }
+export type HoldRequest = SharedId & { readonly hold: ResultHold | undefined }
+export type ReleaseRequest = Omit<QueueId, 'partition'> & { readonly shard: number }
+
+/** The operations of another node that coordinates `OPTIONS_PARTITION`. */
+export interface RemoteJobOptions {
+  claimIds(request: ClaimRequest): Promise<ClaimResult>
+  freeIds(request: FreeIdsRequest): Promise<FreeIdsResponse>
+  holdResults(request: HoldRequest): Promise<{ readonly holds: ResultHold[] }>
+  releaseHolds(request: ReleaseRequest): Promise<{ readonly count: number }>
+}
+
+export type OptionDeps = {
+  readonly router: Router<RemoteJobOptions>
+  readonly queues: { coordinatorOf(queueId: QueueId): Promise<TopicPartition> }
+} & JobRequestsDeps &
+  ListQueuesDeps
+
+export function optionsQueueOf({ group, topicId }: Omit<QueueId, 'partition'>): QueueId {
+  return { group, topicId, partition: OPTIONS_PARTITION }
+}
+
+/** Makes one attempt to run an idempotent call on the coordinator of a queue's `OPTIONS_PARTITION`. */
+export async function atOptionsCoordinator<Result>(
+  { router, queues }: OptionDeps,
+  id: SharedId,
+  call: Pick<RoutedCall<Result, RemoteJobOptions>, 'local' | 'remote'>,
+): Promise<Result> {
+  return router.toLeader(THIS_NODE, await queues.coordinatorOf(optionsQueueOf(id)), { ...call, kind: 'idempotent', timeoutMs: TIMEOUT_MS })
+}
+
+/**
+ * The earliest timestamp of the first unfinished (`startOffset`) or unread (`nextOffset`) records of a queue's partitions, and at most the
+ * current time. `listed` must include the queue's summaries.
+ */
+export async function oldestTimestamp(
+  broker: OptionDeps,
+  { group, topicId }: Omit<QueueId, 'partition'>,
+  listed: readonly QueueSummary[],
+  field: 'startOffset' | 'nextOffset',
+): Promise<number> {
+  const nowMs = broker.time.atLeast() ?? 0
+  const { name: topic = '', partitions = [] } = topicById(broker.view.image, topicId) ?? {}
+  const offsets = new Map(listed.filter((one) => one.group === group && one.topicId === topicId).map((one) => [one.partition, one[field]]))
+  const positions = await lookUpPositions(
+    broker,
+    partitions.map((_, partition) => ({
+      topic,
+      partition,
+      target: { kind: 'offset', offset: offsets.get(partition) ?? 0 },
+      isUncommitted: true,
+    })),
+  )
+  return positions.reduce((oldestMs, position) => {
+    if (TidemarkError.is(position)) throw position
+    if (position.archiveError !== undefined) throw position.archiveError
+    return Math.min(oldestMs, position.found?.timestampMs ?? oldestMs)
+  }, nowMs)
+}

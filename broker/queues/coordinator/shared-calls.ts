@@ -1,0 +1,177 @@
+/** The calls to and from the coordinator of the state that the partitions of a queue share (`../limits/shared-state.ts`). */
+import { enableFeature } from '../../../controller/enable-feature.ts'
+import { levelOf } from '../../../controller/metadata/feature-levels.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type { TopicPartition } from '../../../protocol/ids.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import { THIS_NODE } from '../../records/router.ts'
+import { type ListQueuesDeps, listQueues } from '../list-queues.ts'
+import type { PermitHolding, QueueId, QueueState } from '../state/queue-state.ts'
+import { PermitPool, type PermitRequest, type PermitResponse } from '../limits/concurrency/permit-pool.ts'
+import type { SharedQueue } from '../leader/leader-policies.ts'
+import { RateTurns } from '../limits/rate-turns.ts'
+import {
+  decideShared,
+  SHARED_PARTITION,
+  type SharedId,
+  type SharedRequest,
+  type SharedResponse,
+  sharedOf,
+  sharedRecord,
+} from '../limits/shared-state.ts'
+
+const TIMEOUT_MS = 5000
+
+/** How long a response waits until the next partitions know that it has freed permits. A worker's next request then finds a job. */
+const WAKE_WAIT_MS = 100
+
+export type SharedCallDeps = ListQueuesDeps &
+  Pick<NodeServices, 'view' | 'runtime'> & {
+    readonly queues: {
+      coordinatorOf(queueId: QueueId): Promise<TopicPartition>
+      refresh(topic: string, queueId: QueueId, keepsPosition: boolean): number
+    }
+  }
+
+type QueueRef = Pick<SharedId, 'group' | 'topicId'>
+
+const TURNS = new WeakMap<QueueState, RateTurns>()
+const POOLS = new WeakMap<QueueState, PermitPool>()
+
+/** Runs on the coordinator of the shared state. */
+export function changeShared(broker: SharedCallDeps, id: SharedId, request: SharedRequest): Promise<SharedResponse> {
+  if (request.permits !== undefined) return changePermits(broker, id, request.permits)
+  return broker.queues.coordinator.change(id.topic, queueIdOf(id, SHARED_PARTITION), (state, nowMs) => {
+    const turns = TURNS.get(state) ?? new RateTurns()
+    TURNS.set(state, turns)
+    const { records, response } = decideShared(state, request, nowMs, turns)
+    return { records, respond: () => response }
+  })
+}
+
+async function changePermits(broker: SharedCallDeps, id: SharedId, request: PermitRequest): Promise<SharedResponse> {
+  const { coordinator } = broker.queues
+  const { response, turns, unverified } = await coordinator.change(id.topic, queueIdOf(id, SHARED_PARTITION), (state, nowMs) => {
+    const pool = POOLS.get(state) ?? new PermitPool()
+    POOLS.set(state, pool)
+    const shared = sharedOf(state)
+    const { holdings, response: permits } = pool.request(shared.holdings, request, nowMs)
+    return {
+      records: holdings === shared.holdings ? [] : [sharedRecord(state, { ...shared, holdings })],
+      respond: () => ({
+        response: { filter: shared.filter, waitMs: 0, permits },
+        turns: pool.takeTurns(holdings),
+        unverified: pool.takeUnverified(holdings, nowMs),
+      }),
+    }
+  })
+  // A failed verification is repeated for as long as partitions wait.
+  for (const holding of unverified) verifyPermits(broker, id, holding).catch(() => {})
+  const woken = turns.map(async ({ member, partition }) => {
+    const queue = named(broker, member ?? id)
+    if (queue !== undefined) await refreshLeader(broker, queue, partition, { keepsPosition: true })
+  })
+  if (woken.length > 0) await waitAtMost(broker.runtime.timers, WAKE_WAIT_MS, Promise.all(woken))
+  return response
+}
+
+async function verifyPermits(broker: SharedCallDeps, id: SharedId, { member, partition, token }: PermitHolding): Promise<void> {
+  const { router, queues, catchUp } = broker
+  if (member !== undefined && named(broker, member) === undefined) {
+    await catchUp.sync()
+    // The leases of a deleted topic are gone.
+    if (named(broker, member) === undefined)
+      return void (await changePermits(broker, id, { member, partition, token, nextToken: 0, limit: 0, leasedCount: 0, wantedCount: 0 }))
+  }
+  const queueId = queueIdOf(member ?? id, partition)
+  const pool = linkTo(id, member)
+  await router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), {
+    kind: 'idempotent',
+    timeoutMs: TIMEOUT_MS,
+    local: () => queues.coordinator.verifyPermits(queueId, token, pool),
+    remote: (node) => node.verifyPermits(queueId, token, pool),
+  })
+}
+
+/** Adds the name of the topic. Undefined if the topic was deleted. */
+function named({ view }: SharedCallDeps, { group, topicId }: QueueRef): SharedId | undefined {
+  const topic = view.image.topicNamesById.get(topicId)
+  return topic === undefined ? undefined : { group, topic, topicId }
+}
+
+/** Converts a member's reference to its pool into the pool's reference to the member, or the reverse. */
+function linkTo({ group, topicId }: QueueRef, link: RankedQueue | undefined): RankedQueue | undefined {
+  return link && { ...link, group, topicId }
+}
+
+async function callPool(broker: SharedCallDeps, queue: QueueRef, request: SharedRequest): Promise<SharedResponse> {
+  const id = named(broker, queue)
+  if (id === undefined) throw new TidemarkError('UNKNOWN_TOPIC_ID', `the topic with the id ${queue.topicId} was deleted`)
+  return callShared(broker, id, request)
+}
+
+export async function requestPermits(
+  broker: SharedCallDeps,
+  queueId: QueueId,
+  pool: RankedQueue | undefined,
+  request: PermitRequest,
+): Promise<PermitResponse> {
+  const { permits } = await callPool(broker, pool ?? queueId, { permits: { ...request, member: linkTo(queueId, pool) } })
+  if (permits === undefined) throw new TidemarkError('UPGRADE_REQUIRED', 'cannot use limits.concurrency until every node is upgraded')
+  return permits
+}
+
+/** Calls `Queues.refresh` on the leader of a partition. Never rejects. */
+export async function refreshLeader(
+  { router, queues }: SharedCallDeps,
+  id: SharedId,
+  partition: number,
+  { keepsPosition, retryMs = 0 }: { readonly keepsPosition: boolean; readonly retryMs?: number },
+): Promise<void> {
+  const queueId = queueIdOf(id, partition)
+  const target = { ...id, partition }
+  const refreshed = router.toLeader(THIS_NODE, target, {
+    kind: 'idempotent',
+    timeoutMs: TIMEOUT_MS,
+    retryMs,
+    local: () => queues.refresh(id.topic, queueId, keepsPosition),
+    remote: (node) => node.refreshQueue(id.topic, queueId, keepsPosition),
+  })
+  await refreshed.catch(() => {})
+}
+
+function queueIdOf({ group, topicId }: QueueRef, partition: number): QueueId {
+  return { group, topicId, partition }
+}
+
+/** Sends a request to the coordinator of the shared state. A repeated reservation only leaves a time slot unused. */
+export async function callShared(broker: SharedCallDeps, id: SharedId, request: SharedRequest): Promise<SharedResponse> {
+  const { router, queues } = broker
+  return router.toLeader(THIS_NODE, await queues.coordinatorOf({ ...id, partition: SHARED_PARTITION }), {
+    kind: 'idempotent',
+    timeoutMs: TIMEOUT_MS,
+    retryMs: router.failoverMs,
+    local: () => changeShared(broker, id, request),
+    remote: (node) => node.changeSharedQueue(id, request),
+  })
+}
+
+/** Whether any queue of the cluster can have shared state. */
+export function hasPolicies({ view }: Pick<NodeServices, 'view'>): boolean {
+  return view.image.featureLevel >= levelOf('queue-policies')
+}
+
+export function sharedQueue(broker: SharedCallDeps & Pick<NodeServices, 'controller'>, id: SharedId, partition: number): SharedQueue {
+  return {
+    name: id,
+    isEnabled: () => hasPolicies(broker),
+    enable: () => enableFeature(broker, 'queue-policies'),
+    isNew: async () => (await listQueues(broker, id, broker.router.failoverMs)).every(({ isProvisional }) => isProvisional === true),
+    call: (request) => callShared(broker, id, request),
+    reserve: async (pool, starts) =>
+      (await callPool(broker, pool ?? id, { starts: { ...starts, partition, member: linkTo(id, pool) } })).waitMs,
+    exists: ({ topicId }) => broker.view.image.topicNamesById.has(topicId),
+  }
+}

@@ -1,0 +1,164 @@
+/**
+ * Serves the claims of a queue's partition leaders (`claim-table.ts`), and evicts the claims that no record can match any more.
+ *
+ * Eviction follows the queue's *watermark*, the timestamp of its oldest unread record, and not the clock. The result therefore does not
+ * depend on how long the records have waited.
+ */
+import { gapsOf } from '../../../controller/metadata/archives.ts'
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { type FreeIdsRequest, type FreeIdsResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
+import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
+import { gapAt } from '../../../protocol/offset-gaps.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import { listQueues } from '../list-queues.ts'
+import { DEDUPE_ID } from '../state/queue-memory.ts'
+import type { QueueId, QueueState } from '../state/queue-state.ts'
+import { CLAIM_BYTES, type ClaimRecord, type ClaimResult, type ClaimRules, type ClaimTable } from './claim-table.ts'
+import { isRecordLost } from './lost-records.ts'
+import {
+  atOptionsCoordinator,
+  type ClaimRequest,
+  type OptionDeps,
+  oldestTimestamp,
+  optionsQueueOf,
+} from '../coordinator/option-services.ts'
+
+/** How far a record's timestamp may be behind those of earlier records. A producer retries for two minutes by default. */
+const LATE_MS = 150_000
+
+const EVICT_MS = 10_000
+const CROWDED_EVICT_MS = 500
+
+/** The maximum number of pages that one decision removes. */
+const PAGES_MAX = 500
+
+interface Eviction {
+  /** When the last pass ended (monotonic). Infinite while one is running. */
+  endedMs: number
+  watermarkMs: number
+}
+
+export class Deduplicator {
+  readonly #broker: OptionDeps
+  readonly #evictions = new WeakMap<QueueState, Eviction>()
+
+  constructor(broker: OptionDeps) {
+    this.#broker = broker
+  }
+
+  /** Sends a partition leader's claims to their coordinator. */
+  send(request: ClaimRequest): Promise<ClaimResult> {
+    return atOptionsCoordinator(this.#broker, request, { local: () => this.claim(request), remote: (node) => node.claimIds(request) })
+  }
+
+  /** Resolves once the claims are committed. */
+  async claim(request: ClaimRequest): Promise<ClaimResult> {
+    const { topic, topicId, partition, leaderEpoch, claims, forgetFrom } = request
+    const { queues, view, catchUp } = this.#broker
+    const queueId = optionsQueueOf(request)
+    if (forgetFrom !== undefined) await this.#remove(topic, queueId, (table) => table.forget(partition, leaderEpoch, forgetFrom))
+    await catchUp.ensurePartitions(topic, [{ partition }])
+    await this.#forgetLost(request)
+    return queues.coordinator.change(topic, queueId, (state, claimedMs) => {
+      const source = topicById(view.image, topicId)
+      // The records of a deposed leader may be lost, and its successor may have removed their claims already.
+      if (source === undefined || (source.partitions[partition]?.leaderEpoch ?? 0) > leaderEpoch)
+        throw new TidemarkError('FENCED_LEADER_EPOCH', `leader epoch ${leaderEpoch} of ${topic}-${partition} is stale`, {
+          outcome: 'failed',
+        })
+      const [windowMs, max] = [source.config.dedupeWindowMs, this.#capacityOf(state)]
+      const nearMs = (this.#evictions.get(state)?.watermarkMs ?? 0) + Math.max(windowMs, EVICT_MS)
+      const rules: ClaimRules = {
+        windowMs,
+        // Half of the room is kept for the partitions that are furthest behind, because no claim is evicted until those advance.
+        hasRoom: (size, timestampMs) => size <= (timestampMs <= nearMs ? max : max / 2),
+        isLost: (first) => gapAt(gapsOf(source, first.partition), first.offset) !== undefined,
+      }
+      const { records, ...result } = state.options.claims.claim({ partition, leaderEpoch, claims, claimedMs }, rules)
+      return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => result }
+    })
+  }
+
+  sendFree(request: FreeIdsRequest): Promise<FreeIdsResponse> {
+    return atOptionsCoordinator(this.#broker, request, { local: () => this.free(request), remote: (node) => node.freeIds(request) })
+  }
+
+  /** See `FreeIdsRequest`. */
+  free({ topic, partition, claim, offsets, fromSlot, toSlot, ...id }: FreeIdsRequest): Promise<FreeIdsResponse> {
+    const queueId = optionsQueueOf(id)
+    return this.#broker.queues.coordinator.change(topic, queueId, (state, nowMs) => {
+      const { claims } = state.options
+      if (claim === undefined && offsets.length === 0)
+        return { records: [], respond: () => claims.list(partition, fromSlot, DESCRIBED_JOBS_MAX) }
+      if (claim !== undefined && claim.length !== CLAIM_BYTES) throw invalidRequest(`a claim must have ${CLAIM_BYTES} bytes`)
+      if (claim !== undefined && claims.size >= this.#capacityOf(state))
+        throw invalidRequest(
+          'cannot free the deduplication value: the queue is at queues.dedupe_ids or limits.state_memory',
+          'LIMIT_EXCEEDED',
+        )
+      const records = claim === undefined ? claims.remove(partition, new Set(offsets), fromSlot, toSlot) : claims.waive(claim, nowMs)
+      return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => ({ offsets: [], nextSlot: 0 }) }
+    })
+  }
+
+  tick(state: QueueState): void {
+    const { runtime } = this.#broker
+    const eviction = this.#evictions.get(state) ?? { endedMs: Number.NEGATIVE_INFINITY, watermarkMs: 0 }
+    const isCrowded = state.options.claimCount + 1 > this.#capacityOf(state) / 2
+    this.#evictions.set(state, eviction)
+    if (runtime.clock.monotonic() < eviction.endedMs + (isCrowded ? CROWDED_EVICT_MS : EVICT_MS)) return
+    eviction.endedMs = Number.POSITIVE_INFINITY
+    void this.#evict(state, eviction, isCrowded)
+      .catch((error: unknown) => runtime.log.debug('queue.unwritten', { ...state.queueId, error: TidemarkError.from(error).message }))
+      .finally(() => (eviction.endedMs = runtime.clock.monotonic()))
+  }
+
+  #capacityOf({ options }: QueueState): number {
+    const { queues, config } = this.#broker
+    return queues.coordinator.capacity(config.queues.dedupeIds, options.claimCount, DEDUPE_ID)
+  }
+
+  /** Removes the matching claims whose records other partitions have lost. Their new leaders do that only once they serve a worker. */
+  async #forgetLost(request: ClaimRequest): Promise<void> {
+    const source = topicById(this.#broker.view.image, request.topicId)
+    if (!source?.partitions.some(({ leaderEpoch }, partition) => partition !== request.partition && leaderEpoch > 0)) return
+    const queueId = optionsQueueOf(request)
+    const rules = { windowMs: source.config.dedupeWindowMs, isLost: () => false }
+    const matches = await this.#broker.queues.coordinator.inspect(queueId, ({ state }) =>
+      state.options.claims.matches(request.claims, rules),
+    )
+    const doubtful = matches
+      .filter(
+        ({ partition, leaderEpoch }) => partition !== request.partition && leaderEpoch < (source.partitions[partition]?.leaderEpoch ?? 0),
+      )
+      .sort((a, b) => b.offset - a.offset)
+    for (const ofEpoch of Map.groupBy(doubtful, ({ partition, leaderEpoch }) => `${partition} ${leaderEpoch}`).values())
+      for (const { leaderEpoch, ...position } of ofEpoch) {
+        // A log loses only its end.
+        if (!(await isRecordLost(this.#broker, source, position, leaderEpoch))) break
+        await this.#remove(source.name, queueId, (table) => table.forget(position.partition, leaderEpoch + 1, position.offset))
+      }
+  }
+
+  async #evict({ queueId, options }: QueueState, eviction: Eviction, isCrowded: boolean): Promise<void> {
+    const broker = this.#broker
+    const source = topicById(broker.view.image, queueId.topicId)
+    if (source === undefined) return
+    const windowMs = source.config.dedupeWindowMs
+    const keptMs = windowMs + (isCrowded ? Math.min(windowMs, LATE_MS) : LATE_MS)
+    // Records with old timestamps, as in an import, are behind the watermark whenever the queue has read them all.
+    const claimedMs = isCrowded ? Number.POSITIVE_INFINITY : (broker.time.atLeast() ?? 0) - keptMs
+    if (options.claims.evict(Number.POSITIVE_INFINITY, claimedMs, 1).length === 0) return
+    eviction.watermarkMs = await oldestTimestamp(broker, queueId, await listQueues(broker, queueId, 0), 'nextOffset')
+    await this.#remove(source.name, queueId, (table) => table.evict(eviction.watermarkMs - keptMs, claimedMs, PAGES_MAX))
+  }
+
+  async #remove(topic: string, queueId: QueueId, select: (table: ClaimTable) => readonly ClaimRecord[]): Promise<void> {
+    for (let count = PAGES_MAX; count === PAGES_MAX; )
+      count = await this.#broker.queues.coordinator.change(topic, queueId, ({ options }) => {
+        const records = select(options.claims).slice(0, PAGES_MAX)
+        return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => records.length }
+      })
+  }
+}

@@ -1,0 +1,210 @@
+/**
+ * The log reads for a round (a batch of worker requests): scans for new jobs before the coordinator is called, and reads the records of
+ * leased jobs afterwards.
+ */
+import { hash } from 'node:crypto'
+import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { verifiedHistory } from '../../../protocol/dead-letters.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { murmur2 } from '../../../protocol/partitioner.ts'
+import type { Timers } from '../../../runtime/runtime.ts'
+import type { ReadMemory } from '../../limits/read-memory.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import type { DecodingFilter } from '../../records/decoding-filter.ts'
+import { BatchReader } from './batch-reader.ts'
+import type { ScannedJob, ScannedRange } from '../state/intake.ts'
+import type { JobRequest } from './job-request.ts'
+import { optionsOf } from './record-options.ts'
+import { scanFiltered } from './filtered-scan.ts'
+import { type FoundRecords, RecordReader } from './record-reader.ts'
+import type { QueueStatus, RoundPolicy, WorkerResponse } from '../state/round.ts'
+
+/**
+ * The minimum number of records per scan when jobs are ordered by key. Many records may be blocked by an unfinished job with the same key,
+ * so the scan has to look further to find deliverable ones.
+ */
+const ORDERED_SCAN_RECORDS = 1000
+
+/** The number of records per scan with `ordering: 'latest'` while the queue is at its limit of unfinished jobs, and admits few of them. */
+const AT_LIMIT_SCAN_RECORDS = 100
+
+export interface ScanDemand {
+  readonly requests: readonly JobRequest[]
+  /** The number of jobs to lease, over all requests. */
+  readonly wantedCount: number
+  readonly hasMixedOrdering: boolean
+  readonly policy: RoundPolicy | undefined
+  readonly filter: DecodingFilter | undefined
+  /** True if the ready jobs were too few in the last round, because their keys are at their limit. */
+  readonly isShortOfJobs: boolean
+  /** The minimum size of a scan, if recent records were duplicates, overdue or blocked. */
+  readonly aheadCount: number
+}
+
+export interface Scan extends ScannedRange {
+  /** See `FilteredRange.blocked` and `LeaderOptions.authorize`. */
+  readonly blocked?: TidemarkError
+  /** Explains `blocked` to the workers, if their permissions are the cause. */
+  readonly warning?: string
+}
+
+export interface LeasedRecords {
+  readonly found: FoundRecords
+  /** The log batches that contain the jobs leased to requests with `takesBatches`, in offset order. */
+  readonly batches: readonly Buffer[]
+}
+
+export class JobReader {
+  readonly #partition: Partition
+  readonly #mayWaitForMemory: () => boolean
+  readonly #records: RecordReader
+  /** A separate reader for rescanning the backlogs of keys. Those records are at lower offsets than the ones that `#records` has cached. */
+  readonly #rescanner: RecordReader
+  readonly #batches: BatchReader
+  readonly #timers: Pick<Timers, 'nextTurn'>
+  #isShortOfMemory = false
+  /** The end of the last scan for new jobs. */
+  #scannedUpTo = 0
+
+  constructor(partition: Partition, memory: ReadMemory, mayWaitForMemory: () => boolean, timers: Pick<Timers, 'nextTurn'>) {
+    this.#timers = timers
+    this.#partition = partition
+    this.#mayWaitForMemory = mayWaitForMemory
+    this.#records = new RecordReader(partition, memory)
+    this.#rescanner = new RecordReader(partition, memory)
+    this.#batches = new BatchReader(partition, memory)
+  }
+
+  /** True if the last `read` had leased jobs to read, but the memory budget allowed reading none of them. */
+  get isShortOfMemory(): boolean {
+    return this.#isShortOfMemory
+  }
+
+  /** Scans the log for new jobs: as many as the requests want, minus the jobs that the coordinator already has ready. */
+  async scan(status: QueueStatus, demand: ScanDemand): Promise<Scan> {
+    const { requests, hasMixedOrdering, policy, filter } = demand
+    const from = Math.max(status.nextOffset, this.#partition.records.logStartOffset)
+    const isOrdered = status.hasBacklogs || hasMixedOrdering || (policy?.perKey ?? 0) > 0 || requests.some((request) => request.isOrdered)
+    const isLatest = policy?.ordering === 'latest'
+    let missingCount = this.#missingCount(status, demand, isOrdered)
+    if (missingCount <= 0) return { from, upTo: from, jobs: [] }
+    missingCount = Math.max(missingCount, demand.aheadCount)
+    if (!isOrdered && filter === undefined && requests.every(({ takesBatches, wanted }) => takesBatches === true || wanted.max === 0)) {
+      const { upTo, offsets, mayHaveOptions } = await this.#batches.ahead(from, missingCount)
+      if (!mayHaveOptions) return { from, upTo, jobs: offsets.map((offset) => ({ offset, key: 0 })) }
+    }
+    const range = await this.#scanRecords(
+      this.#records,
+      from,
+      missingCount,
+      filter,
+      isLatest ? withDigest : isOrdered ? withKey : withoutKey,
+    )
+    this.#scannedUpTo = range.upTo
+    return range
+  }
+
+  #missingCount(status: QueueStatus, { wantedCount, policy, isShortOfJobs }: ScanDemand, isOrdered: boolean): number {
+    if (wantedCount === 0 || status.isFull || status.isRechecking === true) return 0
+    if (policy?.ordering === 'latest') return status.nextOffset < this.#scannedUpTo ? AT_LIMIT_SCAN_RECORDS : ORDERED_SCAN_RECORDS
+    if (status.hasMore && status.needsScan !== true && !isShortOfJobs) return wantedCount - status.readyCount
+    return isOrdered ? Math.max(ORDERED_SCAN_RECORDS, wantedCount) : wantedCount
+  }
+
+  /** Scans the records that the coordinator needs to refill the backlog of a key, or for a recheck. */
+  async rescan(offset: number, filter: DecodingFilter | undefined, needsDigests: boolean): Promise<Scan> {
+    const start = Math.max(offset, this.#partition.records.logStartOffset)
+    const range = await this.#scanRecords(this.#rescanner, start, ORDERED_SCAN_RECORDS, filter, needsDigests ? withDigest : withKey)
+    // Allow the rescanner's cache to be evicted, because `#records` may be waiting for that memory.
+    this.#rescanner.idle()
+    return range
+  }
+
+  async #scanRecords(
+    reader: RecordReader,
+    from: number,
+    count: number,
+    filter: DecodingFilter | undefined,
+    keyed: (record: RecordView) => ScannedJob,
+  ): Promise<Scan> {
+    const convert = (record: RecordView): ScannedJob => {
+      const options = record.headers.length === 0 ? undefined : optionsOf(record, this.#partition)
+      return options === undefined ? keyed(record) : { ...keyed(record), options }
+    }
+    if (filter === undefined) {
+      const { upTo, records } = await reader.ahead(from, count, this.#mayWaitForMemory())
+      return { from, upTo, jobs: records.map(convert) }
+    }
+    const scan = { filter, from, count, convert, mayContinue: this.#mayWaitForMemory, timers: this.#timers }
+    const { matches, ...range } = await scanFiltered(reader, scan)
+    return { from, jobs: matches, ...range }
+  }
+
+  /** Reads the records of the leased jobs. `responses` has one entry for each request. */
+  async read(requests: readonly JobRequest[], responses: readonly WorkerResponse[]): Promise<LeasedRecords> {
+    const offsetsFor = (takesBatches: boolean): number[] =>
+      requests
+        .flatMap((request, at) => ((request.takesBatches ?? false) === takesBatches ? (responses[at]?.leased ?? []) : []))
+        .map(({ offset }) => offset)
+        .sort((a, b) => a - b)
+    const [recordOffsets, batchOffsets] = [offsetsFor(false), offsetsFor(true)]
+    this.#checkCommitted(Math.max(recordOffsets.at(-1) ?? -1, batchOffsets.at(-1) ?? -1))
+    const maxBytes = requests.reduce((sum, request) => sum + request.maxBytes, 0)
+    const found = await this.#records.at(recordOffsets, maxBytes, this.#mayWaitForMemory())
+    this.#isShortOfMemory = found.records.size === 0 && Number.isFinite(found.upTo)
+    return { found, batches: batchOffsets.length === 0 ? [] : await this.#batches.at(batchOffsets) }
+  }
+
+  /** Makes a read that is waiting for memory return without records. */
+  stopWaiting(): void {
+    this.#records.stopWaiting()
+    this.#rescanner.stopWaiting()
+  }
+
+  /** Signals that the results are no longer used. The node may then evict the cached records. */
+  idle(): void {
+    this.#records.idle()
+    this.#rescanner.idle()
+  }
+
+  /** Drops the cached records and frees their memory. */
+  clear(): void {
+    this.#records.close()
+    this.#rescanner.close()
+  }
+
+  /**
+   * Throws a retriable error if a leased offset is not below this node's last stable offset. The coordinator may redeliver a job that another
+   * leader scanned. This node may not have that record yet, or may have lost leadership, and must not report the record as deleted.
+   */
+  #checkCommitted(offset: number): void {
+    const { name, stableOffset } = this.#partition
+    if (offset < stableOffset) return
+    const message = `cannot deliver job ${offset} of ${name} yet: the last stable offset on this node is ${stableOffset}`
+    throw new TidemarkError('OFFSET_NOT_AVAILABLE', message, { retryAfterMs: 100 })
+  }
+}
+
+function withoutKey({ offset }: RecordView): ScannedJob {
+  return { offset, key: 0 }
+}
+
+function withKey({ offset, key }: RecordView): ScannedJob {
+  return { offset, key: hashOf(key) }
+}
+
+/** The digest is the first 132 bits of the key's SHA-256 hash, so nobody can construct a key that supersedes another. */
+export function withDigest(record: RecordView): ScannedJob {
+  const { offset, key } = record
+  const job = { offset, key: hashOf(key), digest: key === null ? undefined : hash('sha256', key, 'base64').slice(0, 22) }
+  const { first, redriven } = verifiedHistory(record)
+  if (redriven === 0) return job
+  // An unknown original, such as one in a deleted topic of the same name, is older than every record.
+  const originalOffset = Number(first?.split('-')[1])
+  return { ...job, redriveDistance: offset - (originalOffset <= offset ? originalOffset : -1) }
+}
+
+/** Hashes a record key for ordering by key. 0 is reserved for records without a key, which are not ordered. */
+export function hashOf(key: Buffer | null): number {
+  return key === null ? 0 : murmur2(key) || 1
+}

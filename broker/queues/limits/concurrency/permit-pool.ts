@@ -1,0 +1,116 @@
+/**
+ * Divides the permits of `limits.concurrency` among the partitions of a queue, or of the queues that share the limit. A partition needs one
+ * permit for each lease. Pure.
+ *
+ * The holdings are part of the queue's shared state. The order of the waiting partitions is only in memory, and losing it affects only
+ * fairness.
+ */
+import type { RankedQueue } from '../../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type { PermitHolding } from '../../state/queue-state.ts'
+import { QueueRanks, sharingKey } from '../queue-ranks.ts'
+
+/** How often a waiting partition repeats its request, in case the notification of its turn is lost. */
+export const PERMIT_POLL_MS = 1000
+
+/** A partition that has not repeated its request for this long loses its place. */
+const ABSENT_MS = 2.5 * PERMIT_POLL_MS
+
+/** While partitions are waiting, a holding that has not changed for this long is verified. */
+const VERIFY_MS = 2000
+
+/** Replaces a partition's holding with `leasedCount` permits, plus up to `wantedCount` free ones. */
+export interface PermitRequest {
+  /** The partition's queue, if it shares its limits. */
+  readonly member?: RankedQueue | undefined
+  readonly partition: number
+  readonly limit: number
+  readonly leasedCount: number
+  readonly wantedCount: number
+  /** The token of the holding to replace, or 0 if there is none. If the holding has another token, the request has no effect. */
+  readonly token: number
+  readonly nextToken: number
+}
+
+export interface PermitResponse {
+  /** The token of the partition's holding, or 0 if it has none. */
+  readonly token: number
+  /** The permits beyond `leasedCount`. Undefined if the request had the wrong token. */
+  readonly grantedCount?: number | undefined
+}
+
+type Holder = Pick<PermitRequest, 'member' | 'partition'>
+
+interface Waiter extends Holder, Pick<PermitRequest, 'limit' | 'wantedCount'> {
+  readonly requestedMs: number
+  isNotified: boolean
+}
+
+export class PermitPool {
+  /** By `keyOf`, in order of arrival. */
+  readonly #waiters = new Map<string, Waiter>()
+  readonly #ranks = new QueueRanks()
+  readonly #verifiedMs = new WeakMap<PermitHolding, number>()
+
+  /** Returns the same `holdings` if they have not changed. */
+  request(
+    holdings: readonly PermitHolding[],
+    { member, partition, limit, leasedCount, wantedCount, token, nextToken }: PermitRequest,
+    nowMs: number,
+  ): { readonly holdings: readonly PermitHolding[]; readonly response: PermitResponse } {
+    const key = keyOf({ member, partition })
+    const held = holdings.find((one) => one.partition === partition && keyOf(one) === key) ?? { count: 0, token: 0 }
+    if (held.token !== token) return { holdings, response: { token: held.token } }
+    for (const [other, { requestedMs }] of this.#waiters) if (other !== key && nowMs - requestedMs > ABSENT_MS) this.#waiters.delete(other)
+    const others = holdings.filter((one) => one !== held)
+    const waiter = { member, partition, limit, wantedCount, requestedMs: nowMs, isNotified: false }
+    this.#waiters.set(key, waiter)
+    const line = this.#line()
+    const wantedBefore = line.slice(0, line.indexOf(waiter)).reduce((sum, one) => sum + one.wantedCount, 0)
+    const grantedCount = Math.max(0, Math.min(wantedCount, limit - totalOf(others) - leasedCount - wantedBefore))
+    if (grantedCount > 0 || wantedCount === 0) this.#waiters.delete(key)
+    const waiting = line.map((one) => one.member)
+    this.#ranks.charge(member, grantedCount, waiting)
+    // Every grant changes the token, so that a delayed request cannot return the permits.
+    if (grantedCount === 0 && leasedCount === held.count) return { holdings, response: { token, grantedCount } }
+    const count = leasedCount + grantedCount
+    if (count === 0) return { holdings: others, response: { token: 0, grantedCount } }
+    const holding = { member, partition, count, token: nextToken }
+    this.#verifiedMs.set(holding, nowMs)
+    return { holdings: [...others, holding], response: { token: nextToken, grantedCount } }
+  }
+
+  /** Returns the waiting partitions whose turn has come, each of them once. */
+  takeTurns(holdings: readonly PermitHolding[]): Holder[] {
+    const partitions: Holder[] = []
+    let takenCount = totalOf(holdings)
+    for (const waiter of this.#line()) {
+      if (takenCount < waiter.limit && !waiter.isNotified) {
+        waiter.isNotified = true
+        partitions.push(waiter)
+      }
+      takenCount += waiter.wantedCount
+    }
+    return partitions
+  }
+
+  /** Returns the holdings to verify now. A partition's coordinator forgets its holding in a failover, and would never return it. */
+  takeUnverified(holdings: readonly PermitHolding[], nowMs: number): PermitHolding[] {
+    if (this.#waiters.size === 0) return []
+    const due = holdings.filter((holding) => nowMs - (this.#verifiedMs.get(holding) ?? 0) >= VERIFY_MS)
+    for (const holding of due) this.#verifiedMs.set(holding, nowMs)
+    return due
+  }
+
+  /** The waiting partitions, by the turn of their queue and then in order of arrival. */
+  #line(): Waiter[] {
+    return [...this.#waiters.values()].sort((a, b) => this.#ranks.compare(a.member, b.member))
+  }
+}
+
+function keyOf({ member, partition }: Holder): string {
+  return `${partition} ${sharingKey(member)}`
+}
+
+function totalOf(holdings: readonly PermitHolding[]): number {
+  return holdings.reduce((sum, { count }) => sum + count, 0)
+}

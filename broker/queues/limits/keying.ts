@@ -1,0 +1,78 @@
+/**
+ * Applies the workers' use of keys (`ordering: 'latest'` or `limits.perKey`) to a queue. Pure.
+ *
+ * Jobs that were tracked earlier may lack the key hash or digest that the new setting needs. The leader then scans their records again, which
+ * is called a *recheck*. No job is leased until the recheck is complete.
+ */
+import type { Draft } from '../state/draft.ts'
+import type { ScannedJob, ScannedRange } from '../state/intake.ts'
+import { withOptions } from '../state/option-decisions.ts'
+import { type Job, NEW_JOB } from '../state/queue-state.ts'
+import type { RoundPolicy } from '../state/round.ts'
+import { latestKeyOf, reviewIfOutdated, supersede, SUPERSEDING_BLOCKS_MAX } from './latest.ts'
+
+/** The limit while jobs remain whose keys were stored for `limits.perKey`. Without a limit, those keys would order the jobs. */
+const UNLIMITED = 2 ** 31
+
+export function applyKeying(draft: Draft, { ordering, perKey: limit }: RoundPolicy): void {
+  const before = draft.keying ?? { isLatest: false, perKey: 0 }
+  const hasJobs = draft.trackedCount > 0 || draft.backlogs.size > 0
+  const isLatest = ordering === 'latest'
+  const perKey = ordering === 'none' ? limit || (before.perKey > 0 && hasJobs ? UNLIMITED : 0) : 0
+  if (isLatest === before.isLatest && perKey === before.perKey) return
+  draft.keying = isLatest || perKey > 0 ? { isLatest, perKey } : undefined
+  if (!isLatest) draft.review = undefined
+  const needsKeys = isLatest || (isLimit(perKey) && !isLimit(before.perKey))
+  if (needsKeys && draft.trackedCount > 0) draft.recheck = { offset: draft.startOffset, isAfterLoss: draft.recheck?.isAfterLoss ?? false }
+}
+
+function isLimit(perKey: number): boolean {
+  return perKey > 0 && perKey < UNLIMITED
+}
+
+/** Continues the recheck with rescanned records. */
+export function recheck(draft: Draft, range: ScannedRange, logStartOffset: number): void {
+  if (draft.recheck === undefined || range.from > Math.max(draft.recheck.offset, logStartOffset)) return
+  const { offset: from, isAfterLoss } = draft.recheck
+  const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
+  let next = Math.max(from, range.upTo)
+  for (const record of range.jobs) {
+    if (record.offset < from || record.offset >= draft.nextOffset) continue
+    if (draft.changedBlockCount >= blocksMax) {
+      next = record.offset
+      break
+    }
+    let job = draft.job(record.offset)
+    // A restored job has lost its options.
+    if (isAfterLoss && job?.state === 'ready' && job.options === undefined && record.options !== undefined)
+      draft.set(record.offset, (job = withOptions(draft, job, record.options)))
+    if (job !== undefined) addKey(draft, record, job)
+    else if (isAfterLoss) moveRestored(draft, record)
+  }
+  if (!isAfterLoss) {
+    const [tracked] = draft.jobs(next, draft.nextOffset)
+    next = tracked?.[0] ?? draft.nextOffset
+  }
+  draft.recheck = next < draft.nextOffset ? { offset: next, isAfterLoss } : undefined
+}
+
+function addKey(draft: Draft, { offset, key, digest, redriveDistance = 0 }: ScannedJob, job: Job): void {
+  if (draft.keying === undefined || key === 0) return
+  const isLatest = draft.keying.isLatest && digest !== undefined
+  let latest = job.latest ?? (isLatest ? latestKeyOf(digest, offset) : undefined)
+  if (latest !== undefined && redriveDistance > 0) latest = { ...latest, redriveDistance }
+  if (job.key !== key || job.latest !== latest) draft.set(offset, { ...job, key, latest })
+  if (!isLatest) return
+  supersede(draft, digest)
+  reviewIfOutdated(draft, offset)
+}
+
+/** Moves a restored job (see `restoreSuperseded`) to a newer record of its key, which had been superseded too. */
+function moveRestored(draft: Draft, { offset, key, digest, redriveDistance, options }: ScannedJob): void {
+  if (digest === undefined || offset >= (draft.backlogs.get(key)?.offset ?? Number.POSITIVE_INFINITY)) return
+  const newest = draft.offsetsOfDigest(digest).at(-1)
+  if (newest === undefined || newest > offset || draft.job(newest)?.state !== 'ready') return
+  draft.set(offset, withOptions(draft, { ...NEW_JOB, key, latest: latestKeyOf(digest, offset, redriveDistance) }, options))
+  draft.totals.superseded--
+  supersede(draft, digest)
+}

@@ -1,0 +1,365 @@
+/** A copy-on-write view of a queue's state while one decision changes it. `records` returns the changes to write. Pure. */
+import { isBlocked } from './option-state.ts'
+import {
+  type Block,
+  BLOCK_OFFSETS,
+  blockOf,
+  isUnfinished,
+  type Job,
+  type KeyBacklog,
+  type Keying,
+  mayBeOutdated,
+  NO_TOTALS,
+  orderingKeyOf,
+  type QueueProgress,
+  type QueueRecord,
+  type QueueState,
+  type QueueTotals,
+  rankOf,
+  type Recheck,
+  type Review,
+  type Round,
+} from './queue-state.ts'
+import { type JobOutcome, NO_LOCATION } from '../results/result-state.ts'
+
+/** The maximum number of obsolete markers that one decision removes. */
+const MARKERS_MAX = 1000
+
+/** The initial position of a queue. Used only if the queue does not exist yet, or is provisional and gets its first round. */
+export interface QueueOrigin {
+  readonly offset: number
+  readonly partitionCount?: number | undefined
+  readonly fromEnd?: boolean | undefined
+  readonly isProvisional?: boolean | undefined
+}
+
+export class Draft {
+  readonly #state: QueueState
+  readonly #blocks = new Map<number, (Job | undefined)[]>()
+  /** Offsets that became ready in this draft. */
+  readonly #fresh = new Set<number>()
+  /** For each key hash, the net number of unfinished jobs that this draft has added. Negative if it has removed jobs. */
+  readonly #keyChanges = new Map<number, number>()
+  /** For each key digest, the offsets at which this draft has set a job. */
+  #digestChanges: Map<string, number[]> | undefined
+  readonly #epoch: number | undefined
+  readonly #initialPartitionCount: number | undefined
+  readonly #fromEnd: boolean | undefined
+  #isProvisional: boolean | undefined
+  #start: number
+  #next: number
+  #leaderEpoch: number | undefined
+  #trackedCount: number
+  readonly #outcomes: JobOutcome[] = []
+  #takenCancellations: string[] | undefined
+  /** The time of a decision that admits jobs, in milliseconds since 1970. */
+  nowMs = 0
+  /** Whether the queue stores the outcomes of failed and superseded jobs. Once true, it stays true. */
+  keepsResults: boolean
+  /** The stored result of the last round (batch of worker requests) that changed the state. */
+  round: Round | undefined
+  intent: Buffer | undefined
+  hasWorkers: boolean | undefined
+  hasConcurrencyLimit: boolean | undefined
+  /** See `RoundResponse`. */
+  hasSkippedJobs: true | undefined
+  keying: Keying | undefined
+  recheck: Recheck | undefined
+  review: Review | undefined
+  retryCount: number | undefined
+  readonly totals: { -readonly [Name in keyof QueueTotals]: number }
+  /** The backlog of each key that has more jobs than the queue tracks individually, by key hash. See `intake.ts`. */
+  readonly backlogs: Map<number, KeyBacklog>
+
+  /** `epoch` is the leader epoch of the partition leader that scanned the new records, if any. */
+  constructor(state: QueueState, origin: QueueOrigin = { offset: 0 }, epoch?: number) {
+    const { progress } = state
+    this.#state = state
+    this.#epoch = epoch
+    const isNew = progress === undefined || (progress.isProvisional === true && epoch !== undefined)
+    this.#initialPartitionCount = isNew ? origin.partitionCount : progress.initialPartitionCount
+    this.#fromEnd = isNew ? origin.fromEnd : progress.fromEnd
+    this.#isProvisional = isNew ? origin.isProvisional : progress.isProvisional
+    this.#leaderEpoch = isNew ? epoch : progress.leaderEpoch
+    this.#start = isNew ? origin.offset : progress.startOffset
+    this.#next = isNew ? origin.offset : progress.nextOffset
+    this.#trackedCount = state.trackedCount
+    this.keepsResults = state.results.location !== undefined
+    this.round = progress?.round
+    this.intent = progress?.intent
+    this.hasWorkers = progress?.hasWorkers
+    this.hasConcurrencyLimit = progress?.hasConcurrencyLimit
+    this.keying = progress?.keying
+    this.recheck = progress?.recheck
+    this.review = progress?.review
+    this.retryCount = progress?.retryCount
+    this.totals = { ...(progress?.totals ?? NO_TOTALS) }
+    this.backlogs = new Map(progress?.backlogs.map((backlog) => [backlog.key, backlog]))
+  }
+
+  get startOffset(): number {
+    return this.#start
+  }
+
+  get nextOffset(): number {
+    return this.#next
+  }
+
+  /** The epoch of the leader that reported the records below `nextOffset`. */
+  get leaderEpoch(): number | undefined {
+    return this.#leaderEpoch
+  }
+
+  /** The number of unfinished jobs that are tracked individually, which excludes the jobs in key backlogs. */
+  get trackedCount(): number {
+    return this.#trackedCount
+  }
+
+  trackedCountOf(key: number): number {
+    return this.#state.trackedCountOf(key) + (this.#keyChanges.get(key) ?? 0)
+  }
+
+  /** The size of the stack traces before this decision. */
+  get stackBytes(): number {
+    return this.#state.stackBytes
+  }
+
+  get changedBlockCount(): number {
+    return this.#blocks.size
+  }
+
+  /** The offsets of the unfinished jobs with this key digest, oldest first. Omits jobs whose records are lost. */
+  offsetsOfDigest(digest: string): number[] {
+    const offsets = new Set([...this.#state.offsetsOfDigest(digest), ...(this.#digestChanges?.get(digest) ?? [])])
+    return [...offsets].filter((offset) => this.job(offset)?.latest?.digest === digest && !this.isLost(offset)).sort((a, b) => a - b)
+  }
+
+  /** The key digests of the jobs that this draft has set. */
+  changedDigests(): string[] {
+    return [...(this.#digestChanges?.keys() ?? [])]
+  }
+
+  job(offset: number): Job | undefined {
+    return this.#block(blockOf(offset))[offset % BLOCK_OFFSETS]
+  }
+
+  set(offset: number, job: Job | undefined): void {
+    const number = blockOf(offset)
+    let block = this.#blocks.get(number)
+    if (block === undefined) {
+      block = this.#state.block(number).slice()
+      this.#blocks.set(number, block)
+    }
+    const before = block[offset % BLOCK_OFFSETS]
+    block[offset % BLOCK_OFFSETS] = job
+    this.#trackedCount += Number(isUnfinished(job)) - Number(isUnfinished(before))
+    if (orderingKeyOf(before) !== orderingKeyOf(job)) {
+      this.#countKey(orderingKeyOf(before), -1)
+      this.#countKey(orderingKeyOf(job), 1)
+    }
+    if (isAvailable(job)) this.#fresh.add(offset)
+    else this.#fresh.delete(offset)
+    if (job?.latest !== undefined) this.#addDigest(job.latest.digest, offset)
+  }
+
+  /** Lets this decision lease a job that the state holds back for a review. */
+  offer(offset: number): void {
+    const job = this.job(offset)
+    if (mayBeOutdated(job) && isAvailable(job)) this.#fresh.add(offset)
+  }
+
+  /** Tracks a job again that had finished. */
+  revive(offset: number, job: Job): void {
+    this.set(offset, job)
+    this.#start = Math.min(this.#start, offset)
+    this.retryCount = (this.retryCount ?? 0) + 1
+  }
+
+  /** Removes a job, and counts it in the total of its outcome. */
+  finish(offset: number, outcome: 'superseded'): void {
+    const attempts = this.job(offset)?.attempts ?? 0
+    if (this.keepsResults) this.addOutcome({ offset, state: outcome, attempts, finishedMs: 0, result: null, reason: '' })
+    this.set(offset, undefined)
+    this.totals[outcome]++
+  }
+
+  /** Stores how a job has ended, in the same batch as the other changes. */
+  addOutcome(outcome: JobOutcome): void {
+    this.keepsResults = true
+    const token = 'token' in outcome ? undefined : (this.job(outcome.offset) ?? this.#state.job(outcome.offset))?.options?.token
+    this.#outcomes.push(token ? { ...outcome, token } : outcome)
+  }
+
+  /** Removes the cancellation that was stored for a token, and returns its time. Undefined if there is none. */
+  takeCancellation(token: string): number | undefined {
+    const cancelledMs = this.#state.options.cancelled.get(token)
+    if (cancelledMs !== undefined) (this.#takenCancellations ??= []).push(token)
+    return cancelledMs
+  }
+
+  /** Iterates over the jobs in a range of offsets, in offset order. The caller may change jobs during the iteration. */
+  *jobs(from = 0, upTo = Number.POSITIVE_INFINITY): Generator<readonly [offset: number, job: Job]> {
+    for (const number of this.#blockNumbers(from, upTo))
+      for (const [index, job] of this.#block(number).entries()) {
+        const offset = number * BLOCK_OFFSETS + index
+        if (job !== undefined && offset >= from && offset < upTo) yield [offset, job]
+      }
+  }
+
+  /** Whether the partition has lost the record of this leased job (see `truncate`). */
+  isLost(offset: number): boolean {
+    return offset >= this.#next
+  }
+
+  /** Marks all offsets below `offset` as scanned. */
+  advanceTo(offset: number): void {
+    this.#next = offset
+    this.#leaderEpoch = this.#epoch
+    this.#isProvisional = undefined
+  }
+
+  /**
+   * Truncates the queue state after a partition failover. The new leader, of `epoch`, has the previously scanned records only below
+   * `offset`; any later records in its log are new.
+   *
+   * A leased job whose record was lost is kept until its worker settles it or the lease expires. A new record at the same offset gets a
+   * higher attempt number, so that a settlement for the lost record does not apply to it.
+   */
+  truncate(offset: number, epoch: number): void {
+    this.#leaderEpoch = epoch
+    if (offset >= this.#next) return
+    for (const [at, job] of this.jobs(offset)) if (job.state !== 'leased') this.set(at, undefined)
+    for (const backlog of this.backlogs.values()) if (backlog.offset >= offset) this.backlogs.delete(backlog.key)
+    this.#next = offset
+    this.#start = Math.min(this.#start, offset, this.recheck?.offset ?? offset)
+  }
+
+  /** The offsets of at most `max` jobs that can be leased, the oldest first. */
+  available(max: number): number[] {
+    const known = this.#state.available(max).filter((offset) => isAvailable(this.job(offset)))
+    const keys = new Set<number>()
+    const isWithinLimit = this.#state.keyLimits?.selector()
+    const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => isWithinLimit !== undefined || this.#isOldest(offset, keys))
+    const offsets = [...new Set([...known, ...fresh])].sort((a, b) => a - b)
+    if (isWithinLimit !== undefined) return offsets.filter((offset) => isWithinLimit(this.job(offset)?.key ?? 0)).slice(0, max)
+    if (this.keying?.isLatest !== true && this.#state.lastRank === 0) return offsets.slice(0, max)
+    offsets.sort((a, b) => rankOf(a, this.job(a)) - rankOf(b, this.job(b)))
+    const current = this.review === undefined ? offsets : offsets.filter((offset) => !mayBeOutdated(this.job(offset)))
+    return current.slice(0, max).sort((a, b) => a - b)
+  }
+
+  records(): QueueRecord[] {
+    const { queueId, results } = this.#state
+    const records = this.#jobRecords()
+    if (this.keepsResults && results.location === undefined) records.push({ kind: 'results', ...queueId, value: NO_LOCATION })
+    if (this.#outcomes.length > 0) records.push({ kind: 'outcomes', ...queueId, slot: results.freeSlot, value: this.#outcomes })
+    for (const token of this.#takenCancellations ?? []) records.push({ kind: 'cancelled-token', ...queueId, token, value: null })
+    return records
+  }
+
+  #jobRecords(): QueueRecord[] {
+    const { queueId, progress } = this.#state
+    const backlogs = [...this.backlogs.values()]
+    const scannedUpTo = Math.min(this.#next, ...backlogs.map(({ offset }) => offset))
+    // No scan returns below this offset, so markers are no longer needed there. Their records may have been skipped or deleted.
+    for (const offset of this.#state.markersBelow(scannedUpTo, MARKERS_MAX))
+      if (this.job(offset)?.state === 'finished') this.set(offset, undefined)
+    const value: QueueProgress = {
+      startOffset: this.#firstJob(scannedUpTo),
+      nextOffset: this.#next,
+      leaderEpoch: this.#leaderEpoch,
+      round: this.round,
+      intent: this.intent,
+      hasWorkers: this.hasWorkers,
+      hasConcurrencyLimit: this.hasConcurrencyLimit,
+      initialPartitionCount: this.#initialPartitionCount,
+      fromEnd: this.#fromEnd,
+      isProvisional: this.#isProvisional,
+      totals: this.totals,
+      backlogs,
+      keying: this.keying,
+      recheck: this.recheck,
+      review: this.review,
+      retryCount: this.retryCount,
+    }
+    const isSame = progress !== undefined && isSameProgress(progress, value)
+    if (this.#blocks.size === 0 && isSame) return []
+    const blocks = [...this.#blocks].map(
+      ([block, jobs]): QueueRecord => ({ kind: 'block', ...queueId, block, value: jobs.some((job) => job !== undefined) ? jobs : null }),
+    )
+    return isSame && value.round === progress.round ? blocks : [...blocks, { kind: 'progress', ...queueId, value }]
+  }
+
+  #block(number: number): Block {
+    return this.#blocks.get(number) ?? this.#state.block(number)
+  }
+
+  /**
+   * The numbers of the blocks that may have jobs in an offset range, in ascending order. The cost is bounded by the size of the range or by
+   * the number of stored blocks, whichever is smaller.
+   */
+  #blockNumbers(from: number, upTo: number): number[] {
+    const [first, last] = [blockOf(from), blockOf(upTo - 1)]
+    if (last - first < this.#state.blockCount) return Array.from({ length: Math.max(0, last - first + 1) }, (_, at) => first + at)
+    const all = new Set([...this.#state.blockNumbers(), ...this.#blocks.keys()])
+    return [...all].filter((number) => number >= first && number <= last).sort((a, b) => a - b)
+  }
+
+  /** The offset of the oldest tracked job, or `limit` if there is none below it. */
+  #firstJob(limit: number): number {
+    // Check the nearby offsets first, because the start offset usually moves little or not at all.
+    const near = Math.min(limit, this.#start + BLOCK_OFFSETS)
+    for (let offset = this.#start; offset < near; offset++) if (this.job(offset) !== undefined) return offset
+    const [first] = this.jobs(near, limit)
+    return first?.[0] ?? limit
+  }
+
+  #addDigest(digest: string, offset: number): void {
+    this.#digestChanges ??= new Map()
+    const others = this.#digestChanges.get(digest)?.filter((other) => other !== offset && this.job(other) !== undefined) ?? []
+    this.#digestChanges.set(digest, [...others, offset])
+  }
+
+  #countKey(key: number, by: number): void {
+    if (key !== 0) this.#keyChanges.set(key, (this.#keyChanges.get(key) ?? 0) + by)
+  }
+
+  /**
+   * Whether the job is the oldest unfinished one with its key. Call it in offset order: `keys` accumulates the keys of the jobs checked so
+   * far. If a job's predecessor was finished in this draft, the job becomes available only after the draft is applied. With
+   * `ordering: 'latest'` it is available at once, because the next draft could supersede it in turn.
+   */
+  #isOldest(offset: number, keys: Set<number>): boolean {
+    const key = this.job(offset)?.key ?? 0
+    if (key === 0) return true
+    const known = this.#state.offsetsOfKey(key)
+    const oldest = this.keying?.isLatest === true ? known.find((other) => this.job(other) !== undefined) : known[0]
+    if (oldest !== undefined) return oldest === offset
+    const isFirst = !keys.has(key)
+    keys.add(key)
+    return isFirst
+  }
+}
+
+function isAvailable(job: Job | undefined): boolean {
+  return job?.state === 'ready' && job.timeMs === 0 && !isBlocked(job)
+}
+
+/** Whether the progress is unchanged. `round` is not compared, because it is stored only together with some other change. */
+function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
+  return (
+    a.startOffset === b.startOffset &&
+    a.nextOffset === b.nextOffset &&
+    a.leaderEpoch === b.leaderEpoch &&
+    a.intent === b.intent &&
+    a.hasWorkers === b.hasWorkers &&
+    a.hasConcurrencyLimit === b.hasConcurrencyLimit &&
+    a.keying === b.keying &&
+    a.recheck === b.recheck &&
+    a.review === b.review &&
+    a.retryCount === b.retryCount &&
+    (Object.keys(NO_TOTALS) as (keyof QueueTotals)[]).every((name) => a.totals[name] === b.totals[name]) &&
+    a.backlogs.length === b.backlogs.length &&
+    a.backlogs.every((backlog, at) => backlog === b.backlogs[at])
+  )
+}

@@ -1,0 +1,104 @@
+/** Leases the available jobs of a queue to a batch of worker requests. Pure. */
+import type { LeaseRules } from '../../../protocol/queue-rules.ts'
+import { afterReject, isLastAttempt, UNLIMITED_ATTEMPTS } from './attempts.ts'
+import type { Draft } from './draft.ts'
+import { expiryOf } from './option-state.ts'
+import type { Job, QueueState } from './queue-state.ts'
+import type { LeaseRequest, WorkerCall } from './round.ts'
+import { isSqsWorker, REQUEUE_AFTER_RECEIVES, rankAtBack } from './sqs-rules.ts'
+
+const NO_RECEIVES_LEFT = 'the message has reached the maxReceiveCount of its queue'
+
+export interface LeaseContext {
+  /** The current time, in milliseconds since 1970. */
+  readonly nowMs: number
+  /** Maximum number of jobs that are leased at a time. */
+  readonly leasesMax: number
+  readonly rules: LeaseRules
+  /** See `RoundRequest`. */
+  readonly endOffset?: number | undefined
+}
+
+export interface GrantedLease {
+  readonly offset: number
+  readonly attempt: number
+  readonly untilMs: number
+  readonly isSuspect: boolean
+  readonly isLast: boolean
+}
+
+/**
+ * Returns the leases granted to each call. The oldest jobs go to the earliest call. A job that is suspected of crashing workers is the only
+ * job in its response.
+ */
+export function leaseJobs(
+  state: QueueState,
+  draft: Draft,
+  calls: readonly WorkerCall[],
+  { nowMs, leasesMax, rules, endOffset = draft.nextOffset }: LeaseContext,
+  startsMax = Number.POSITIVE_INFINITY,
+): GrantedLease[][] {
+  const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
+  const max = Math.min(wantedCount, startsMax, leasesMax - state.counts.leased)
+  const offsets = max > 0 ? draft.available(max) : []
+  let at = 0
+  let rank = state.lastRank
+  return calls.map(({ worker, wanted }) => {
+    const { leaseMs } = wanted
+    const isSqs = rules.sqsReceivesMax !== undefined && isSqsWorker(worker)
+    // The redrive policy may have changed during a long poll.
+    const allowedAttempts = isSqs ? rules.sqsReceivesMax : wanted.attemptsMax
+    const leased: GrantedLease[] = []
+    for (; at < offsets.length && leased.length < wanted.max; at++) {
+      const offset = offsets[at] as number
+      const job = draft.job(offset) as Job
+      // A job that was retried after its failure gets all attempts again.
+      const attemptsMax = Math.min(UNLIMITED_ATTEMPTS, allowedAttempts + (job.options?.firstAttempt ?? 1) - 1)
+      // The next decision finishes an overdue job.
+      if (expiryOf(job) <= nowMs) continue
+      // The job has failed its last attempt, and was kept only for a late settlement, or the redrive policy has become stricter.
+      if ((isSqs || job.reason !== '') && isLastAttempt({ ...job, attemptsMax })) {
+        draft.set(offset, afterReject({ ...job, worker }, nowMs, job.reason || NO_RECEIVES_LEFT))
+        draft.hasSkippedJobs = true
+        continue
+      }
+      const isSuspect = job.isSuspect && !rules.countsEveryExpiry
+      if (leased.length > 0 && (isSuspect || leased[0]?.isSuspect === true)) break
+      // For speed, avoid a spread and keep the field order of `NEW_JOB`. This code runs for every job.
+      const held: Job = {
+        state: 'leased',
+        timeMs: nowMs + leaseMs,
+        worker,
+        leaseMs,
+        reason: '',
+        isolation: rules.countsEveryExpiry ? 'shared' : isolationOf(job, wanted),
+        attempts: Math.min(job.attempts + 1, UNLIMITED_ATTEMPTS - 1),
+        key: job.key,
+        attemptsMax,
+        excusedCount: job.excusedCount,
+        isSuspect,
+        latest: job.latest,
+        options: job.options,
+      }
+      // After its last receive, a message keeps its place, so that a backlog does not delay its dead letter.
+      const isRequeued = isSqs && held.attempts >= REQUEUE_AFTER_RECEIVES && !isLastAttempt(held)
+      if (isRequeued) rank = rankAtBack(endOffset, rank)
+      draft.set(offset, isRequeued ? { ...held, rank } : held)
+      leased.push(grantedLeaseOf(offset, held))
+    }
+    return leased
+  })
+}
+
+/**
+ * Decides whether an expiry of the new lease will count against the job: see `Job.isolation`. A worker that does not report when it starts
+ * a job is assumed to process one response at a time.
+ */
+function isolationOf({ isSuspect }: Job, { max, reportsStart }: LeaseRequest): Job['isolation'] {
+  if (reportsStart === true) return isSuspect ? 'pending' : 'shared'
+  return isSuspect || max === 1 ? 'alone' : 'shared'
+}
+
+export function grantedLeaseOf(offset: number, job: Job): GrantedLease {
+  return { offset, attempt: job.attempts, untilMs: job.timeMs, isSuspect: job.isSuspect, isLast: isLastAttempt(job) }
+}

@@ -1,0 +1,128 @@
+/** The part of a queue's state that serves job options: indexes of its jobs, and the records that only these options need. Pure. */
+import { isTimedToken } from '../../../protocol/job-ids.ts'
+import { BLOCKED_JOB_BYTES, DEDUPE_ID, ENTRY_BYTES, FAILED_DEPENDENT } from './queue-memory.ts'
+import { type CauseRecord, FailureCauses } from '../retries/failure-causes.ts'
+import { TimeQueue } from './time-queue.ts'
+import { type ClaimRecord, ClaimTable } from '../deduplication/claim-table.ts'
+
+/** The deduplication ids and the holds of a queue apply to all its partitions. They are stored as the state of this partition. */
+export const OPTIONS_PARTITION = -2
+
+/** The options of a tracked job. An object is shared by all versions of its job until the options change, so it also identifies the job. */
+export interface StoredOptions {
+  /** See `storedTokenOf`. */
+  readonly token: string
+  /** When the job is overdue unless it has started, in milliseconds since 1970. 0: never. */
+  readonly expiresMs: number
+  readonly dropsOverdue: boolean
+  /** Since when the job has been waiting for its dependencies. 0 if it is not. */
+  readonly blockedSinceMs: number
+  /** Set if the job was retried after it had failed: the number of its first new attempt. */
+  readonly firstAttempt?: number | undefined
+}
+
+/** See `../dependencies/result-holds.ts`, and `QueueHold` for the fields. */
+export interface ResultHold {
+  readonly topicId: string
+  readonly group: string
+  readonly delayMs: number
+  readonly untilMs: number
+}
+
+export type OptionRecord =
+  | ClaimRecord
+  | CauseRecord
+  | { readonly kind: 'holds'; readonly value: readonly ResultHold[] | null }
+  | { readonly kind: 'cancelled-token'; readonly token: string; readonly value: { readonly cancelledMs: number } | null }
+
+type JobWithOptions = { readonly state: string; readonly attempts: number; readonly options?: StoredOptions | undefined } | undefined
+
+export function isBlocked(job: JobWithOptions): boolean {
+  return job?.options !== undefined && job.options.blockedSinceMs > 0 && job.state === 'ready'
+}
+
+/** When a waiting job is overdue. Infinite if it has no expiry time or has started. */
+export function expiryOf(job: JobWithOptions): number {
+  return (job?.options !== undefined && job.state === 'ready' && job.attempts === 0 && job.options.expiresMs) || Number.POSITIVE_INFINITY
+}
+
+export class OptionState {
+  /** The offsets of the unfinished jobs whose ids have no offset, by token. */
+  readonly offsets = new Map<string, number>()
+  /** The cancellation times of jobs that the queue has not reached, and whose offsets were unknown, by token. */
+  readonly cancelled = new Map<string, number>()
+  /** `blockedSinceMs` of the blocked jobs, by offset. */
+  readonly blocked = new Map<number, number>()
+  /** The blocked jobs that `Dependents` has not taken over yet. It removes them from this set. */
+  readonly unwatched = new Set<number>()
+  /** The waiting jobs by `expiryOf`. */
+  readonly expiring = new TimeQueue()
+  readonly causes = new FailureCauses()
+  #claims: ClaimTable | undefined
+  #holds: readonly ResultHold[] = []
+
+  get claims(): ClaimTable {
+    return (this.#claims ??= new ClaimTable())
+  }
+
+  get claimCount(): number {
+    return this.#claims?.size ?? 0
+  }
+
+  get holds(): readonly ResultHold[] {
+    return this.#holds
+  }
+
+  /** Whether this is the state of `OPTIONS_PARTITION`, which exists without a progress record. */
+  get isShared(): boolean {
+    return this.claimCount > 0 || this.#holds.length > 0
+  }
+
+  get memoryBytes(): number {
+    return (
+      this.causes.size * FAILED_DEPENDENT.bytes +
+      this.claimCount * DEDUPE_ID.bytes +
+      this.blocked.size * BLOCKED_JOB_BYTES +
+      this.cancelled.size * ENTRY_BYTES
+    )
+  }
+
+  get needsBackgroundWork(): boolean {
+    return this.claimCount + this.blocked.size + this.cancelled.size + this.causes.size > 0
+  }
+
+  apply(record: OptionRecord): void {
+    if (record.kind === 'claims') this.claims.apply(record)
+    else if (record.kind === 'cause') this.causes.apply(record)
+    else if (record.kind === 'holds') this.#holds = record.value ?? []
+    else if (record.value === null) this.cancelled.delete(record.token)
+    else this.cancelled.set(record.token, record.value.cancelledMs)
+  }
+
+  changed(offset: number, previous: JobWithOptions, after: JobWithOptions): void {
+    const [oldToken, token] = [previous?.options?.token, after?.options?.token]
+    if (oldToken !== token && isTimedToken(oldToken) && this.offsets.get(oldToken) === offset) this.offsets.delete(oldToken)
+    if (oldToken !== token && isTimedToken(token) && !this.offsets.has(token)) this.offsets.set(token, offset)
+    if (expiryOf(after) !== expiryOf(previous) && Number.isFinite(expiryOf(after))) this.expiring.add(offset, expiryOf(after))
+    if (!isBlocked(after)) {
+      if (this.blocked.delete(offset)) this.unwatched.delete(offset)
+    } else if (after?.options !== previous?.options) {
+      this.blocked.set(offset, after?.options?.blockedSinceMs ?? 0)
+      this.unwatched.add(offset)
+    }
+  }
+
+  tombstones(): OptionRecord[] {
+    const all = Number.POSITIVE_INFINITY
+    return [
+      ...(this.#claims?.evict(all, all, all) ?? []),
+      ...Array.from(this.cancelled.keys(), (token): OptionRecord => ({ kind: 'cancelled-token', token, value: null })),
+      ...this.causes.tombstones({}, this.causes.offsets()),
+      ...(this.#holds.length > 0 ? [{ kind: 'holds', value: null } as const] : []),
+    ]
+  }
+}
+
+export function isOptionRecord(record: { readonly kind: string }): record is OptionRecord {
+  return record.kind === 'claims' || record.kind === 'holds' || record.kind === 'cancelled-token' || record.kind === 'cause'
+}
