@@ -1,5 +1,5 @@
 /** The core shared by producers, consumers and the admin API: calls with retries and node failover, and the topic metadata cache. */
-import { fromErrorDetail } from '../protocol/error-wire.ts'
+import { fromErrorDetail } from '../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { DescribeTopicsResponse } from '../protocol/gen/tidemark/v1/cluster.ts'
 import type { TopicPartition } from '../protocol/ids.ts'

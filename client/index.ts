@@ -1,7 +1,7 @@
 /** The public API of the `tidemark` package. */
-export type { CompressionName } from '../protocol/compression.ts'
+export type { CompressionName } from '../protocol/compression/compression.ts'
 export { type ErrorCode, ERRORS, type Outcome, type RecordPlace, TidemarkError } from '../protocol/errors.ts'
-export type { Durability, PartitionerName } from '../protocol/topic-config.ts'
+export type { Durability, PartitionerName } from '../protocol/settings/topic-config.ts'
 export type { Time } from '../protocol/times.ts'
 export type { Duration, Size } from '../protocol/units.ts'
 export { VERSION } from '../protocol/version.ts'

@@ -1,5 +1,5 @@
 /** Requests to partition leaders, with leader discovery and retries across failovers. */
-import { fromErrorDetail } from '../protocol/error-wire.ts'
+import { fromErrorDetail } from '../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
 import type { DeleteRecordsPartition, PartitionLogDescription } from '../protocol/gen/tidemark/v1/log.ts'

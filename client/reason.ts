@@ -1,7 +1,7 @@
 /** Interprets a thrown value: as the failure reason of a job or dead letter, as the text of a warning, or as an effect of a shutdown. */
 import { inspect } from 'node:util'
 import { TidemarkError } from '../protocol/errors.ts'
-import { boundedStack } from '../protocol/job-results.ts'
+import { boundedStack } from '../protocol/jobs/job-results.ts'
 import { isError } from '../runtime/identity.ts'
 
 /** The maximum length of a failure reason. Nodes truncate longer ones. */

@@ -1,6 +1,6 @@
 /** The `filter` option of consumers and tables, which warns about values that it cannot decode. */
-import type { RecordView } from '../protocol/batch-reader.ts'
-import { crc32c } from '../protocol/crc32c.ts'
+import type { RecordView } from '../protocol/records/batch-reader.ts'
+import { crc32c } from '../protocol/records/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { Filter, NOT_JSON } from '../protocol/filter.ts'
 import type { Warner } from './arguments.ts'

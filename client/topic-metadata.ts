@@ -5,15 +5,15 @@
  * record is rejected based on cached data, and while requests are overdue (`leader-watch.ts`). Refreshes in the same event loop turn share a
  * request. Deleted topics are evicted when the cache has grown.
  */
-import { fromErrorDetail } from '../protocol/error-wire.ts'
+import { fromErrorDetail } from '../protocol/grpc/error-wire.ts'
 import { partitionLeaderOf, TidemarkError } from '../protocol/errors.ts'
 import type { DescribeTopicsRequest, DescribeTopicsResponse, TopicDescription } from '../protocol/gen/tidemark/v1/cluster.ts'
-import { FIELDS_MAX } from '../protocol/request-bounds.ts'
-import type { PartitionerName } from '../protocol/topic-config.ts'
+import { FIELDS_MAX } from '../protocol/grpc/request-bounds.ts'
+import type { PartitionerName } from '../protocol/settings/topic-config.ts'
 import type { Clock } from '../runtime/runtime.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { formatAddress } from '../protocol/addresses.ts'
-import { batchRecordsMax } from '../protocol/backlog.ts'
+import { batchRecordsMax } from '../protocol/jobs/backlog.ts'
 import { inRequests } from './transport/transport.ts'
 
 export interface PartitionLeader {

@@ -5,7 +5,7 @@
  * immediately finds it on this node.
  */
 import { formatAddress } from '../protocol/addresses.ts'
-import { isConnectFailure } from '../protocol/error-wire.ts'
+import { isConnectFailure } from '../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import type { Controller } from './controller.ts'

@@ -12,7 +12,7 @@
  *
  * A wrong verdict has the same effect as an expired session, and the node's next heartbeat unfences it.
  */
-import { isConnectFailure, isRefused } from '../protocol/error-wire.ts'
+import { isConnectFailure, isRefused } from '../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { ControllerService } from '../protocol/gen/tidemark/v1/controller.ts'
 import { sleep } from '../protocol/retry.ts'

@@ -26,7 +26,7 @@
  * the store reopens the databases, verifies the earlier saves and repeats the save.
  */
 import type { Level } from 'level'
-import { crc32c } from '../protocol/crc32c.ts'
+import { crc32c } from '../protocol/records/crc32c.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { isTemporary, writeFileAtomic } from '../runtime/atomic-file.ts'

@@ -1,5 +1,5 @@
 /** Serves the committed metadata log to other nodes through long polls. */
-import { asField } from '../protocol/encoded-fields.ts'
+import { asField } from '../protocol/grpc/encoded-fields.ts'
 import type { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { type FetchMetadataRequest, FetchMetadataResponse } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataView } from './metadata-view.ts'

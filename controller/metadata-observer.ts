@@ -1,6 +1,6 @@
 /** Replicates the metadata log to a node that is not a controller, by long polling any controller. */
 import { formatAddress } from '../protocol/addresses.ts'
-import { fromErrorDetail } from '../protocol/error-wire.ts'
+import { fromErrorDetail } from '../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { ControllerService, type FetchMetadataResponse } from '../protocol/gen/tidemark/v1/controller.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'

@@ -1,11 +1,11 @@
 /** Makes gRPC calls to other nodes over lazily created connections, one per address. */
 import * as grpc from '@grpc/grpc-js'
 import { formatAddress } from '../protocol/addresses.ts'
-import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus, isConnectFailure, isRefused } from '../protocol/error-wire.ts'
+import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus, isConnectFailure, isRefused } from '../protocol/grpc/error-wire.ts'
 import { TidemarkError, withOutcome } from '../protocol/errors.ts'
 import { CALLER_HEADER, FORWARDED_HEADER, OUTCOME_TRAILER, VERSION_TRAILER } from '../protocol/forwarding.ts'
 import { type QuorumMessage, QuorumService } from '../protocol/gen/tidemark/v1/quorum.ts'
-import { CHANNEL_OPTIONS, type Dial, dialGrpc, type GrpcClient } from '../protocol/grpc-dial.ts'
+import { CHANNEL_OPTIONS, type Dial, dialGrpc, type GrpcClient } from '../protocol/grpc/grpc-dial.ts'
 import type { Clock, Timers } from '../runtime/runtime.ts'
 
 const OPTIONS: grpc.ChannelOptions = { ...CHANNEL_OPTIONS, 'grpc.max_reconnect_backoff_ms': 500 }

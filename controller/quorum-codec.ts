@@ -1,6 +1,6 @@
 /** Serializes Raft entries, messages and snapshots for the store and the network. */
 import { detachSlice } from '../protocol/buffers.ts'
-import { asField, encodedField } from '../protocol/encoded-fields.ts'
+import { asField, encodedField } from '../protocol/grpc/encoded-fields.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
 import {

@@ -5,7 +5,7 @@
  * Values that have the same shape in both forms are passed through without copying.
  */
 import type { MethodDefinition } from '@grpc/grpc-js'
-import { fromErrorDetail, toErrorDetail } from '../protocol/error-wire.ts'
+import { fromErrorDetail, toErrorDetail } from '../protocol/grpc/error-wire.ts'
 import type { TidemarkError } from '../protocol/errors.ts'
 import {
   ClusterService,

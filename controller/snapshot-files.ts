@@ -1,5 +1,5 @@
 /** Stores metadata snapshots as `<index>-<term>.snapshot` files, each a CRC-32C followed by an encoded `QuorumSnapshot`. */
-import { crc32c } from '../protocol/crc32c.ts'
+import { crc32c } from '../protocol/records/crc32c.ts'
 import { readSmallFile, writeFileAtomic } from '../runtime/atomic-file.ts'
 import type { Files } from '../runtime/runtime.ts'
 import { snapshotFromBytes } from './quorum-codec.ts'

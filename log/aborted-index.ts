@@ -9,7 +9,7 @@
  * <offset of the first marker>.aborted = a table (`number-tables.ts`) of producer id, first offset and marker offset
  * ```
  */
-import { crc32c } from '../protocol/crc32c.ts'
+import { crc32c } from '../protocol/records/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { replaceFile } from '../runtime/atomic-file.ts'
 import type { Files } from '../runtime/runtime.ts'

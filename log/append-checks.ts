@@ -15,10 +15,10 @@ import {
   readProducerId,
   readRoundedInt64,
   validateProducedBatch,
-} from '../protocol/batch-header.ts'
+} from '../protocol/records/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { isoOf, formatTimeSpan, timestampUnitProblem } from '../protocol/times.ts'
-import { isCompacted, type TopicConfig } from '../protocol/topic-config.ts'
+import { isCompacted, type TopicConfig } from '../protocol/settings/topic-config.ts'
 import { formatDuration } from '../protocol/units.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { AppendDecompressor } from './append-decompressor.ts'

@@ -4,9 +4,9 @@
  * Decompression is synchronous because offsets are assigned in append order. A few KiB can expand to many MiB, so the work per event loop
  * iteration is bounded. Otherwise one request could block heartbeats until the node is fenced.
  */
-import { BATCH_HEADER_BYTES, codecOf, readAttributes } from '../protocol/batch-header.ts'
-import { compressionOfNumber } from '../protocol/compression.ts'
-import { decompressSync } from '../protocol/decompress-sync.ts'
+import { BATCH_HEADER_BYTES, codecOf, readAttributes } from '../protocol/records/batch-header.ts'
+import { compressionOfNumber } from '../protocol/compression/compression.ts'
+import { decompressSync } from '../protocol/compression/decompress-sync.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Timers } from '../runtime/runtime.ts'
 

@@ -16,8 +16,8 @@ import {
   readLastOffset,
   readMaxTimestamp,
   readRecordCount,
-} from '../protocol/batch-header.ts'
-import { asPlainBatch, readDeleteHorizon, withoutRecords, withRecords } from '../protocol/batch-rewrite.ts'
+} from '../protocol/records/batch-header.ts'
+import { asPlainBatch, readDeleteHorizon, withoutRecords, withRecords } from '../protocol/records/batch-rewrite.ts'
 import {
   compress,
   type CompressionName,
@@ -26,11 +26,11 @@ import {
   decompressAsync,
   INLINE_INPUT_BYTES_MAX,
   loadCodec,
-} from '../protocol/compression.ts'
+} from '../protocol/compression/compression.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { RecordCursor } from '../protocol/record-cursor.ts'
-import { decompressIfSmall } from '../protocol/record-scanner.ts'
-import { varintSize, writeVarint } from '../protocol/varint.ts'
+import { RecordCursor } from '../protocol/records/record-cursor.ts'
+import { decompressIfSmall } from '../protocol/records/record-scanner.ts'
+import { varintSize, writeVarint } from '../protocol/records/varint.ts'
 import { BATCH_BYTES_MAX } from './batch-walk.ts'
 import type { CompactionPace } from './compaction-pace.ts'
 import type { KeyOffsets } from './key-offsets.ts'

@@ -6,8 +6,8 @@ import {
   readBaseOffset,
   readLastOffset,
   readLastOffsetDelta,
-} from '../protocol/batch-header.ts'
-import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
+} from '../protocol/records/batch-header.ts'
+import { TOPIC_SETTINGS } from '../protocol/settings/topic-config.ts'
 import { thrownMessage } from '../runtime/identity.ts'
 import type { FileHandle } from '../runtime/runtime.ts'
 import { isUnreadable } from './directory-health.ts'

@@ -13,9 +13,9 @@ import {
   readBatchSize,
   readLastOffset,
   readProducerId,
-} from '../protocol/batch-header.ts'
-import { withoutRecords } from '../protocol/batch-rewrite.ts'
-import { readMarker } from '../protocol/control-batch.ts'
+} from '../protocol/records/batch-header.ts'
+import { withoutRecords } from '../protocol/records/batch-rewrite.ts'
+import { readMarker } from '../protocol/records/control-batch.ts'
 import { type AbortedIndex, type AbortedTransaction, indexOfMarker } from './aborted-index.ts'
 
 /** The members of `PartitionLog` that these reads use. */

@@ -10,10 +10,17 @@
  *
  * Every checksum is verified. A corrupt batch aborts the pass and is left in place.
  */
-import { isControl, readAttributes, readBaseOffset, readLastOffset, readLeaderEpoch, readProducerId } from '../protocol/batch-header.ts'
+import {
+  isControl,
+  readAttributes,
+  readBaseOffset,
+  readLastOffset,
+  readLeaderEpoch,
+  readProducerId,
+} from '../protocol/records/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { RecordCursor } from '../protocol/record-cursor.ts'
-import type { TopicConfig } from '../protocol/topic-config.ts'
+import { RecordCursor } from '../protocol/records/record-cursor.ts'
+import type { TopicConfig } from '../protocol/settings/topic-config.ts'
 import type { FileHandle, Runtime } from '../runtime/runtime.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { AbortedTransaction } from './aborted-index.ts'

@@ -1,6 +1,6 @@
 /** Plans a compaction: finds the cleanable range of a log, decides whether compaction is due, and groups the segments. */
-import { readMaxTimestamp } from '../protocol/batch-header.ts'
-import type { TopicConfig } from '../protocol/topic-config.ts'
+import { readMaxTimestamp } from '../protocol/records/batch-header.ts'
+import type { TopicConfig } from '../protocol/settings/topic-config.ts'
 import type { CompactionState } from './checkpoint.ts'
 import { RELATIVE_OFFSET_MAX, type Segment } from './segment.ts'
 

@@ -14,7 +14,7 @@
  * beginning of the log, so a deleted record never outlives its tombstone.
  */
 import { TidemarkError } from '../protocol/errors.ts'
-import { isCompacted } from '../protocol/topic-config.ts'
+import { isCompacted } from '../protocol/settings/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { type CompactionCounts, type CompactionLimits, type CompactionParts, CompactionPass } from './compaction-pass.ts'
 import { type Cleanable, dirtyRatioOf, findCleanable, exceedsMaxLag } from './compaction-plan.ts'

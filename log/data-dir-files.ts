@@ -1,5 +1,5 @@
 /** Helpers for reading and writing the files of a data directory, and for translating their errors. */
-import { crc32c } from '../protocol/crc32c.ts'
+import { crc32c } from '../protocol/records/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { readSmallFile } from '../runtime/atomic-file.ts'
 import { thrownMessage } from '../runtime/identity.ts'

@@ -13,7 +13,7 @@
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { encodeUuid } from '../protocol/ids.ts'
-import type { TopicConfig } from '../protocol/topic-config.ts'
+import type { TopicConfig } from '../protocol/settings/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { DirectoryLock, Files, Runtime } from '../runtime/runtime.ts'
 import { ownTime, type SharedTime } from '../runtime/shared-time.ts'

@@ -2,8 +2,8 @@
  * Reads the files of a closed log for `tidemark log`. It never writes. It continues past a wrong checksum, but stops and reports
  * corruption where no batch can be parsed.
  */
-import { type BatchHeader, isChecksumValid, isTransactional, readAttributes, readBatchHeader } from '../protocol/batch-header.ts'
-import { readMarker } from '../protocol/control-batch.ts'
+import { type BatchHeader, isChecksumValid, isTransactional, readAttributes, readBatchHeader } from '../protocol/records/batch-header.ts'
+import { readMarker } from '../protocol/records/control-batch.ts'
 import { thrownMessage } from '../runtime/identity.ts'
 import type { FileHandle, Files } from '../runtime/runtime.ts'
 import { batchChunks, type Damage } from './batch-walk.ts'

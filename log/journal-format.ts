@@ -23,9 +23,9 @@
  * The salt is random, so record values cannot imitate a journal record. A reader can therefore skip damage by searching for the salt.
  * A reused file gets a new salt, which invalidates its old content.
  */
-import { AT, BATCH_HEADER_BYTES, isChecksumValid, readBatchSize } from '../protocol/batch-header.ts'
+import { AT, BATCH_HEADER_BYTES, isChecksumValid, readBatchSize } from '../protocol/records/batch-header.ts'
 import { totalBytes } from '../protocol/buffers.ts'
-import { crc32c } from '../protocol/crc32c.ts'
+import { crc32c } from '../protocol/records/crc32c.ts'
 
 export const JOURNAL_DIRECTORY = 'journal'
 /** A retired file that is kept for reuse. Its content is meaningless. */

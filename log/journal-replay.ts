@@ -3,7 +3,14 @@
  * recovery does not know about the journal. Replay is idempotent: it writes the same bytes to the same positions.
  * `journal-selection.ts` decides which records apply.
  */
-import { AT, BATCH_HEADER_BYTES, isChecksumValid, readBaseOffset, readBatchSize, readLeaderEpoch } from '../protocol/batch-header.ts'
+import {
+  AT,
+  BATCH_HEADER_BYTES,
+  isChecksumValid,
+  readBaseOffset,
+  readBatchSize,
+  readLeaderEpoch,
+} from '../protocol/records/batch-header.ts'
 import { totalBytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { readSmallFile } from '../runtime/atomic-file.ts'

@@ -5,7 +5,7 @@
  * a deleted topic. Versions up to 0.3.0 wrote no log ids, and `partition.json` may be damaged. The selection then depends on the barriers, and
  * assumes that lost bytes had one.
  */
-import { readLeaderEpoch } from '../protocol/batch-header.ts'
+import { readLeaderEpoch } from '../protocol/records/batch-header.ts'
 import { LOG_SUFFIX, segmentOfName } from './file-names.ts'
 import type { DecodedJournal, JournalRecord } from './journal-format.ts'
 

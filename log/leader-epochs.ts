@@ -6,7 +6,7 @@
  * records. Version 0, Kafka's format, has no checksum line. The file is written with each checkpoint. Recovery replays later batches, and
  * rebuilds the file from the log if it is missing or corrupt.
  */
-import { crc32c } from '../protocol/crc32c.ts'
+import { crc32c } from '../protocol/records/crc32c.ts'
 
 export interface LeaderEpochEntry {
   readonly epoch: number

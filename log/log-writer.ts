@@ -14,7 +14,7 @@
  * running loop that will check the queue again, or no loop.
  */
 import { TidemarkError } from '../protocol/errors.ts'
-import { isCompacted, type TopicConfig } from '../protocol/topic-config.ts'
+import { isCompacted, type TopicConfig } from '../protocol/settings/topic-config.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { isOutOfFiles } from '../runtime/runtime.ts'
 import { asStorageError, isDiskBroken, isDiskFull, outOfFiles } from './directory-health.ts'

@@ -6,7 +6,7 @@
  * row   = a fixed number of int64
  * ```
  */
-import { readRoundedInt64, writeInt64 } from '../protocol/batch-header.ts'
+import { readRoundedInt64, writeInt64 } from '../protocol/records/batch-header.ts'
 
 const COUNT_BYTES = 4
 const FIELD_BYTES = 8

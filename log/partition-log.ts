@@ -19,11 +19,11 @@ import {
   readLeaderEpoch,
   readProducerId,
   stampAppendTime,
-} from '../protocol/batch-header.ts'
-import { buildMarker, type StoredMarker } from '../protocol/control-batch.ts'
+} from '../protocol/records/batch-header.ts'
+import { buildMarker, type StoredMarker } from '../protocol/records/control-batch.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { OFFSET_MAX } from '../protocol/ids.ts'
-import type { TopicConfig } from '../protocol/topic-config.ts'
+import type { TopicConfig } from '../protocol/settings/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { AbortedTransaction } from './aborted-index.ts'
 import { type BatchInspector, checkBatch, checkReplicatedBatch, producerOf } from './append-checks.ts'

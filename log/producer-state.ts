@@ -15,8 +15,8 @@
  * All fields are big-endian. Version 1 is Kafka's format, which stores only the last batch. Version 3 is written only for a log that has
  * had a transaction, and ends with the state from `transaction-state.ts`.
  */
-import { isTransactional, readAttributes, sequenceAfter } from '../protocol/batch-header.ts'
-import { crc32c } from '../protocol/crc32c.ts'
+import { isTransactional, readAttributes, sequenceAfter } from '../protocol/records/batch-header.ts'
+import { crc32c } from '../protocol/records/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../protocol/ids.ts'
 import { TransactionState } from './transaction-state.ts'

@@ -14,7 +14,7 @@ import {
   readBaseOffset,
   readLastOffset,
   readLeaderEpoch,
-} from '../protocol/batch-header.ts'
+} from '../protocol/records/batch-header.ts'
 import type { Log } from '../runtime/runtime.ts'
 import type { LogDirectory } from './aborted-index.ts'
 import { producerOf } from './append-checks.ts'

@@ -2,7 +2,7 @@
  * Advances the log start offset in order to enforce retention, to serve a request to delete records, or to match the leader's log start
  * offset.
  */
-import { isCompacted, isRetentionLimited, type TopicConfig } from '../protocol/topic-config.ts'
+import { isCompacted, isRetentionLimited, type TopicConfig } from '../protocol/settings/topic-config.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { LogSegments } from './log-segments.ts'
 import type { LogWriter } from './log-writer.ts'

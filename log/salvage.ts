@@ -2,8 +2,8 @@
  * A data directory's `salvaged/`: copies of records that a follower had to truncate although they may have been acknowledged. Each file has
  * the format of a segment, and stays until an operator removes it.
  */
-import { readLastOffset } from '../protocol/batch-header.ts'
-import { splitBatches } from '../protocol/batch-reader.ts'
+import { readLastOffset } from '../protocol/records/batch-header.ts'
+import { splitBatches } from '../protocol/records/batch-reader.ts'
 import { totalBytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { replaceFileWith } from '../runtime/atomic-file.ts'

@@ -4,7 +4,7 @@
  * Only durable records are verified, including those in the active segment. Reads go through the page cache, so a flipped bit on disk is
  * found only after the page has been evicted, as is usual for old records.
  */
-import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../protocol/batch-header.ts'
+import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../protocol/records/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Damage } from './batch-walk.ts'
 import type { LeaderEpochs } from './leader-epochs.ts'

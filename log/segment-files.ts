@@ -7,7 +7,7 @@
  * log's start and end offsets are therefore compared with the checkpoint, which takes reading a few KiB after the last offset index entry.
  * Corruption between the two ends is detected when that data is read.
  */
-import { readLastOffset } from '../protocol/batch-header.ts'
+import { readLastOffset } from '../protocol/records/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { isTemporary } from '../runtime/atomic-file.ts'
 import { follows } from './batch-walk.ts'

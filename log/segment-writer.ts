@@ -5,7 +5,7 @@
  * `#isSyncing` changes synchronously with the decision to start or stop syncing, never after an `await`. A caller therefore sees either a
  * running loop that will check for new data, or no loop.
  */
-import type { TopicConfig } from '../protocol/topic-config.ts'
+import type { TopicConfig } from '../protocol/settings/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { isOutOfFiles } from '../runtime/runtime.ts'
 import type { FileLease } from './file-pool.ts'

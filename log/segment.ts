@@ -4,7 +4,7 @@
  * The active segment's indexes are in memory, and are written to disk when it is sealed or checkpointed. A sealed segment's indexes are
  * loaded on demand into a bounded cache shared by the data directory. Sealed segments are immutable.
  */
-import { BATCH_HEADER_BYTES, readLastOffset, readMaxTimestamp } from '../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES, readLastOffset, readMaxTimestamp } from '../protocol/records/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Files } from '../runtime/runtime.ts'
 import { replaceFile } from '../runtime/atomic-file.ts'

@@ -5,7 +5,7 @@
  * The cache has one size limit for the whole data directory and evicts in write order. Unwritten batches are never evicted, because the
  * cache holds their only copy. Callers of `PartitionLog.append` must limit the total size of unwritten batches.
  */
-import { readLastOffsetDelta } from '../protocol/batch-header.ts'
+import { readLastOffsetDelta } from '../protocol/records/batch-header.ts'
 import { invariant } from '../runtime/invariant.ts'
 
 /** An empty buffer that replaces a batch's buffer when the batch leaves the cache. It marks stale entries in the eviction queue. */

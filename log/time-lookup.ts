@@ -1,6 +1,6 @@
 /** Finds the exact record offset for a timestamp. */
-import { readBaseOffset, readBatchSize, readLastOffset, readMaxTimestamp } from '../protocol/batch-header.ts'
-import { scanBatch } from '../protocol/record-scanner.ts'
+import { readBaseOffset, readBatchSize, readLastOffset, readMaxTimestamp } from '../protocol/records/batch-header.ts'
+import { scanBatch } from '../protocol/records/record-scanner.ts'
 import type { Segment } from './segment.ts'
 
 export interface TimedOffset {

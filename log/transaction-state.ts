@@ -5,8 +5,8 @@
  * The last stable offset is the first offset of the oldest transaction that has no marker below the high watermark. The outcome of every
  * record below it is known, so read-committed consumers read up to it.
  */
-import { isTransactional, readAttributes, readBaseOffset, readProducerEpoch, readProducerId } from '../protocol/batch-header.ts'
-import { readMarker, type StoredMarker } from '../protocol/control-batch.ts'
+import { isTransactional, readAttributes, readBaseOffset, readProducerEpoch, readProducerId } from '../protocol/records/batch-header.ts'
+import { readMarker, type StoredMarker } from '../protocol/records/control-batch.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { AbortedIndex, indexOfMarker } from './aborted-index.ts'
 import { encodeTable, TableReader } from './number-tables.ts'

@@ -6,7 +6,7 @@
  * After a crash, recovery may restore some of the old records, and the replica checks for divergence again. The producer state and leader
  * epochs are rebuilt from the remaining data.
  */
-import { readLastOffset } from '../protocol/batch-header.ts'
+import { readLastOffset } from '../protocol/records/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { writeFileAtomic } from '../runtime/atomic-file.ts'
 import { type Checkpoint, NEVER_COMPACTED, serializeCheckpoint } from './checkpoint.ts'

@@ -1,6 +1,13 @@
 /** Checks the transactions of a closed log for `tidemark log verify`: the markers themselves, and the saved state against the markers. */
-import { isControl, isTransactional, readAttributes, readBaseOffset, readLastOffset, readProducerId } from '../protocol/batch-header.ts'
-import { readMarker } from '../protocol/control-batch.ts'
+import {
+  isControl,
+  isTransactional,
+  readAttributes,
+  readBaseOffset,
+  readLastOffset,
+  readProducerId,
+} from '../protocol/records/batch-header.ts'
+import { readMarker } from '../protocol/records/control-batch.ts'
 import { abortedLookup } from './committed-reads.ts'
 import type { AbortedTransaction } from './aborted-index.ts'
 

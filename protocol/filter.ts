@@ -1,10 +1,10 @@
 /** Record filters: conditions on a record's key, headers and value. Clients and nodes share this one implementation. */
-import type { RecordView } from './batch-reader.ts'
+import type { RecordView } from './records/batch-reader.ts'
 import { TidemarkError } from './errors.ts'
-import { isArrayAt, isJson, isObjectAt, skipSpace } from './json-check.ts'
-import { scalarsAt, valuesAt } from './json-path.ts'
-import { quoteNumbers } from './json-source.ts'
-import { canonicalDecimal } from './decimal.ts'
+import { isArrayAt, isJson, isObjectAt, skipSpace } from './json/json-check.ts'
+import { scalarsAt, valuesAt } from './json/json-path.ts'
+import { quoteNumbers } from './json/json-source.ts'
+import { canonicalDecimal } from './json/decimal.ts'
 
 const CONDITIONS_MAX = 50
 const LENGTH_MAX = 1000

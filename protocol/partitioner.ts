@@ -9,7 +9,7 @@
  */
 import murmurHash3 from 'murmurhash3js'
 import { invariant } from '../runtime/invariant.ts'
-import type { PartitionerName } from './topic-config.ts'
+import type { PartitionerName } from './settings/topic-config.ts'
 
 const MURMUR2_SEED = 0x9747b28c
 const MURMUR2_FACTOR = 0x5bd1e995

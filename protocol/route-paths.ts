@@ -1,5 +1,5 @@
 /** Finds the paths that records take between topics, through routes and as dead letters. */
-import { deadLetterSources } from './dead-letters.ts'
+import { deadLetterSources } from './jobs/dead-letters.ts'
 
 export interface RouteEnds {
   /** Absent if the topics are linked by `jobs.dead.letter.topic`. */

@@ -5,7 +5,7 @@
  * repeated.
  */
 import type { Timers } from '../runtime/runtime.ts'
-import { DESCRIBED_JOBS_MAX } from './job-results.ts'
+import { DESCRIBED_JOBS_MAX } from './jobs/job-results.ts'
 
 /** If this many polls have room for more jobs, they are replaced by fuller ones. */
 const PARTIAL_POLLS_MAX = 8

@@ -1,5 +1,5 @@
 /** Validates the W3C Trace Context headers, `traceparent` and `tracestate`, of records and HTTP requests. */
-import type { HeaderEntry } from './batch-builder.ts'
+import type { HeaderEntry } from './records/batch-builder.ts'
 
 export const TRACEPARENT = 'traceparent'
 export const TRACESTATE = 'tracestate'

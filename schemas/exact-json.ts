@@ -1,5 +1,5 @@
 /** The JSON of Avro and JSON Schema definitions, parsed and printed without rounding numbers. */
-import { canonicalDecimal } from '../protocol/decimal.ts'
+import { canonicalDecimal } from '../protocol/json/decimal.ts'
 
 export type JsonObject = Readonly<Record<string, unknown>>
 

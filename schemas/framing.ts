@@ -4,7 +4,7 @@
  */
 import { isUtf8 } from 'node:buffer'
 import type { TidemarkError } from '../protocol/errors.ts'
-import { isArrayAt, isJson, isObjectAt } from '../protocol/json-check.ts'
+import { isArrayAt, isJson, isObjectAt } from '../protocol/json/json-check.ts'
 import type { SchemaType } from './format.ts'
 
 export const SCHEMA_ID_HEADERS = { key: '__key_schema_id', value: '__value_schema_id' } as const

@@ -1,6 +1,6 @@
 /** Converts the text of one key or value to the bytes after its schema id. */
 import { TidemarkError } from '../protocol/errors.ts'
-import type { InputForm } from '../protocol/record-input.ts'
+import type { InputForm } from '../protocol/json/record-input.ts'
 import type { SchemaFormat } from './format.ts'
 
 export type JsonEncoder = ReturnType<SchemaFormat['jsonEncoder']>

@@ -1,7 +1,7 @@
 /** Encodes the JSON keys and values that the CLI, the HTTP API and the console write to a topic with subjects. */
 import { isUtf8 } from 'node:buffer'
 import { TidemarkError } from '../protocol/errors.ts'
-import type { PartInput, RecordContent } from '../protocol/record-input.ts'
+import type { PartInput, RecordContent } from '../protocol/json/record-input.ts'
 import { markOf } from '../protocol/text-files.ts'
 import { type Frame, frameOf, framePrefix, SCHEMA_ID_HEADERS, type SchemaId } from './framing.ts'
 import type { EncodedPayload, PayloadInput } from './payload-encoding.ts'

@@ -14,11 +14,11 @@ import {
 import { environmentName } from '../broker/config/config.ts'
 import { NODE_SETTINGS } from '../broker/config/node-settings.ts'
 import { APIS } from '../broker/transport/kafka/apis.ts'
-import { type AllowedType, allowedValues } from '../protocol/allowed-values.ts'
-import { brokerNameOf, CLUSTER_SETTINGS } from '../protocol/cluster-config.ts'
+import { type AllowedType, allowedValues } from '../protocol/settings/allowed-values.ts'
+import { brokerNameOf, CLUSTER_SETTINGS } from '../protocol/settings/cluster-config.ts'
 import { ERRORS } from '../protocol/errors.ts'
-import { KEPT_SETTINGS } from '../protocol/kept-settings.ts'
-import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
+import { KEPT_SETTINGS } from '../protocol/settings/kept-settings.ts'
+import { TOPIC_SETTINGS } from '../protocol/settings/topic-config.ts'
 import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from '../test/support/figures.ts'
 import { CLIENTS } from '../test/kafka-clients/clients.ts'
 import { clusterChart, latencyChart } from './cluster-tables.ts'
@@ -140,7 +140,7 @@ function configurationPage(): string {
     "- A node's own settings, and topic, group and cluster settings that are already stored. These cause the health warning `AMBIGUOUS_DURATION`.",
     '- Timeouts, waits, leases, intervals and backoffs that you pass to the library, a command or the HTTP API.',
     '',
-    'This page is generated from `broker/config/node-settings.ts` and `protocol/topic-config.ts` by `scripts/gen-docs.ts`.',
+    'This page is generated from `broker/config/node-settings.ts` and `protocol/settings/topic-config.ts` by `scripts/gen-docs.ts`.',
     '',
     '## Node settings',
     '',

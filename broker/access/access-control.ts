@@ -6,7 +6,7 @@
  */
 import { type AccessChange, accessKey, isSameEntry } from '../../controller/metadata/access.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { type CompanionKind, companionTopics } from '../../protocol/companion-topics.ts'
+import { type CompanionKind, companionTopics } from '../../protocol/jobs/companion-topics.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AuthSettings } from '../config/node-config.ts'

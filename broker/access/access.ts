@@ -3,7 +3,7 @@
  * ACLs.
  */
 import type { AccessEntry } from '../../controller/metadata/access.ts'
-import type { CompanionKind } from '../../protocol/companion-topics.ts'
+import type { CompanionKind } from '../../protocol/jobs/companion-topics.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 
 /** The result of a successful authentication. */

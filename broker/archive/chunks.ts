@@ -22,8 +22,8 @@ import {
   readLeaderEpoch,
   readMaxTimestamp,
   readRecordCount,
-} from '../../protocol/batch-header.ts'
-import { crc32c } from '../../protocol/crc32c.ts'
+} from '../../protocol/records/batch-header.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
 import type { Extent, ObjectChunk } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { EpochStart } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { Uploaded } from './manifest.ts'

@@ -7,12 +7,17 @@ import {
   readBaseOffset,
   readBaseTimestamp,
   readLastOffset,
-} from '../../protocol/batch-header.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
-import { withRecords } from '../../protocol/batch-rewrite.ts'
-import { compressAsync, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, decompressAsync } from '../../protocol/compression.ts'
+} from '../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
+import { withRecords } from '../../protocol/records/batch-rewrite.ts'
+import {
+  compressAsync,
+  compressionOfNumber,
+  DECOMPRESSED_BYTES_MAX_DEFAULT,
+  decompressAsync,
+} from '../../protocol/compression/compression.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
-import { RecordCursor } from '../../protocol/record-cursor.ts'
+import { RecordCursor } from '../../protocol/records/record-cursor.ts'
 import type { BatchesWithAborted } from '../../log/committed-reads.ts'
 import { chunkBytes, chunksOf } from './chunks.ts'
 import { emptyManifest } from './manifest.ts'

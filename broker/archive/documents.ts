@@ -6,7 +6,7 @@
  * ```
  */
 import { asBuffer } from '../../protocol/buffers.ts'
-import { crc32c } from '../../protocol/crc32c.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ObjectStore } from './store/object-store.ts'
 

@@ -2,7 +2,7 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { lazySnapshot } from '../../controller/metadata/snapshot.ts'
 import { SnapshotEncoder } from '../../controller/snapshot-encoder.ts'
-import { asField } from '../../protocol/encoded-fields.ts'
+import { asField } from '../../protocol/grpc/encoded-fields.ts'
 import { type PointPartition, RestorePoint } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { chunksOf, mapInTurns, nextTurn, type Turns } from '../../runtime/turns.ts'
 import { documentOf } from './documents.ts'

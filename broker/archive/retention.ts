@@ -5,7 +5,7 @@
 import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent } from '../../protocol/gen/tidemark/v1/archive_records.ts'
-import { isCompacted, isRetentionLimited } from '../../protocol/topic-config.ts'
+import { isCompacted, isRetentionLimited } from '../../protocol/settings/topic-config.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import type { ArchiveReader } from './archive-reader.ts'
 import { retentionStartMs } from './manifest.ts'

@@ -2,7 +2,7 @@
 import { isIP } from 'node:net'
 import { CORES_MAX } from '../../controller/machines.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { parseSetting, type SettingType } from '../../protocol/setting-types.ts'
+import { parseSetting, type SettingType } from '../../protocol/settings/setting-types.ts'
 
 export type Role = 'broker' | 'controller'
 

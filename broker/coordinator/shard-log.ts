@@ -1,7 +1,7 @@
 /** The log interface of a shard, and its implementation on a partition that this node leads. */
-import { BatchBuilder, NO_PRODUCER, type ProducerStamp } from '../../protocol/batch-builder.ts'
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import { readRecords } from '../../protocol/batch-reader.ts'
+import { BatchBuilder, NO_PRODUCER, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
+import { readRecords } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'

@@ -1,6 +1,6 @@
 /** Group settings, which are stored in the cluster metadata. A group can have settings before it exists. */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { DEFAULT_GROUP_CONFIG, type GroupConfig, parseGroupConfig } from '../../protocol/group-config.ts'
+import { DEFAULT_GROUP_CONFIG, type GroupConfig, parseGroupConfig } from '../../protocol/settings/group-config.ts'
 import type { NodeServices } from '../membership/services.ts'
 
 export function groupConfigOf({ groupConfigs }: Pick<MetadataImage, 'groupConfigs'>, group: string): GroupConfig {

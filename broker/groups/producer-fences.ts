@@ -3,7 +3,7 @@
  *
  * The fences are kept only in memory. Offsets that are staged late after a failover stay pending until an inquiry resolves them.
  */
-import { isLaterTransaction } from '../../protocol/control-batch.ts'
+import { isLaterTransaction } from '../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Marker, markerEffect } from '../transactions/markers.ts'
 import { StaleConnectionError } from '../transactions/stale-connection.ts'

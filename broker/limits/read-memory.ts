@@ -10,7 +10,7 @@
  * - To free memory for a waiting reader, the node first drops cached records. It then disconnects clients that have not read their response
  *   within `STALL_MS`.
  */
-import type { DecompressionPacer, ScannerOptions } from '../../protocol/record-scanner.ts'
+import type { DecompressionPacer, ScannerOptions } from '../../protocol/records/record-scanner.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { nextTurn } from '../../runtime/turns.ts'

@@ -14,7 +14,7 @@ import { withStorageErrors } from '../../log/data-dir-files.ts'
 import { type DataDirIdentity, readIdentity } from '../../log/directory-owner.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ControllerService, type VoterDescription } from '../../protocol/gen/tidemark/v1/controller.ts'
-import type { Dial } from '../../protocol/grpc-dial.ts'
+import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 
 /** Timeout for probing each of the other controllers. */

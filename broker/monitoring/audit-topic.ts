@@ -2,7 +2,7 @@
 
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Clock } from '../../runtime/runtime.ts'

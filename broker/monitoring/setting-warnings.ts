@@ -1,5 +1,5 @@
 /** The health warning for settings whose duration has the unit `M`, which is read as minutes but may have been meant as months. */
-import { settingAmbiguity } from '../../protocol/setting-spellings.ts'
+import { settingAmbiguity } from '../../protocol/settings/setting-spellings.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { type HealthReason, listedWarnings } from './operations/health.ts'

@@ -30,7 +30,7 @@ import {
   type ProbeNodeResponse,
   type VoterDescription,
 } from '../../protocol/gen/tidemark/v1/controller.ts'
-import type { Dial } from '../../protocol/grpc-dial.ts'
+import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { VERSION } from '../../protocol/version.ts'

@@ -15,7 +15,7 @@ import type { LogReport } from '../../controller/requests.ts'
 import { DataDir } from '../../log/data-dir.ts'
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Dial } from '../../protocol/grpc-dial.ts'
+import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { VERSION } from '../../protocol/version.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
@@ -285,7 +285,7 @@ class Node implements RunningNode {
   async #dial(): Promise<Dial | undefined> {
     const dial = this.#tls?.dial ?? this.#network.dial
     if (this.#secret === undefined) return dial
-    const { dialGrpc } = await import('../../protocol/grpc-dial.ts')
+    const { dialGrpc } = await import('../../protocol/grpc/grpc-dial.ts')
     const log = quietLog(this.#runtime.log, this.#runtime.clock)
     const hint =
       "this node's auth.cluster_secret_file must match that node's auth.cluster_secret_file or auth.secondary_cluster_secret_file"

@@ -1,5 +1,5 @@
 /** The batches that move a reader across the offsets that a restore has skipped. Pure. */
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import {
   isChecksumValid,
   patchBatch,
@@ -7,9 +7,9 @@ import {
   readLastOffset,
   readLeaderEpoch,
   readRecordCount,
-} from '../../protocol/batch-header.ts'
-import { withoutRecords } from '../../protocol/batch-rewrite.ts'
-import { buildMarker } from '../../protocol/control-batch.ts'
+} from '../../protocol/records/batch-header.ts'
+import { withoutRecords } from '../../protocol/records/batch-rewrite.ts'
+import { buildMarker } from '../../protocol/records/control-batch.ts'
 
 /** Returns a batch without records that occupies one offset. */
 export function emptyBatch(offset: number, leaderEpoch: number): Buffer {

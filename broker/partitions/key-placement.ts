@@ -8,11 +8,11 @@
  * start of the log is the same on every replica. A table with few keys proves no partitioner, but it shows a key in two partitions.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import type { RecordView } from '../../protocol/batch-reader.ts'
-import { readLastOffset } from '../../protocol/batch-header.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
-import { scanBatch } from '../../protocol/record-scanner.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { scanBatch } from '../../protocol/records/record-scanner.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import { readLog } from './log-reads.ts'

@@ -1,6 +1,6 @@
 /** Reads batches from a local partition for the node's own use: coordinator replay, queues, dead letters, schedules and offset lookups. */
 import { readCommitted, type TransactionalLog } from '../../log/committed-reads.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
 
 /** The default size of one read. */
 export const READ_STEP_BYTES: number = 256 * 1024

@@ -1,7 +1,7 @@
 /** Audit records for changes to queues and dead letters. */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { UpdateMoveTasksRequest, UpdateMoveTasksResponse } from '../../protocol/gen/tidemark/v1/redrive.ts'
-import { sqsGroupOf } from '../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../protocol/jobs/queue-rules.ts'
 import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
 import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/purge-queues.ts'

@@ -1,6 +1,6 @@
 /** Reads a single batch from a partition that any node may lead. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { readLog } from '../partitions/log-reads.ts'
 import type { PartitionServices } from '../partitions/services.ts'

@@ -1,6 +1,6 @@
 /** Finds or creates a topic that accompanies a queue: its dead-letter topic or its results topic. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { createDeadLetterTopic, type deadLetterTopicOptions } from '../../protocol/dead-letters.ts'
+import { createDeadLetterTopic, type deadLetterTopicOptions } from '../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 

@@ -4,7 +4,7 @@
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
-import { sqsGroupOf } from '../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../protocol/jobs/queue-rules.ts'
 import { NO_TOTALS } from './state/queue-state.ts'
 import type { QueueSummary } from './coordinator/queue-summary.ts'
 

@@ -1,5 +1,5 @@
 /** Keeps the batches that a producer sends to a partition in order while one of them waits for the schema registry. */
-import { BATCH_HEADER_BYTES, readProducerId } from '../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES, readProducerId } from '../../protocol/records/batch-header.ts'
 
 interface AddressedBatch {
   readonly topic: string

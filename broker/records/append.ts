@@ -1,6 +1,6 @@
 /** Appends a batch to a partition, on this node or by forwarding it to the leader. */
-import type { BatchBuilder, ProducerStamp } from '../../protocol/batch-builder.ts'
-import { NODE_PRODUCER_ID_MIN } from '../../protocol/batch-header.ts'
+import type { BatchBuilder, ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import { NODE_PRODUCER_ID_MIN } from '../../protocol/records/batch-header.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import type { PartitionServices } from '../partitions/services.ts'

@@ -1,6 +1,6 @@
 /** Applies `backlog.max.records` to a produced batch. `../backlogs/` measures the backlogs, and is loaded only if a topic has a limit. */
 import { producerOf } from '../../log/append-checks.ts'
-import { BATCH_HEADER_BYTES, isTransactionalBatch } from '../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES, isTransactionalBatch } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Access, NODE_ACCESS } from '../access/access.ts'
 import type { Partition } from '../partitions/partition.ts'

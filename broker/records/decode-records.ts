@@ -1,7 +1,7 @@
 /** Decodes the records of stored batches within the node's read memory budget. */
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import type { RecordView } from '../../protocol/batch-reader.ts'
-import { scanBatch } from '../../protocol/record-scanner.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
+import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 
 /** The amount of decoded records that one reader holds at a time, in bytes. A single record may exceed it. */

@@ -3,7 +3,7 @@
  * asynchronous work, so callers write `filter.test(record) ?? (await filter.decide(record, batch))`.
  */
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { type Frame, SCHEMA_ID_HEADERS } from '../../schemas/framing.ts'

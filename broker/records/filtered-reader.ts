@@ -1,6 +1,6 @@
 /** Applies a filter to the records of a `TopicReader`. Its positions also advance past the records that do not match. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { memoryOf } from '../../protocol/record-scanner.ts'
+import { memoryOf } from '../../protocol/records/record-scanner.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { ReadLease } from '../limits/read-memory.ts'

@@ -9,7 +9,7 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { producerOf } from '../../log/append-checks.ts'
 import type { ProducerBatch } from '../../log/producer-state.ts'
-import { hasClientProducerId } from '../../protocol/batch-header.ts'
+import { hasClientProducerId } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { TOPIC_NAME_MAX_LENGTH } from '../../protocol/names.ts'
 import type { Clock } from '../../runtime/runtime.ts'

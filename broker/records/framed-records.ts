@@ -1,5 +1,5 @@
 /** How readers use the decoder of `broker/schemas/`, which is loaded only when a framed record must be decoded. */
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { SchemaType } from '../../schemas/format.ts'
 import { type Frame, frameOf, SCHEMA_ID_HEADERS } from '../../schemas/framing.ts'

@@ -1,10 +1,10 @@
 /** Validates and partitions individual records before they are batched. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
-import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
+import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
+import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 
 export interface UnplacedRecord {
   readonly key: Buffer | null

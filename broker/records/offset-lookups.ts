@@ -4,9 +4,9 @@
  */
 import { freeRead } from '../../log/read-memory.ts'
 import type { TimedOffset } from '../../log/time-lookup.ts'
-import { codecOf, readAttributes, readLastOffset } from '../../protocol/batch-header.ts'
-import { scanBatch } from '../../protocol/record-scanner.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { codecOf, readAttributes, readLastOffset } from '../../protocol/records/batch-header.ts'
+import { scanBatch } from '../../protocol/records/record-scanner.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import { Lazy } from '../../runtime/lazy.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'

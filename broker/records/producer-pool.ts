@@ -5,8 +5,8 @@
  * Each producer id has one batch in flight, so the number of ids per partition is bounded by this node's peak number of concurrent writes
  * to that partition.
  */
-import type { ProducerStamp } from '../../protocol/batch-builder.ts'
-import { sequenceAfter } from '../../protocol/batch-header.ts'
+import type { ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import { sequenceAfter } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ProducerIds } from '../membership/producer-ids.ts'
 

@@ -1,8 +1,8 @@
 /**
  * Reads committed batches for the node's own use, locally or from the partition's leader. Each call makes one attempt; the caller retries.
  */
-import { isChecksumValid } from '../../protocol/batch-header.ts'
-import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
+import { isChecksumValid } from '../../protocol/records/batch-header.ts'
+import { type RecordView, splitBatches } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { Gaps } from '../../protocol/offset-gaps.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'

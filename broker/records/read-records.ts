@@ -1,5 +1,5 @@
 /** Reads and decodes the committed records of a local partition. A permit limits how many such reads a node runs at a time. */
-import { readLastOffset } from '../../protocol/batch-header.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 import { readLog, verifyRead } from '../partitions/log-reads.ts'

@@ -1,9 +1,9 @@
 /**
  * Merges the fetched batches of several partitions by timestamp. Decodes lazily, so that little more than the returned records is decoded.
  */
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import type { RecordView } from '../../protocol/batch-reader.ts'
-import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
+import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/records/record-scanner.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 import { decodeRecords, WINDOW_BYTES } from './decode-records.ts'
 

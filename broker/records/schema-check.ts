@@ -1,7 +1,7 @@
 /** How writers apply `schema.required`. The validator of `../schemas/` is loaded by the first write to a topic with that setting. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { readRecordCount } from '../../protocol/batch-header.ts'
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import { readRecordCount } from '../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 

@@ -1,6 +1,6 @@
 /** Reads a topic's partitions from their leaders as one sequence of records, for clients that do no routing of their own. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { linkAbort } from '../../runtime/abort.ts'

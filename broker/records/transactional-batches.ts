@@ -1,8 +1,8 @@
 /** The checks that a leader applies to a transactional batch before the log applies its own. */
 import { levelOf } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { hasClientProducerId, readProducerEpoch, readProducerId } from '../../protocol/batch-header.ts'
-import { isLaterTransaction } from '../../protocol/control-batch.ts'
+import { hasClientProducerId, readProducerEpoch, readProducerId } from '../../protocol/records/batch-header.ts'
+import { isLaterTransaction } from '../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Partition } from '../partitions/partition.ts'
 

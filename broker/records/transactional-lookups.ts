@@ -13,13 +13,13 @@ import {
   readLastOffset,
   readMaxTimestamp,
   readRecordCount,
-} from '../../protocol/batch-header.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
+} from '../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { countOffsets, stepBack } from '../../protocol/offset-gaps.ts'
-import { scanBatch } from '../../protocol/record-scanner.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { scanBatch } from '../../protocol/records/record-scanner.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { READ_STEP_BYTES } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'

@@ -5,8 +5,8 @@
  * The target is the only durable store. The set may include keys that are no longer there, which only causes redundant tombstones.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import { decodablePortions, logRangeOf, readBatches } from '../records/read-batches.ts'
 import { KeySet } from './key-set.ts'

@@ -2,10 +2,10 @@
  * Compresses the copies of a route. They use gzip whatever the codec of their originals, because every Kafka client can read it, and the
  * consumers of the target may not be those of the source.
  */
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { compressBatch, compressToFit } from '../../protocol/batch-rewrite.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { compressBatch, compressToFit } from '../../protocol/records/batch-rewrite.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { NewRecord, TopicWriter } from '../records/topic-writer.ts'
 
 /** Returns the batch as it is to be stored: compressed if its originals were, or if it would otherwise exceed `max.message.bytes`. */

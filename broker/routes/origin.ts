@@ -1,5 +1,5 @@
 /** The header that identifies a copy's original as `topic/partition/offset`. */
-import type { HeaderEntry } from '../../protocol/batch-builder.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { utf8Bytes } from '../../protocol/buffers.ts'
 
 const ORIGIN_HEADER = 'tidemark-route-origin'

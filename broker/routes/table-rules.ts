@@ -1,7 +1,7 @@
 /** The rules for a route between two compacted topics, where a table of the target should equal the filtered table of the source. Pure. */
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 
 type Image = Pick<MetadataImage, 'routes' | 'topics'>
 

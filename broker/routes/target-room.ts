@@ -3,7 +3,7 @@
  * including the copies for other partitions.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { batchRecordsMax } from '../../protocol/backlog.ts'
+import { batchRecordsMax } from '../../protocol/jobs/backlog.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DescribeBacklogDeps, describeBacklog } from '../backlogs/operations/describe-backlog.ts'
 import { partitionOf, type UnplacedRecord } from '../records/new-records.ts'

@@ -1,5 +1,5 @@
 /** The requests that count, list and cancel delayed records, and their responses. They have the shape and the meaning of the gRPC messages. */
-import type { toRecordMessage } from '../../protocol/record-message.ts'
+import type { toRecordMessage } from '../../protocol/records/record-message.ts'
 
 interface TopicRequest {
   readonly topic: string

@@ -7,7 +7,7 @@
  *    └──────────────────┴──remove──> cancelled
  * ```
  */
-import { crc32c } from '../../protocol/crc32c.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
 import { comparePositions, DueIndex, type IndexEntry, type IndexRange, type Position, WHOLE_INDEX } from './due-index.ts'
 import { KeyIndex } from './key-index.ts'
 import type { Move } from './schedule-records.ts'

@@ -1,6 +1,6 @@
 /** The state transitions of a schedule: changes by users, and runs. Pure. */
 import { isDeepStrictEqual } from 'node:util'
-import type { HeaderEntry } from '../../protocol/batch-builder.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ANONYMOUS } from '../access/access.ts'
 import { checkUnambiguous } from './cron-ambiguity.ts'

@@ -1,6 +1,6 @@
 /** The headers that a node adds to delayed and scheduled records. Values that the sender supplies for them are discarded. */
-import type { HeaderEntry } from '../../protocol/batch-builder.ts'
-import type { RecordContent } from '../../protocol/record-message.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
+import type { RecordContent } from '../../protocol/records/record-message.ts'
 
 /**
  * The header with a delayed record's original timestamp, in milliseconds since 1970. The timestamp of the delivered record is the time of

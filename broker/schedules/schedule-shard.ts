@@ -5,8 +5,8 @@
  * Only an index is in memory (`pending-records.ts`). If the index may differ from the log, for example after a write was rolled back, the
  * shard is closed and a new one replays the log.
  */
-import type { ProducerStamp } from '../../protocol/batch-builder.ts'
-import { sequenceAfter } from '../../protocol/batch-header.ts'
+import type { ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import { sequenceAfter } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type EncodedRecord, PartitionShardLog } from '../coordinator/shard-log.ts'
 import type { NodeServices } from '../membership/services.ts'

@@ -4,7 +4,7 @@
  * to the shards, and opens and closes the local ones.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
+import { BatchBuilder, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DelayedJobRequest, type DelayedJobResponse } from '../../protocol/gen/tidemark/v1/job_retries.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'

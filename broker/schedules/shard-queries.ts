@@ -1,8 +1,8 @@
 /** Lists and cancels the delayed records of one topic in a shard that this node leads. */
 import { type DelayedJobRequest, type DelayedJobResponse } from '../../protocol/gen/tidemark/v1/job_retries.ts'
-import { tokenOf, validJobHeaders } from '../../protocol/job-headers.ts'
-import { timeOfToken } from '../../protocol/job-ids.ts'
-import { toRecordMessage } from '../../protocol/record-message.ts'
+import { tokenOf, validJobHeaders } from '../../protocol/jobs/job-headers.ts'
+import { timeOfToken } from '../../protocol/jobs/job-ids.ts'
+import { toRecordMessage } from '../../protocol/records/record-message.ts'
 import { type DelayedId, formatId, positionIn } from './delayed-id.ts'
 import { PageBuilder } from './delayed-pages.ts'
 import type { CancelDelayedRecordsResponse, DelayedRecordFilter, ListDelayedRecordsResponse, PendingRecord } from './delayed-requests.ts'

@@ -1,5 +1,5 @@
 /** A delayed record that has not been written to its topic yet. */
-import type { RecordContent } from '../../protocol/record-message.ts'
+import type { RecordContent } from '../../protocol/records/record-message.ts'
 
 export interface WaitingRecord extends RecordContent {
   readonly topicId: string

@@ -1,6 +1,6 @@
 /** Encodes JSON keys and values with the subjects of their topic: finds the schemas, and sends the text to the encoding thread in chunks. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { RecordContent } from '../../protocol/record-input.ts'
+import type { RecordContent } from '../../protocol/json/record-input.ts'
 import type { EncodedPayload, PayloadInput } from '../../schemas/payload-encoding.ts'
 import { type EncodedRecords, type EncoderOptions, encodeRecords, needsEncoding, requireSubjects } from '../../schemas/record-encoder.ts'
 import type { Access } from '../access/access.ts'

@@ -1,9 +1,9 @@
 /** The permissions that `jobs.dead.letter.topic` requires: of the caller who sets it, and of its owner whenever dead letters are written. */
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import type { Owned } from '../../controller/metadata/owners.ts'
-import { TARGET_KEY, targetIn } from '../../protocol/dead-letter-targets.ts'
+import { TARGET_KEY, targetIn } from '../../protocol/jobs/dead-letter-targets.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Access, Permission } from '../access/access.ts'
 import type { Guard } from '../access/guard.ts'
 import { accessOfOwner, isOwnerDeleted, ownerBlockOf, ownerOf } from '../access/owner-access.ts'

@@ -4,7 +4,7 @@
  * An outcome never changes once it is stored. A producer's next transaction is decided only after every marker of the last one is committed;
  * until then, requests get `CONCURRENT_TRANSACTIONS`.
  */
-import { nextTransactionNumber } from '../../protocol/control-batch.ts'
+import { nextTransactionNumber } from '../../protocol/records/control-batch.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { PARTICIPANTS_MAX, TRANSACTION_EPOCH_MAX, TRANSACTION_SILENCE_MS } from '../../protocol/transactions.ts'
 import { formatDuration } from '../../protocol/units.ts'

@@ -5,7 +5,7 @@
  * epoch. Kafka's classic protocol runs many transactions in one epoch, so each also has a number.
  */
 import type { LastMarker, OpenTransaction } from '../../log/transaction-state.ts'
-import { isLaterTransaction, NO_TRANSACTION_NUMBER, type StoredMarker } from '../../protocol/control-batch.ts'
+import { isLaterTransaction, NO_TRANSACTION_NUMBER, type StoredMarker } from '../../protocol/records/control-batch.ts'
 import type { Participant } from './participants.ts'
 
 /** A participant asks the coordinator about a transaction that has been open for this long. */

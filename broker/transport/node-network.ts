@@ -2,7 +2,7 @@
  * The interface between a node and the network: listening and dialling other nodes. `tcp-network.ts` is the real implementation.
  * Simulations provide their own, and run the same node on it.
  */
-import type { Dial } from '../../protocol/grpc-dial.ts'
+import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { Guard } from '../access/guard.ts'
 import type { Broker } from '../broker.ts'

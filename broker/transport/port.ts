@@ -9,7 +9,7 @@
  */
 import net from 'node:net'
 import type { TLSSocket } from 'node:tls'
-import { DIRECT_PREFACE } from '../../protocol/direct-stream.ts'
+import { DIRECT_PREFACE } from '../../protocol/grpc/direct-stream.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timers } from '../../runtime/runtime.ts'
 import type { ListenAddress } from '../config/setting-values.ts'

@@ -9,7 +9,7 @@
  * the budget free, so that slow uploads do not hold up ordinary batches.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { SMALL_FRAME_BYTES } from '../../protocol/frame-reader.ts'
+import { SMALL_FRAME_BYTES } from '../../protocol/grpc/frame-reader.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
 import { BYTES_PER_SECOND_MIN } from './receive-timeouts.ts'

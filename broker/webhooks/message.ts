@@ -1,9 +1,9 @@
 /** Builds the HTTP request for a record. The value is the body, and the rest of the record is sent in headers. */
 import { isUtf8 } from 'node:buffer'
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
-import type { RecordView } from '../../protocol/batch-reader.ts'
-import { KEPT_HEADERS, verifiedHistory } from '../../protocol/dead-letters.ts'
-import { isJson } from '../../protocol/json-check.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
+import { KEPT_HEADERS, verifiedHistory } from '../../protocol/jobs/dead-letters.ts'
+import { isJson } from '../../protocol/json/json-check.ts'
 import { headerText, TRACEPARENT, TRACESTATE, validTraceHeaders } from '../../protocol/trace-context.ts'
 import { secondsOf, signaturesOf } from './signature.ts'
 

@@ -1,7 +1,7 @@
 /** `tidemark config`: prints and documents node and topic settings. */
 import { styleText } from 'node:util'
 import type { Command } from 'commander'
-import type { AllowedType } from '../../protocol/allowed-values.ts'
+import type { AllowedType } from '../../protocol/settings/allowed-values.ts'
 import type { GlobalOptions } from '../connection/connect.ts'
 import { addNodeOptions, loadFromFlags, type NodeFlags, nodeFlagsOf } from './node-options.ts'
 import { printRows, write } from '../terminal/output.ts'
@@ -51,8 +51,8 @@ async function allSettings(): Promise<readonly SettingDescription[]> {
   const [{ environmentName }, { NODE_SETTINGS }, { TOPIC_SETTINGS }, { allowedValues }] = await Promise.all([
     import('../../broker/config/config.ts'),
     import('../../broker/config/node-settings.ts'),
-    import('../../protocol/topic-config.ts'),
-    import('../../protocol/allowed-values.ts'),
+    import('../../protocol/settings/topic-config.ts'),
+    import('../../protocol/settings/allowed-values.ts'),
   ])
   const described = (of: SettingDescription['of'], key: string, { type, defaultText, text }: Setting): SettingDescription => {
     const { range, words } = allowedValues(type)

@@ -35,8 +35,8 @@ async function dump(segment: string, options: GlobalOptions): Promise<void> {
   const [{ dumpSegment, transactionRole }, { nodeFiles }, { compressionOfNumber }, { codecOf }] = await Promise.all([
     import('../../log/dump.ts'),
     import('../../runtime/node-files.ts'),
-    import('../../protocol/compression.ts'),
-    import('../../protocol/batch-header.ts'),
+    import('../../protocol/compression/compression.ts'),
+    import('../../protocol/records/batch-header.ts'),
   ])
   await checkSegment(segment)
   const rows: Row[] = []
@@ -77,8 +77,8 @@ async function exportRecords(path: string, includesUncommitted: boolean): Promis
   const [{ dumpSegment, transactionRole, uncommittedBatches }, { nodeFiles }, { readRecords }, { recordJson }] = await Promise.all([
     import('../../log/dump.ts'),
     import('../../runtime/node-files.ts'),
-    import('../../protocol/batch-reader.ts'),
-    import('../../protocol/record-json.ts'),
+    import('../../protocol/records/batch-reader.ts'),
+    import('../../protocol/json/record-json.ts'),
   ])
   await checkSegment(path)
   const omitted = includesUncommitted ? new Set() : await uncommittedBatches(nodeFiles, path)

@@ -5,7 +5,7 @@
  * Loading the package costs 3 MiB of memory, so it is deferred until the first record large enough to benefit.
  */
 import { createRequire } from 'node:module'
-import { type Crc32c, onFirstLongCrc32c, useNativeCrc32c } from '../../protocol/crc32c.ts'
+import { type Crc32c, onFirstLongCrc32c, useNativeCrc32c } from '../../protocol/records/crc32c.ts'
 
 /**
  * Arranges for the native CRC32C package to load when the first large checksum is computed. It loads in a later tick, so the record that

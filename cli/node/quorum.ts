@@ -5,7 +5,7 @@
 import type { Command } from 'commander'
 import type { StoppedController } from '../../broker/membership/stopped-controller.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Dial } from '../../protocol/grpc-dial.ts'
+import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
 import { plural, wholeNumber } from '../terminal/arguments.ts'
 import type { GlobalOptions } from '../connection/connect.ts'
 import { note, printOne } from '../terminal/output.ts'
@@ -88,7 +88,7 @@ async function dialOf(options: QuorumOptions): Promise<Dial | undefined> {
   const tls = readTlsFiles(tlsFilesOf(options))
   if (!tls) return undefined
   const [{ dialSecurely }, { securityOf, tlsClientOf }] = await Promise.all([
-    import('../../protocol/grpc-dial.ts'),
+    import('../../protocol/grpc/grpc-dial.ts'),
     import('../../client/auth/tls.ts'),
   ])
   return dialSecurely(securityOf(tlsClientOf(tls)))

@@ -10,7 +10,7 @@ import type { Job, RunningJob } from '../../client/index.ts'
 import type { RateLimited } from '../../client/queue/rate-limited.ts'
 import { Reject } from '../../client/queue/reject.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { RESULT_BYTES_MAX } from '../../protocol/job-results.ts'
+import { RESULT_BYTES_MAX } from '../../protocol/jobs/job-results.ts'
 import { note } from '../terminal/output.ts'
 
 /** The exit status that dead-letters a job. */

@@ -1,7 +1,7 @@
 /** Points out a group name that may be mistyped, because the group has no queue or no dead letters on the topic. */
 import type { QueueDescription, QueueName, Tidemark } from '../../client/index.ts'
-import { targetIn } from '../../protocol/dead-letter-targets.ts'
-import { deadLetterTopics } from '../../protocol/dead-letters.ts'
+import { targetIn } from '../../protocol/jobs/dead-letter-targets.ts'
+import { deadLetterTopics } from '../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { groupHint } from '../../protocol/group-hint.ts'
 import { note } from '../terminal/output.ts'

@@ -1,10 +1,10 @@
 /** `tidemark queue add`: adds one job, and prints its id. */
 import { type Command, Option } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { parseJobId } from '../../protocol/job-ids.ts'
+import { parseJobId } from '../../protocol/jobs/job-ids.ts'
 import { decodeText } from '../../protocol/text-files.ts'
 import { parseTime } from '../../protocol/times.ts'
-import { textContent } from '../../protocol/record-input.ts'
+import { textContent } from '../../protocol/json/record-input.ts'
 import { type EncodeFlags, encodeOne, withEncodeOptions } from '../schemas/schema-options.ts'
 import { decodeFile, FILE_ENCODING } from '../records/text-input.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
@@ -68,7 +68,7 @@ async function add(topic: string, text: string | undefined, flags: AddFlags, opt
     ...(expires !== undefined && { expires: (/^\d{4}-/.test(expires) ? dateOf : durationOf)(expires, '--expires') }),
     after: [flags.after ?? [], ...(await Promise.all(afterFile.map(readIds)))].flat(),
   }
-  const { checkJobOptions } = await import('../../protocol/job-options.ts')
+  const { checkJobOptions } = await import('../../protocol/jobs/job-options.ts')
   asUsage(() => checkJobOptions(job, Date.now()))
   const value = text ?? decodeFile(await readFile(file as string, `--file ${file}`), `--file ${file}`, flags.encoding)
   await withClient(options, async (tm) => {

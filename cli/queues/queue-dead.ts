@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import type { DeadLetter, DeadLetterOptions, DeadLetterResult, DeadLetterSkipReason, SkippedDeadLetter } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { recordJson } from '../../protocol/record-json.ts'
+import { recordJson } from '../../protocol/json/record-json.ts'
 import { parseTime } from '../../protocol/times.ts'
 import { asUsage, plural, wholeNumber } from '../terminal/arguments.ts'
 import { type DecodeFlags, recordDecoderOf, withDecodeOptions } from '../schemas/schema-options.ts'

@@ -2,7 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import { createReadStream } from 'node:fs'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { compactJson, elementSources } from '../../protocol/json-source.ts'
+import { compactJson, elementSources } from '../../protocol/json/json-source.ts'
 import { plural } from '../terminal/arguments.ts'
 import { note } from '../terminal/output.ts'
 import { isBlank, isTruncatedJson, withoutBlankJsonLines } from './json-lines.ts'

@@ -2,7 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import type { OutgoingRecord } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { parseRecord, type RecordContent } from '../../protocol/record-input.ts'
+import { parseRecord, type RecordContent } from '../../protocol/json/record-input.ts'
 
 export type InputRecord = Omit<OutgoingRecord<Buffer, Buffer>, 'headers'> & RecordContent
 

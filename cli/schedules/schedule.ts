@@ -4,7 +4,7 @@ import type { ScheduleAdmin, ScheduleDescription, Tidemark } from '../../client/
 import { collect, headersOf, wholeNumber } from '../terminal/arguments.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { frameOf } from '../../schemas/framing.ts'
-import { textContent } from '../../protocol/record-input.ts'
+import { textContent } from '../../protocol/json/record-input.ts'
 import { type EncodeFlags, encodeOne, withEncodeOptions } from '../schemas/schema-options.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'

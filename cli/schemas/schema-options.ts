@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import type { Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { RecordContent } from '../../protocol/record-input.ts'
+import type { RecordContent } from '../../protocol/json/record-input.ts'
 import type { RecordDecoder } from '../records/consume-decode.ts'
 import type { TopicEncoder } from './topic-encoder.ts'
 

@@ -1,6 +1,6 @@
 /** `tidemark schema …`: manage the schema registry. */
 import { type Command, Option } from 'commander'
-import { elementSources, memberSources } from '../../protocol/json-source.ts'
+import { elementSources, memberSources } from '../../protocol/json/json-source.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
 import { printable } from '../../protocol/printable.ts'
 import { forEachConcurrently } from '../../runtime/concurrently.ts'

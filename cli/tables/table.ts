@@ -2,8 +2,8 @@
 import type { Command } from 'commander'
 import type { Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isJson } from '../../protocol/json-check.ts'
-import { textInput } from '../../protocol/record-input.ts'
+import { isJson } from '../../protocol/json/json-check.ts'
+import { textInput } from '../../protocol/json/record-input.ts'
 import { FILE_ENCODING } from '../records/text-input.ts'
 import {
   type DecodeFlags,

@@ -1,5 +1,5 @@
 /** The admin API. This class handles topics and settings, and exposes the other admin classes as properties. */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
   ConfigScope,

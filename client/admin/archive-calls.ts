@@ -1,5 +1,5 @@
 /** The implementation of `ArchiveAdmin`. */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'

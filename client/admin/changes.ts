@@ -6,7 +6,7 @@
  *   is rejected if its target has changed since.
  * - `ChangeQueue` limits the number of concurrent changes per client.
  */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'

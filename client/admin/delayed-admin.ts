@@ -1,8 +1,8 @@
 /** Counts, lists and cancels delayed records that have not been delivered yet. */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { CancelDelayedRecordsRequest, DelayedRecordFilter, PendingRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
-import { type RecordJson, recordJson } from '../../protocol/record-json.ts'
-import { fromRecordMessage } from '../../protocol/record-message.ts'
+import { type RecordJson, recordJson } from '../../protocol/json/record-json.ts'
+import { fromRecordMessage } from '../../protocol/records/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import { showNumber } from '../arguments.ts'
 import type { AdminCall } from './admin-call.ts'

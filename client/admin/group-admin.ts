@@ -1,6 +1,6 @@
 /** Administration of consumer groups: lists and describes them, pauses them, and sets or deletes their offsets. */
 import { formatAddress } from '../../protocol/addresses.ts'
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { type AlterConfig, ConfigScope } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import {

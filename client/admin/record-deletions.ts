@@ -1,5 +1,5 @@
 /** Describes which records a change of topic settings makes eligible for deletion. */
-import { isCompacted, isRetentionLimited, type TopicConfig } from '../../protocol/topic-config.ts'
+import { isCompacted, isRetentionLimited, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { formatDuration, formatSize } from '../../protocol/units.ts'
 
 /** The records that the settings `before` retain but the settings `after` delete. */

@@ -1,5 +1,5 @@
 /** Finds retention settings that are valid but probably a mistake: they delete every record at once, or they have no effect. */
-import { isCompacted, isRetentionLimited, parseTopicConfig, type TopicConfig } from '../../protocol/topic-config.ts'
+import { isCompacted, isRetentionLimited, parseTopicConfig, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { formatDuration } from '../../protocol/units.ts'
 
 type Texts = Readonly<Record<string, string>>

@@ -1,6 +1,6 @@
 /** Administration of cron schedules. */
 import { type Schedule, ScheduleAction } from '../../protocol/gen/tidemark/v1/schedules.ts'
-import { toRecordMessage } from '../../protocol/record-message.ts'
+import { toRecordMessage } from '../../protocol/records/record-message.ts'
 import type { AdminCall } from './admin-call.ts'
 import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'

@@ -4,12 +4,12 @@
  * An attempt whose response was lost may have been applied. If a retry then finds the topic already in the requested state, the call
  * succeeds. See `changes.ts` for attempts that arrive late.
  */
-import { toErrorDetail } from '../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { ConfigScope, type CreateTopic, type CreateTopicResult, type TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
-import { storedSpelling } from '../../protocol/setting-spellings.ts'
-import type { Durability, PartitionerName } from '../../protocol/topic-config.ts'
+import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
+import type { Durability, PartitionerName } from '../../protocol/settings/topic-config.ts'
 import { type Duration, type Size, UINT32_MAX } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'

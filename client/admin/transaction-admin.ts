@@ -1,5 +1,5 @@
 /** Finds and aborts transactions. Combines what the coordinators know of each transaction with the partitions in which it is open. */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import { type TransactionState, UNFINISHED_STATES } from '../../protocol/transaction-states.ts'

@@ -2,7 +2,7 @@
 import * as grpc from '@grpc/grpc-js'
 import { splitAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Security } from '../../protocol/grpc-dial.ts'
+import type { Security } from '../../protocol/grpc/grpc-dial.ts'
 import { TlsClient } from '../../runtime/tls-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { TlsOptions } from '../types.ts'

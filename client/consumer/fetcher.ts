@@ -9,12 +9,12 @@
  *   and cannot use any of the prefetched data.
  * - The data in flight from a node is limited to what the connection can transfer in one or two seconds.
  */
-import { readBaseOffset, readLastOffset, readLeaderEpoch, readRecordCount } from '../../protocol/batch-header.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { readBaseOffset, readLastOffset, readLeaderEpoch, readRecordCount } from '../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { AdaptiveFetchSize } from '../../protocol/adaptive-fetch-size.ts'
-import type { PartitionFetchResultMessage } from '../../protocol/log-codec.ts'
+import type { PartitionFetchResultMessage } from '../../protocol/grpc/log-codec.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { inRequests } from '../transport/transport.ts'

@@ -1,10 +1,10 @@
 /** Decodes record batches into messages for the application. */
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type RecordPlace, TidemarkError } from '../../protocol/errors.ts'
 import type { Filter } from '../../protocol/filter.ts'
 import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
-import { recordJson } from '../../protocol/record-json.ts'
-import { RecordScanner } from '../../protocol/record-scanner.ts'
+import { recordJson } from '../../protocol/json/record-json.ts'
+import { RecordScanner } from '../../protocol/records/record-scanner.ts'
 import { schemaFilter } from '../record-filter.ts'
 import { decodeField, isPassThrough, placeOf } from '../serialization.ts'
 import type { TimeSlice } from '../time-slice.ts'

@@ -1,6 +1,6 @@
 /** The read state of one partition: its fetch offset, prefetched batches and delivery position. */
 import type { TidemarkError } from '../../protocol/errors.ts'
-import { readLastOffset } from '../../protocol/batch-header.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
 
 /** A fetched batch that has not been decoded yet. */
 export interface FetchedBatch {

@@ -3,10 +3,10 @@
  *
  * Records are ordered within a partition. Partitions are served round-robin, one batch at a time, and can be added or removed at any time.
  */
-import { readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
+import { readLastOffset, readLeaderEpoch } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
-import type { RecordScanner } from '../../protocol/record-scanner.ts'
+import type { RecordScanner } from '../../protocol/records/record-scanner.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { BACKOFF_MAX_MS, cancelled, untilAborted } from '../../protocol/retry.ts'

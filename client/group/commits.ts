@@ -2,7 +2,7 @@
  * Sends offset commits to the coordinator. One request is in flight at a time, and commits made in the meantime are coalesced into the next
  * one, so an application can afford to commit after every record. Commits are idempotent, so requests can be retried.
  */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { CommitOffsetsRequest, OffsetTransaction } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'

@@ -11,7 +11,7 @@ import {
   deadLetterTopics,
   isRecordRefusal,
   type SourceTopic,
-} from '../../protocol/dead-letters.ts'
+} from '../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../protocol/retry.ts'
 import type { ClusterClient } from '../cluster-client.ts'

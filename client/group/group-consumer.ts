@@ -5,7 +5,7 @@
  * requests the next one. With `run`, it is in flight while its handler is running. A revoked partition is released when it has no work in
  * flight.
  */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { ClusterClient } from '../cluster-client.ts'

@@ -2,7 +2,7 @@
  * Resolves the start offsets of newly assigned partitions. In order of precedence: the application's offset store, the group's committed
  * offset, and the `start` option.
  */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
 import { cancelled } from '../../protocol/retry.ts'

@@ -5,7 +5,7 @@
  * Sends are queued per topic to preserve their order. The timeout of a send starts when `send` is called, not when the send reaches the
  * head of its queue. Sends that wait for the same condition therefore time out together.
  */
-import { loadCodec } from '../../protocol/compression.ts'
+import { loadCodec } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { waitAtMost, BACKOFF_MAX_MS, untilAborted } from '../../protocol/retry.ts'

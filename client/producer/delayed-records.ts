@@ -7,7 +7,7 @@
 import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/delays.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { DelayedRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
-import { sequenceAfter } from '../../protocol/batch-header.ts'
+import { sequenceAfter } from '../../protocol/records/batch-header.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'

@@ -1,8 +1,8 @@
 /** The batches of one partition, with their sequence numbers and in-flight limit. See `accumulator.ts` for the life cycle of a batch. */
-import { codecOf, patchProducer, readAttributes, sequenceAfter } from '../../protocol/batch-header.ts'
-import { BATCH_BYTES_INITIAL, BatchBuilder, NO_PRODUCER, type ProducerStamp } from '../../protocol/batch-builder.ts'
-import { readPlainRecords } from '../../protocol/batch-reader.ts'
-import type { CompressionName } from '../../protocol/compression.ts'
+import { codecOf, patchProducer, readAttributes, sequenceAfter } from '../../protocol/records/batch-header.ts'
+import { BATCH_BYTES_INITIAL, BatchBuilder, NO_PRODUCER, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import { readPlainRecords } from '../../protocol/records/batch-reader.ts'
+import type { CompressionName } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
 import type { BatchBuffers } from './batch-buffers.ts'

@@ -1,8 +1,8 @@
 /** The stream of produce requests to one node. */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Acks as WireAcks } from '../../protocol/gen/tidemark/v1/log.ts'
-import type { ProduceRequestMessage, ProduceResponseMessage } from '../../protocol/log-codec.ts'
+import type { ProduceRequestMessage, ProduceResponseMessage } from '../../protocol/grpc/log-codec.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { RequestStream, type SentRequest } from '../transport/request-stream.ts'
 import type { Acks } from '../types.ts'

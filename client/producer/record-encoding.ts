@@ -1,9 +1,9 @@
 /** Encodes the key, value and headers of a record to bytes. */
 import { isUint8Array } from 'node:util/types'
-import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
-import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
+import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
+import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import { utf8Bytes } from '../../protocol/buffers.ts'
-import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
+import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DueTime, dueTimeOf } from '../../protocol/delays.ts'
 import { timestampUnitProblem } from '../../protocol/times.ts'

@@ -1,5 +1,5 @@
 /** Parses and validates producer options. */
-import { type CompressionName, codecNumber } from '../../protocol/compression.ts'
+import { type CompressionName, codecNumber } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
 import { parseDuration, parseSize, UINT32_MAX } from '../../protocol/units.ts'

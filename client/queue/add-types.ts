@@ -1,5 +1,5 @@
 /** The public types for adding jobs. */
-import type { JobOptions } from '../../protocol/job-options.ts'
+import type { JobOptions } from '../../protocol/jobs/job-options.ts'
 import type { OutgoingRecord } from '../types.ts'
 
 /** The type in which a key or value is added, if workers read it as `T`. Bytes can also be given as text. */

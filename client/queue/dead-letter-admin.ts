@@ -2,10 +2,10 @@
  * Lists, redrives and drops the dead letters of a queue. A node processes one page of letters per request, and this file loops over the
  * pages.
  */
-import { SKIP_REASONS, type SkipReason } from '../../protocol/dead-letters.ts'
+import { SKIP_REASONS, type SkipReason } from '../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
-import { fromRecordMessage } from '../../protocol/record-message.ts'
+import { fromRecordMessage } from '../../protocol/records/record-message.ts'
 import { sleep, withRetries } from '../../protocol/retry.ts'
 import { Attempts } from '../admin/changes.ts'
 import { showNumber } from '../arguments.ts'

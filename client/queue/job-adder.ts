@@ -1,10 +1,17 @@
 /** Implements `Queue.add` and `Transaction.add`. The jobs that are added at about the same time share one `PrepareJobs` call. */
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
-import { DEPENDENCIES_MAX } from '../../protocol/job-headers.ts'
-import { formatJobId, queueOfId } from '../../protocol/job-ids.ts'
-import { type CheckedJob, checkJobOptions, HOLD_CACHE_MS, type PreparedJobs, partitionOfJob, planJob } from '../../protocol/job-options.ts'
+import { DEPENDENCIES_MAX } from '../../protocol/jobs/job-headers.ts'
+import { formatJobId, queueOfId } from '../../protocol/jobs/job-ids.ts'
+import {
+  type CheckedJob,
+  checkJobOptions,
+  HOLD_CACHE_MS,
+  type PreparedJobs,
+  partitionOfJob,
+  planJob,
+} from '../../protocol/jobs/job-options.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { Duration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'

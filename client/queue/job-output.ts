@@ -1,6 +1,6 @@
 /** Serializes the results and progress reports of jobs, and checks their sizes before they are sent. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { checkProgressSize, checkResultSize } from '../../protocol/job-results.ts'
+import { checkProgressSize, checkResultSize } from '../../protocol/jobs/job-results.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { warnIfLossyJson } from '../lossy-values.ts'
 import { encodeField, isPassThrough, isSchemaMissing, prepareCodec } from '../serialization.ts'

@@ -1,8 +1,8 @@
 /** Waits for the jobs of one queue partition to finish. All waits of a connection share a few long polls. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { DescribeJobsRequest, JobStatus } from '../../protocol/gen/tidemark/v1/jobs.ts'
-import { orderOfJob, parseJobId } from '../../protocol/job-ids.ts'
-import { isFinalState, JOB_STATE_NAMES, nameOfJob } from '../../protocol/job-states.ts'
+import { orderOfJob, parseJobId } from '../../protocol/jobs/job-ids.ts'
+import { isFinalState, JOB_STATE_NAMES, nameOfJob } from '../../protocol/jobs/job-states.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { SharedPolls } from '../../protocol/shared-polls.ts'
 import { formatDuration } from '../../protocol/units.ts'

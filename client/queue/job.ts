@@ -1,6 +1,6 @@
 /** Builds the job objects that the application receives, for all kinds of workers. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatJobId } from '../../protocol/job-ids.ts'
+import { formatJobId } from '../../protocol/jobs/job-ids.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { JOB_CLIENTS } from './job-client.ts'
 import type { Lease } from './lease.ts'

@@ -5,7 +5,7 @@
  * the received ones. No further job runs under a retired id, so that release is safe however late or often it is applied.
  */
 import type { Retirement } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { RECEIVED_OFFSETS_MAX } from '../../protocol/queue-rules.ts'
+import { RECEIVED_OFFSETS_MAX } from '../../protocol/jobs/queue-rules.ts'
 
 /** One delivery of a job. A job can be delivered again before the settlement of its previous delivery is confirmed. */
 export interface Delivery {

@@ -1,8 +1,8 @@
 /** The client-side state of a leased job, and of a settlement that is being sent. */
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { JobOutcome, JobTransaction } from '../../protocol/gen/tidemark/v1/queues.ts'
-import type { JobHeaders } from '../../protocol/job-headers.ts'
+import type { JobHeaders } from '../../protocol/jobs/job-headers.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Operation } from '../tracing/operation.ts'
 import type { Delivery } from './lease-holder.ts'

@@ -1,10 +1,10 @@
 /** Queue administration: describe, peek, retry, purge, reset and delete. */
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
-import { fromRecordMessage } from '../../protocol/record-message.ts'
+import { explainRefusedPolicy } from '../../protocol/jobs/queue-policy-wire.ts'
+import { fromRecordMessage } from '../../protocol/records/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import { allOf } from '../../runtime/concurrently.ts'
 import { Attempts, change } from '../admin/changes.ts'

@@ -1,5 +1,5 @@
 /** A worker's state for one partition: the requests in flight to its leader, and the settlements to send next. */
-import { REQUEST_RESULT_BYTES_MAX } from '../../protocol/job-results.ts'
+import { REQUEST_RESULT_BYTES_MAX } from '../../protocol/jobs/job-results.ts'
 import type { SentRequest } from '../transport/request-stream.ts'
 import type { PendingSettlement } from './lease.ts'
 import { LeaseHolder } from './lease-holder.ts'

@@ -9,8 +9,8 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { policyOf } from '../../protocol/queue-policy.ts'
-import { encodeOrdering, explainRefusedPolicy } from '../../protocol/queue-policy-wire.ts'
+import { policyOf } from '../../protocol/jobs/queue-policy.ts'
+import { encodeOrdering, explainRefusedPolicy } from '../../protocol/jobs/queue-policy-wire.ts'
 import { backoffMs, cancelled } from '../../protocol/retry.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'

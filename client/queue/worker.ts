@@ -10,8 +10,8 @@
  */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { JobOutcome, type JobTransaction, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { validJobHeaders } from '../../protocol/job-headers.ts'
-import { fromRecordMessage } from '../../protocol/record-message.ts'
+import { validJobHeaders } from '../../protocol/jobs/job-headers.ts'
+import { fromRecordMessage } from '../../protocol/records/record-message.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { BlockDetector } from '../block-detector.ts'

@@ -1,6 +1,6 @@
 /** Checks that a topic can back a table. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isCompacted, parseTopicConfig } from '../../protocol/topic-config.ts'
+import { isCompacted, parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { Admin } from '../admin/admin.ts'
 
 /** The assumed `delete.retention.ms` of a topic that inherits it, because reading an inherited setting needs another permission. */

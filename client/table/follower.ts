@@ -1,5 +1,5 @@
 /** Keeps a table up to date: loads the topic, follows it, and loads it again whenever the reader becomes obsolete or fails. */
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { backoffMs, cancelled, untilAborted, waitAtMost } from '../../protocol/retry.ts'
 import { observeAbort, unobserveAbort } from '../../runtime/abort.ts'

@@ -1,6 +1,6 @@
 /** Converts keys and values between the application's types, their encoded bytes, and the form in which a table stores them. */
 import { isUint8Array } from 'node:util/types'
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Filter } from '../../protocol/filter.ts'
 import { type SchemaFilter, schemaFilter } from '../record-filter.ts'

@@ -7,8 +7,8 @@
  *
  * Times are wall-clock times, because the monotonic clock stops while the machine is suspended.
  */
-import { readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/batch-header.ts'
-import { isAbortedOrMarker } from '../../protocol/batch-rewrite.ts'
+import { readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/records/batch-header.ts'
+import { isAbortedOrMarker } from '../../protocol/records/batch-rewrite.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { FetchedBatch } from '../consumer/partition-fetch.ts'

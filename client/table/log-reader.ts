@@ -5,10 +5,10 @@
  * truncated at either end, or compaction may have removed a tombstone that the reader has not seen. It uses the `Fetcher` directly, because
  * it needs the batch headers to track positions and to detect compaction.
  */
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { RecordScanner } from '../../protocol/record-scanner.ts'
+import { RecordScanner } from '../../protocol/records/record-scanner.ts'
 import { cancelled, untilAborted } from '../../protocol/retry.ts'
 import { linkAbort, type LinkedAbort } from '../../runtime/abort.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'

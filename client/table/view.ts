@@ -1,6 +1,6 @@
 /** Applies records to the contents of a table: filters and decodes them, and emits the changes. */
 import { isDeepStrictEqual } from 'node:util'
-import type { RecordView } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { parseSize } from '../../protocol/units.ts'

@@ -5,7 +5,7 @@
  * propagator. Using these directly needs no dependency, so it works in bundles and with strict installers. It is also synchronous, so the
  * first send after the registration is traced. The types below are the parts of the stable 1.x interfaces that the library uses.
  */
-import type { HeaderEntry } from '../../protocol/batch-builder.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { headerText } from '../../protocol/trace-context.ts'
 
 /** An OpenTelemetry context. It is compatible with `Context` of `@opentelemetry/api`. */

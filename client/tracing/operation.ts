@@ -1,6 +1,6 @@
 /** One traced send, handler call or transaction. It ends the span, and publishes the events of the diagnostics channel. */
 import type { TracingChannel } from 'node:diagnostics_channel'
-import type { HeaderEntry } from '../../protocol/batch-builder.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { isError } from '../../runtime/identity.ts'
 import { reasonOf } from '../reason.ts'
 import type { Receipt } from '../types.ts'

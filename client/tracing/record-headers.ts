@@ -1,6 +1,6 @@
 /** Adds trace headers to encoded records. It creates new records, so the application's objects are never modified. */
-import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
-import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
+import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
+import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import { headerText, isHeaderNamed, TRACEPARENT, TRACESTATE, traceIdOf } from '../../protocol/trace-context.ts'
 import type { EncodedRecord } from '../producer/record-encoding.ts'
 

@@ -3,7 +3,7 @@
  * channel, so both can be registered at any time. Without either, nothing is allocated.
  */
 import { type TracingChannel, tracingChannel } from 'node:diagnostics_channel'
-import type { HeaderEntry } from '../../protocol/batch-builder.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { VERSION } from '../../protocol/version.ts'
 import type { MessageBatch } from '../consumer/messages.ts'

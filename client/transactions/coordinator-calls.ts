@@ -1,5 +1,5 @@
 /** The requests of one open transaction to its coordinator: heartbeats, the commit and the abort. */
-import { isConnectFailure } from '../../protocol/error-wire.ts'
+import { isConnectFailure } from '../../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { EndTransactionResponse, ParticipantSet } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import { TRANSACTION_HEARTBEAT_MS } from '../../protocol/transactions.ts'

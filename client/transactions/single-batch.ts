@@ -1,5 +1,5 @@
 /** Writes a transaction that fits into one batch of one partition as an ordinary idempotent send. A batch is atomic without a coordinator. */
-import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
 import { untilAborted } from '../../protocol/retry.ts'

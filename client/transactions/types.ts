@@ -1,5 +1,5 @@
 /** The public types of transactions. */
-import type { CompressionName } from '../../protocol/compression.ts'
+import type { CompressionName } from '../../protocol/compression/compression.ts'
 import type { Duration, Size } from '../../protocol/units.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import type { AddOptions, JobTarget } from '../queue/add-types.ts'

@@ -5,11 +5,11 @@
  * connect or authenticate. A call that fails with the stream may have been executed.
  */
 import type * as grpc from '@grpc/grpc-js'
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { StreamedCall, StreamedResult } from '../../protocol/gen/tidemark/v1/log.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
-import type { DirectCodec } from '../../protocol/direct-client.ts'
+import type { DirectCodec } from '../../protocol/grpc/direct-client.ts'
 import type { MessageStream, StreamEvents } from './transport.ts'
 
 export const CALL_STREAM_CODEC: DirectCodec<StreamedCall, StreamedResult> = {

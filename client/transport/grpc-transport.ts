@@ -3,11 +3,11 @@
  * node bypass HTTP/2 if the node supports it (`direct-stream.ts`).
  */
 import * as grpc from '@grpc/grpc-js'
-import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../protocol/error-wire.ts'
+import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { OUTCOME_TRAILER } from '../../protocol/forwarding.ts'
-import type { DirectMethod } from '../../protocol/direct-stream.ts'
-import { CHANNEL_OPTIONS, type Dial, dialGrpc, dialSecurely, type GrpcClient, watchRulesOf } from '../../protocol/grpc-dial.ts'
+import type { DirectMethod } from '../../protocol/grpc/direct-stream.ts'
+import { CHANNEL_OPTIONS, type Dial, dialGrpc, dialSecurely, type GrpcClient, watchRulesOf } from '../../protocol/grpc/grpc-dial.ts'
 import { CLIENT_SERVICES } from '../../protocol/gen/client-services.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { GroupsService } from '../../protocol/gen/tidemark/v1/groups.ts'
@@ -19,12 +19,12 @@ import {
   logService,
   type ProduceRequestMessage,
   type ProduceResponseMessage,
-} from '../../protocol/log-codec.ts'
-import type { ServiceEntry } from '../../protocol/service-table.ts'
+} from '../../protocol/grpc/log-codec.ts'
+import type { ServiceEntry } from '../../protocol/grpc/service-table.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'
 import type { TlsClient } from '../../runtime/tls-client.ts'
 import { CALL_STREAM_CODEC, CallStream, STREAMED_WAIT_MS_MAX } from './call-stream.ts'
-import { type DirectCodec, DirectStream } from '../../protocol/direct-client.ts'
+import { type DirectCodec, DirectStream } from '../../protocol/grpc/direct-client.ts'
 import { securityOf, tlsClientOf } from '../auth/tls.ts'
 import type { TlsOptions } from '../types.ts'
 import { isTlsError, unreachableText } from './unreachable.ts'

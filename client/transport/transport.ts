@@ -2,11 +2,16 @@
  * The interface between client logic and the network. `grpc-transport.ts` is the production implementation; simulations and tests provide
  * their own.
  */
-import type { MessageStream, StreamEvents } from '../../protocol/message-stream.ts'
+import type { MessageStream, StreamEvents } from '../../protocol/grpc/message-stream.ts'
 import type { CLIENT_SERVICES } from '../../protocol/gen/client-services.ts'
 import type { WorkRequest, WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
-import type { FetchRequestMessage, FetchResponseMessage, ProduceRequestMessage, ProduceResponseMessage } from '../../protocol/log-codec.ts'
-import type { DefinitionOf, RequestOf, ResponseOf } from '../../protocol/service-table.ts'
+import type {
+  FetchRequestMessage,
+  FetchResponseMessage,
+  ProduceRequestMessage,
+  ProduceResponseMessage,
+} from '../../protocol/grpc/log-codec.ts'
+import type { DefinitionOf, RequestOf, ResponseOf } from '../../protocol/grpc/service-table.ts'
 
 type Service = (typeof CLIENT_SERVICES)[keyof typeof CLIENT_SERVICES]
 

@@ -10,9 +10,9 @@
  */
 import type { Writable } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
-import { frameOf, writeFrame } from '../../protocol/grpc-frame.ts'
-import { http2StreamOf } from '../../protocol/grpc-inside.ts'
-import { inPieces } from '../../protocol/scatter-message.ts'
+import { frameOf, writeFrame } from '../../protocol/grpc/grpc-frame.ts'
+import { http2StreamOf } from '../../protocol/grpc/grpc-inside.ts'
+import { inPieces } from '../../protocol/grpc/scatter-message.ts'
 
 /** Returns a function that writes messages to the call in order. A message must not be modified until its response arrives. */
 export function zeroCopyWriter<Message>(

@@ -1,4 +1,4 @@
-/** Reads and builds job ids (`protocol/job-ids.ts`) and job headers (`protocol/job-headers.ts`). The node validates them. */
+/** Reads and builds job ids (`protocol/jobs/job-ids.ts`) and job headers (`protocol/jobs/job-headers.ts`). The node validates them. */
 import type { QueueName } from './queues.ts'
 import type { Message } from './records.ts'
 

@@ -14,7 +14,7 @@ export const RECENT_MS = 3_600_000
 const PARTITIONS_PER_REQUEST = 5000
 
 /**
- * Whether a topic has the name of a dead-letter topic: `<topic>.<group>.dead`, or a shortened form with a hash. `protocol/dead-letters.ts`
+ * Whether a topic has the name of a dead-letter topic: `<topic>.<group>.dead`, or a shortened form with a hash. `protocol/jobs/dead-letters.ts`
  * defines these names.
  */
 export function isDeadLetterTopic(name: string): boolean {

@@ -1,6 +1,6 @@
 /** The dead letters of a queue, by failure reason, with dialogs to redrive and drop them. */
 import { useEffect, useState } from 'preact/hooks'
-import type { SkipReason } from '../../protocol/dead-letters.ts'
+import type { SkipReason } from '../../protocol/jobs/dead-letters.ts'
 import {
   type ChangeProgress,
   changeDeadLetters,

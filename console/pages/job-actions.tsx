@@ -1,6 +1,6 @@
 /** The buttons and dialogs that retry, run, cancel or redrive one job. */
 import { useState } from 'preact/hooks'
-import type { SkipReason } from '../../protocol/dead-letters.ts'
+import type { SkipReason } from '../../protocol/jobs/dead-letters.ts'
 import { call } from '../api/call.ts'
 import { redriveLetter } from '../api/dead-letters.ts'
 import { isFinal, type JobName, type Letter, type Status, stateOf } from '../api/jobs.ts'

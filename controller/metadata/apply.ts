@@ -7,7 +7,7 @@
  * The cost of a batch depends on the topics that it changes, not on the total number of topics. Changing a topic default changes all
  * topics.
  */
-import { isTopicDefault } from '../../protocol/cluster-config.ts'
+import { isTopicDefault } from '../../protocol/settings/cluster-config.ts'
 import type {
   AccessRecord,
   GroupConfigRecord,

@@ -7,7 +7,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { ArchiveState, MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { CommitArchivesRequest, CommitArchivesResponse } from '../requests.ts'
 import { type Decision, decideEntry } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'

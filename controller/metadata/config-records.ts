@@ -5,13 +5,13 @@
  * given, in fields that older nodes skip, and as the closest value that they accept.
  */
 import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { type KeptSetting, keptSetting } from '../../protocol/kept-settings.ts'
-import { storedSpelling } from '../../protocol/setting-spellings.ts'
-import { parseTopicSetting, topicFeatureOf, topicSetting } from '../../protocol/topic-config.ts'
+import { type KeptSetting, keptSetting } from '../../protocol/settings/kept-settings.ts'
+import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
+import { parseTopicSetting, topicFeatureOf, topicSetting } from '../../protocol/settings/topic-config.ts'
 import { checkAllNodesSupport, type Feature, levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { MIN_ISR_KEY, USUAL_MIN_ISR } from './topic-defaults.ts'
-import { parseSetting, type SettingType, UNLIMITED } from '../../protocol/setting-types.ts'
+import { parseSetting, type SettingType, UNLIMITED } from '../../protocol/settings/setting-types.ts'
 
 type Fields = Omit<TopicConfigRecord, 'topicId'>
 

@@ -1,11 +1,11 @@
 /** Validates `jobs.dead.letter.topic`, and records the setting's owner and its former values. Pure. */
-import { companionSources, truncatedCompanionSource } from '../../protocol/companion-topics.ts'
-import { TARGET_KEY } from '../../protocol/dead-letter-targets.ts'
+import { companionSources, truncatedCompanionSource } from '../../protocol/jobs/companion-topics.ts'
+import { TARGET_KEY } from '../../protocol/jobs/dead-letter-targets.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { DeadLetterState, MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { findPath, type RouteEnds, routesByTarget } from '../../protocol/route-paths.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { MetadataImage } from './image.ts'
 import { markOwners, type Owned } from './owners.ts'
 

@@ -12,7 +12,7 @@ import type {
   StoredRoute,
   StoredSubscription,
 } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { NOTHING_REMOVED, type RemovedTopics, type RestorableTopics } from './removed-topics.ts'
 import { SharedMap } from './shared-map.ts'
@@ -137,7 +137,7 @@ export interface MetadataImage {
   readonly access: SharedMap<AccessEntry>
   /** The settings that were set explicitly on each group, as unparsed strings, keyed by group name. */
   readonly groupConfigs: SharedMap<Readonly<Record<string, string>>>
-  /** The cluster-wide values of the settings in `protocol/cluster-config.ts`, as unparsed strings. */
+  /** The cluster-wide values of the settings in `protocol/settings/cluster-config.ts`, as unparsed strings. */
   readonly clusterConfigs: Readonly<Record<string, string>>
   /** The metadata version of the last change to `clusterConfigs`, or 0 if there was none. */
   readonly clusterConfigsVersion: number

@@ -1,7 +1,7 @@
 /** Image lookups and validations shared by the decision functions. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { type MachineOf, machinesAmong } from '../machines.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 

@@ -1,9 +1,15 @@
-/** Cluster settings and their per-node overrides (see `protocol/cluster-config.ts`): changes and lookups. Pure. */
-import { checkClusterConfig, checkClusterKey, clusterNumber, clusterSetting, keptClusterSetting } from '../../protocol/cluster-config.ts'
+/** Cluster settings and their per-node overrides (see `protocol/settings/cluster-config.ts`): changes and lookups. Pure. */
+import {
+  checkClusterConfig,
+  checkClusterKey,
+  clusterNumber,
+  clusterSetting,
+  keptClusterSetting,
+} from '../../protocol/settings/cluster-config.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { storedSpelling } from '../../protocol/setting-spellings.ts'
-import { isCompacted, isRetentionLimited, parseTopicConfig } from '../../protocol/topic-config.ts'
+import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
+import { isCompacted, isRetentionLimited, parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { AlterConfig } from '../requests.ts'
 import { checkAllNodesSupport } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'

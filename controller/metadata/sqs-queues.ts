@@ -1,6 +1,6 @@
 /** The conditions under which a topic can be an SQS queue without losing or reordering messages. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { isCompacted, parseTopicConfig } from '../../protocol/topic-config.ts'
+import { isCompacted, parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { MetadataImage, TopicMetadata } from './image.ts'
 
 const HOLD_KEY = 'retention.hold.unfinished'

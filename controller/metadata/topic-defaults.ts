@@ -1,7 +1,7 @@
 /** Resolves the settings of a topic: its own value, else the cluster-wide default, else the built-in default. Pure. */
-import { isTopicDefault } from '../../protocol/cluster-config.ts'
-import { deadLetterDefaults, deadLetterSources } from '../../protocol/dead-letters.ts'
-import { parseTopicConfig, TOPIC_SETTINGS, type TopicConfig } from '../../protocol/topic-config.ts'
+import { isTopicDefault } from '../../protocol/settings/cluster-config.ts'
+import { deadLetterDefaults, deadLetterSources } from '../../protocol/jobs/dead-letters.ts'
+import { parseTopicConfig, TOPIC_SETTINGS, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { TopicMetadata } from './image.ts'
 import { targetReplicas } from './lookup.ts'
 

@@ -1,6 +1,6 @@
 /** A copy-on-write draft of a topic. It copies the partitions and parses the settings at most once, regardless of the number of records. */
 import type { ArchiveRecord, ArchiveState, DeadLetterState, PartitionRecord, TopicRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { DEFAULT_TOPIC_CONFIG } from '../../protocol/topic-config.ts'
+import { DEFAULT_TOPIC_CONFIG } from '../../protocol/settings/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { PartitionMetadata, TopicMetadata } from './image.ts'
 import { effectiveConfig, MIN_ISR_KEY } from './topic-defaults.ts'

@@ -1,6 +1,6 @@
 /** Creating and deleting topics, and adding partitions. Pure. */
-import { clusterNumber } from '../../protocol/cluster-config.ts'
-import { targetIn } from '../../protocol/dead-letter-targets.ts'
+import { clusterNumber } from '../../protocol/settings/cluster-config.ts'
+import { targetIn } from '../../protocol/jobs/dead-letter-targets.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'

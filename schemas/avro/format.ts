@@ -1,5 +1,5 @@
 /** The Avro schema format. */
-import { compactJson } from '../../protocol/json-source.ts'
+import { compactJson } from '../../protocol/json/json-source.ts'
 import { parseExact, sortedJson } from '../exact-json.ts'
 import type { SchemaFormat } from '../format.ts'
 import { withoutComments } from './comments.ts'

@@ -1,6 +1,6 @@
 /** The JSON Schema format, for drafts 4 to 2020-12. */
 import { isUtf8 } from 'node:buffer'
-import { compactJson } from '../../protocol/json-source.ts'
+import { compactJson } from '../../protocol/json/json-source.ts'
 import { parseExact, sortedJson, withoutBom } from '../exact-json.ts'
 import type { SchemaFormat, SchemaSource } from '../format.ts'
 import { bundleOf, orInvalidSchema } from './bundle.ts'

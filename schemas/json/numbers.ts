@@ -1,5 +1,5 @@
 /** Decimal arithmetic on the text of JSON numbers. With doubles, 19.99 is not a multiple of 0.01, and 64-bit bounds collide. */
-import { canonicalDecimal } from '../../protocol/decimal.ts'
+import { canonicalDecimal } from '../../protocol/json/decimal.ts'
 
 const EXPONENT_DIGITS_MAX = 3
 

@@ -1,5 +1,5 @@
 /** The types and the equality of JSON values, whose numbers can be raw JSON. */
-import { canonicalDecimal } from '../../protocol/decimal.ts'
+import { canonicalDecimal } from '../../protocol/json/decimal.ts'
 import { isJsonObject, numberText, sortedJson } from '../exact-json.ts'
 import { isMultiple } from './numbers.ts'
 

@@ -1,7 +1,7 @@
 /** Validates the JSON of scalars and enums, and converts it to the wire format. */
 import { type DescEnum, ScalarType } from '@bufbuild/protobuf'
 import type { BinaryWriter } from '@bufbuild/protobuf/wire'
-import { canonicalDecimal } from '../../protocol/decimal.ts'
+import { canonicalDecimal } from '../../protocol/json/decimal.ts'
 import { numberText } from '../exact-json.ts'
 
 export type Scalar = string | boolean | number | bigint | Buffer

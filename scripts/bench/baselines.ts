@@ -5,7 +5,7 @@ import { open } from 'node:fs/promises'
 import net from 'node:net'
 import { join } from 'node:path'
 import * as grpc from '@grpc/grpc-js'
-import { CHANNEL_OPTIONS } from '../../protocol/grpc-dial.ts'
+import { CHANNEL_OPTIONS } from '../../protocol/grpc/grpc-dial.ts'
 import { inDirectory, medianOf, timed } from './harness.ts'
 import { receiveBytes, sendBytes } from './tcp-peer.ts'
 

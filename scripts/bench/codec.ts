@@ -5,14 +5,14 @@
  * than absolute values.
  */
 import { partitionForKey } from '../../protocol/partitioner.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { BATCH_HEADER_BYTES, validateProducedBatch } from '../../protocol/batch-header.ts'
-import { readRecords } from '../../protocol/batch-reader.ts'
-import { type CompressionName, loadCodec } from '../../protocol/compression.ts'
-import { crc32c } from '../../protocol/crc32c.ts'
-import { decompressSync } from '../../protocol/decompress-sync.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { BATCH_HEADER_BYTES, validateProducedBatch } from '../../protocol/records/batch-header.ts'
+import { readRecords } from '../../protocol/records/batch-reader.ts'
+import { type CompressionName, loadCodec } from '../../protocol/compression/compression.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
+import { decompressSync } from '../../protocol/compression/decompress-sync.ts'
 import { FetchResponse, ProduceRequest } from '../../protocol/gen/tidemark/v1/log.ts'
-import { decodeFetchResponse, decodeProduceRequest, encodeFetchResponse, encodeProduceRequest } from '../../protocol/log-codec.ts'
+import { decodeFetchResponse, decodeProduceRequest, encodeFetchResponse, encodeProduceRequest } from '../../protocol/grpc/log-codec.ts'
 import { median } from './harness.ts'
 
 const ROUNDS = 7

@@ -12,9 +12,9 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { validateProducedBatch } from '../../protocol/batch-header.ts'
-import { DEFAULT_TOPIC_CONFIG, type Durability, type TopicConfig } from '../../protocol/topic-config.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { validateProducedBatch } from '../../protocol/records/batch-header.ts'
+import { DEFAULT_TOPIC_CONFIG, type Durability, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
 
 const { values } = parseArgs({

@@ -8,8 +8,8 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { DEFAULT_TOPIC_CONFIG } from '../../protocol/topic-config.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { DEFAULT_TOPIC_CONFIG } from '../../protocol/settings/topic-config.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
 
 const { values } = parseArgs({ options: { dir: { type: 'string', default: '/tmp' }, count: { type: 'string', default: '10000' } } })

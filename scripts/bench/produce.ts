@@ -1,6 +1,6 @@
 /** Produce throughput in MB/s of acknowledged values, compared with plain file writes and with a bare gRPC stream. */
 import type { CompressionName, Durability, Producer, Tidemark } from '../../client/index.ts'
-import { loadCodec } from '../../protocol/compression.ts'
+import { loadCodec } from '../../protocol/compression/compression.ts'
 import type { NodeProcess } from '../../test/support/node-process.ts'
 import { diskWriteMbs, streamUpMbs, tcpCopyMbs } from './baselines.ts'
 import { type Case, MIB, measured, median, medianOf, type Result, ratioResult, timed, withCost, withNode } from './harness.ts'

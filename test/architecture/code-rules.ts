@@ -26,7 +26,7 @@ export const LOCAL_CLOCK_USERS: Readonly<Record<string, string>> = {
 }
 /** The hot path: every byte of every batch passes through these files. */
 const HOT =
-  /^(protocol\/(batch-header|crc32c|log-codec|scatter-message)|broker\/records\/operations\/(produce|fetch)|broker\/partitions\/partition|log\/(log-writer|tail-cache))\.ts$/
+  /^(protocol\/(records\/(batch-header|crc32c)|grpc\/(log-codec|scatter-message))|broker\/records\/operations\/(produce|fetch)|broker\/partitions\/partition|log\/(log-writer|tail-cache))\.ts$/
 /** Minimum timeout of `expect.poll`. */
 const POLL_TIMEOUT_MIN_MS = 30_000
 const NEEDS_DEFAULT_EXPORT = new Set(['vitest.config.ts'])

@@ -163,7 +163,7 @@ const RESTRICTIONS: readonly Restriction[] = [
   {
     from: /^broker\/(\w+\/operations|groups)\//,
     // Group records and manifests are storage formats, not wire formats.
-    to: /^protocol\/(gen\/(?!tidemark\/v1\/(group|archive)_records\.ts)|(log-codec|replica-codec|error-wire)\.ts)/,
+    to: /^protocol\/(gen\/(?!tidemark\/v1\/(group|archive)_records\.ts)|grpc\/(log-codec|replica-codec|error-wire)\.ts)/,
     why: 'operations and groups use their own types; only broker/transport/ handles wire messages',
   },
   {

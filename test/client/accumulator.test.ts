@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { readProducerId } from '../../protocol/batch-header.ts'
+import { readProducerId } from '../../protocol/records/batch-header.ts'
 import { BatchBuffers } from '../../client/producer/batch-buffers.ts'
 import { PartitionQueue, type ProducerBatch } from '../../client/producer/partition-queue.ts'
 import { SendGroup } from '../../client/producer/send-group.ts'

@@ -1,6 +1,6 @@
 /** The fake broker's unary RPC handlers, which respond from its in-memory state. */
 import * as grpc from '@grpc/grpc-js'
-import { encodeErrorDetail, ERROR_TRAILER, toErrorDetail } from '../../protocol/error-wire.ts'
+import { encodeErrorDetail, ERROR_TRAILER, toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../protocol/errors.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type {
@@ -17,8 +17,8 @@ import type {
   PartitionLogDescription,
 } from '../../protocol/gen/tidemark/v1/log.ts'
 import { OffsetPosition } from '../../protocol/gen/tidemark/v1/log.ts'
-import { readBaseOffset, readMaxTimestamp } from '../../protocol/batch-header.ts'
-import { logService } from '../../protocol/log-codec.ts'
+import { readBaseOffset, readMaxTimestamp } from '../../protocol/records/batch-header.ts'
+import { logService } from '../../protocol/grpc/log-codec.ts'
 import type { FakeState, FakeTopic } from './fake-state.ts'
 
 type Handler = (request: never) => unknown

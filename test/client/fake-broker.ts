@@ -23,8 +23,8 @@ import {
   readRecordCount,
   stampAppendTime,
   validateProducedBatch,
-} from '../../protocol/batch-header.ts'
-import { toErrorDetail } from '../../protocol/error-wire.ts'
+} from '../../protocol/records/batch-header.ts'
+import { toErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { PartitionProduceResult } from '../../protocol/gen/tidemark/v1/log.ts'
@@ -36,7 +36,7 @@ import {
   type PartitionProduceMessage,
   type ProduceRequestMessage,
   type ProduceResponseMessage,
-} from '../../protocol/log-codec.ts'
+} from '../../protocol/grpc/log-codec.ts'
 import { unaryHandlers } from './fake-broker-calls.ts'
 import { type FakePartition, FakeState } from './fake-state.ts'
 

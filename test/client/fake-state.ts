@@ -1,7 +1,7 @@
 /** State shared by the nodes of a fake broker: topics, in-memory logs, and the methods that tests use to change them. */
 import { ProducerState } from '../../log/producer-state.ts'
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import { type RecordView, readRecords } from '../../protocol/batch-reader.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
+import { type RecordView, readRecords } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 export interface FakePartition {

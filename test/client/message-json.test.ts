@@ -1,7 +1,7 @@
 /** JSON serialization of a message, which is lossless for arbitrary bytes. */
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { json, type Tidemark, topic } from '../../client/index.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { clientOf } from './support.ts'
 

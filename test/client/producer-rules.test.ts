@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Tidemark } from '../../client/index.ts'
 import { PartitionQueue } from '../../client/producer/partition-queue.ts'
-import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import type { RetryRuntime } from '../../protocol/retry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred } from '../../runtime/deferred.ts'

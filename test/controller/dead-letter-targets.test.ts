@@ -7,7 +7,7 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { checkNewRoute, routeRecord } from '../../controller/metadata/routes.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { createTopics, deleteTopics } from '../../controller/metadata/topics.ts'
-import { TARGET_KEY } from '../../protocol/dead-letter-targets.ts'
+import { TARGET_KEY } from '../../protocol/jobs/dead-letter-targets.ts'
 import { clusterOf, commit, createContext, enter } from './fixtures.ts'
 
 const context = createContext()

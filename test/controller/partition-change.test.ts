@@ -5,7 +5,7 @@
 import { describe, expect, it } from 'vitest'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import { changePartition, type PartitionUpdate } from '../../controller/metadata/partition-change.ts'
-import { parseTopicConfig } from '../../protocol/topic-config.ts'
+import { parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import { idOf } from './fixtures.ts'
 
 const BEFORE: PartitionMetadata = {

@@ -1,5 +1,5 @@
 /** Encodes record batches the way a producer does. */
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { bytesOf } from '../log/compaction-support.ts'
 import type { WrittenRecord } from './expected.ts'
 

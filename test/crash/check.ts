@@ -4,10 +4,10 @@
  */
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { verifyPartition } from '../../log/verify.ts'
-import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
-import { readRecords } from '../../protocol/batch-reader.ts'
+import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../../protocol/records/batch-header.ts'
+import { readRecords } from '../../protocol/records/batch-reader.ts'
 import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
-import { isCompacted } from '../../protocol/topic-config.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchesOf, textOf } from '../log/compaction-support.ts'
 import { createWorld, ManualTime, openDir, openOrders, PARTITION } from '../log/support.ts'

@@ -1,5 +1,5 @@
 /** The expected state of a log that is opened after a crash. */
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { HistoryBatch } from '../log/transaction-history.ts'
 
 export interface WrittenRecord {

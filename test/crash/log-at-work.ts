@@ -4,7 +4,7 @@
  */
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { isCompacted, type TopicConfig } from '../../protocol/topic-config.ts'
+import { isCompacted, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { compact, compactedConfig, roll } from '../log/compaction-support.ts'
 import { configOf, createWorld, JOURNALS, ManualTime, openDir, openOrders, type TestWorld } from '../log/support.ts'

@@ -4,7 +4,7 @@
  */
 import { EventEmitter } from 'node:events'
 import * as grpc from '@grpc/grpc-js'
-import { encodeErrorDetail, ERROR_TRAILER } from '../../protocol/error-wire.ts'
+import { encodeErrorDetail, ERROR_TRAILER } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { VERSION_TRAILER } from '../../protocol/forwarding.ts'
 import {
@@ -20,7 +20,7 @@ import {
   RegisterNodeResponse,
 } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { Dial, GrpcClient } from '../../protocol/grpc-dial.ts'
+import type { Dial, GrpcClient } from '../../protocol/grpc/grpc-dial.ts'
 import { idOf, nodeOf } from '../controller/fixtures.ts'
 import { TOPIC_ID, type TestWorld } from '../log/support.ts'
 

@@ -3,11 +3,11 @@ import { once } from 'node:events'
 import net from 'node:net'
 import { expect, it, vi } from 'vitest'
 import { connect } from '../../client/index.ts'
-import * as inside from '../../protocol/grpc-inside.ts'
+import * as inside from '../../protocol/grpc/grpc-inside.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { ProxiedNode } from './proxied-node.ts'
 
-vi.mock('../../protocol/grpc-inside.ts', () => ({
+vi.mock('../../protocol/grpc/grpc-inside.ts', () => ({
   observeConnections: vi.fn<() => boolean>(() => false),
   http2StreamOf: vi.fn<() => undefined>(),
   serverCallInternals: vi.fn<() => undefined>(),

@@ -1,6 +1,6 @@
 /** gRPC calls without the client library. */
 import * as grpc from '@grpc/grpc-js'
-import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../protocol/error-wire.ts'
+import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../protocol/grpc/error-wire.ts'
 import type { TestNode } from './cluster-support.ts'
 import { authority } from './tls-support.ts'
 import type { Deployment } from './topologies.ts'

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { ApiDescriptors } from '../../protocol/api-descriptors.ts'
+import { ApiDescriptors } from '../../protocol/grpc/api-descriptors.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
 
 const BUF = join(dirname(dirname(dirname(fileURLToPath(import.meta.url)))), 'node_modules/.bin/buf')

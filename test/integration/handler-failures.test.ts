@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { json, type Tidemark, topic } from '../../client/index.ts'
-import { deadLetterTopic } from '../../protocol/dead-letters.ts'
+import { deadLetterTopic } from '../../protocol/jobs/dead-letters.ts'
 import { NEVER_MS } from '../support/timeouts.ts'
 import { captureWarnings } from '../support/warnings.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'

@@ -2,9 +2,9 @@
 import { expect, it } from 'vitest'
 import { NO_ID } from '../../broker/transport/kafka/schema.ts'
 import { FETCH, PRODUCE } from '../../broker/transport/kafka/schemas/data.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { isChecksumValid, readLastOffset } from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { isChecksumValid, readLastOffset } from '../../protocol/records/batch-header.ts'
+import { readRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { startTidemark } from '../../testing/index.ts'
 

@@ -1,9 +1,9 @@
 /** Batches that only Kafka's clients send: pipelined first batches, unusual timestamps, and batches that decompress beyond the limit. */
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { INIT_PRODUCER_ID, PRODUCE } from '../../broker/transport/kafka/schemas/data.ts'
-import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
-import { AT, updateChecksum } from '../../protocol/batch-header.ts'
-import type { CompressionName } from '../../protocol/compression.ts'
+import { BatchBuilder, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import { AT, updateChecksum } from '../../protocol/records/batch-header.ts'
+import type { CompressionName } from '../../protocol/compression/compression.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { kafkaClient } from './auth/raw-clients.ts'
 import { valuesIn } from './cluster-support.ts'

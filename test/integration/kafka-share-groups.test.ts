@@ -12,8 +12,8 @@ import {
   SHARE_GROUP_HEARTBEAT,
 } from '../../broker/transport/kafka/schemas/share.ts'
 import type { Tidemark } from '../../client/index.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { readRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
 import { NEVER_MS } from '../support/timeouts.ts'

@@ -1,7 +1,7 @@
 /** A group consumer dead-letters the records that it cannot process and continues with the rest. */
 import { describe, expect, it } from 'vitest'
 import { json, topic } from '../../client/index.ts'
-import { originOf } from '../../protocol/dead-letters.ts'
+import { originOf } from '../../protocol/jobs/dead-letters.ts'
 import { TOPOLOGIES } from './topologies.ts'
 
 const Orders = topic('orders', { key: 'string', value: json<{ n: number }>() })

@@ -4,7 +4,7 @@ import http2 from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import * as grpc from '@grpc/grpc-js'
 import { expect, it, onTestFinished } from 'vitest'
-import { errorOfStatus } from '../../protocol/error-wire.ts'
+import { errorOfStatus } from '../../protocol/grpc/error-wire.ts'
 
 it.each([
   ['peer', { code: 'UNAVAILABLE', retriable: true }],

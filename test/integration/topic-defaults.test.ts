@@ -2,7 +2,7 @@
 import kafkajs, { type Admin, type ConfigEntries } from 'kafkajs'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
-import { LONG_MAX } from '../../protocol/java-values.ts'
+import { LONG_MAX } from '../../protocol/settings/java-values.ts'
 import { valuesIn } from '../faults/support.ts'
 import { authority } from './tls-support.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'

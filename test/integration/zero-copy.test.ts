@@ -1,6 +1,6 @@
 import { afterEach, expect, it, vi } from 'vitest'
 import { connect } from '../../client/index.ts'
-import { ScatterMessage } from '../../protocol/scatter-message.ts'
+import { ScatterMessage } from '../../protocol/grpc/scatter-message.ts'
 import { ProxiedNode } from './proxied-node.ts'
 
 afterEach(() => {

@@ -1,10 +1,10 @@
 /** A log accepts only batches that every reader can decode, with timestamps in the topic's range. */
 import { describe, expect, it } from 'vitest'
 import { TURN_BYTES_MAX } from '../../log/append-decompressor.ts'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { AT, BATCH_HEADER_BYTES, isChecksumValid, updateChecksum, writeInt64 } from '../../protocol/batch-header.ts'
-import type { CompressionName } from '../../protocol/compression.ts'
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { AT, BATCH_HEADER_BYTES, isChecksumValid, updateChecksum, writeInt64 } from '../../protocol/records/batch-header.ts'
+import type { CompressionName } from '../../protocol/compression/compression.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { keyedBatch } from './compaction-support.ts'
 import { batchOf, configOf, contentOf, createWorld, NOW, openDir, openOrders } from './support.ts'
 

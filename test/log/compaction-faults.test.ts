@@ -1,6 +1,6 @@
 /** Compaction combined with corruption, retention, disk failures and concurrent readers. */
 import { describe, expect, it } from 'vitest'
-import { readLastOffset } from '../../protocol/batch-header.ts'
+import { readLastOffset } from '../../protocol/records/batch-header.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { compact, compactedConfig, putAll, putKeyed, recordsOf, roll, textsOf } from './compaction-support.ts'
 import { contentOf, createWorld, flipBit, openDir, openOrders, overwrite, PARTITION, put, readWhole, type TestWorld } from './support.ts'

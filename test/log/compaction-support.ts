@@ -2,11 +2,11 @@
 import { CompactionPace } from '../../log/compaction-pace.ts'
 import type { CompactionResult } from '../../log/compaction.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
-import { readBaseOffset, readLastOffset } from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
-import type { CompressionName } from '../../protocol/compression.ts'
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import { BatchBuilder, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import { readBaseOffset, readLastOffset } from '../../protocol/records/batch-header.ts'
+import { readRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
+import type { CompressionName } from '../../protocol/compression/compression.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { configOf, NOW, type TestWorld } from './support.ts'
 
 /**

@@ -1,8 +1,15 @@
 import { describe, expect, it } from 'vitest'
 import { verifyPartition } from '../../log/verify.ts'
-import { codecOf, readAttributes, readBatchHeader, readLastOffset, readRecordCount, updateChecksum } from '../../protocol/batch-header.ts'
-import { readDeleteHorizon } from '../../protocol/batch-rewrite.ts'
-import { COMPRESSIONS } from '../../protocol/compression.ts'
+import {
+  codecOf,
+  readAttributes,
+  readBatchHeader,
+  readLastOffset,
+  readRecordCount,
+  updateChecksum,
+} from '../../protocol/records/batch-header.ts'
+import { readDeleteHorizon } from '../../protocol/records/batch-rewrite.ts'
+import { COMPRESSIONS } from '../../protocol/compression/compression.ts'
 import { streamOf } from '../support/random.ts'
 import { batchesOf, compact, compactedConfig, keyedBatch, putAll, putKeyed, recordsOf, roll, textsOf } from './compaction-support.ts'
 import { crashed, createWorld, openDir, openOrders, PARTITION, type TestWorld } from './support.ts'

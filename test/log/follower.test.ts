@@ -3,7 +3,7 @@ import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { AT, patchBatch, readBaseOffset, updateChecksum } from '../../protocol/batch-header.ts'
+import { AT, patchBatch, readBaseOffset, updateChecksum } from '../../protocol/records/batch-header.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { recordsOf } from './compaction-support.ts'
 import {

@@ -5,7 +5,7 @@ import { parseJsonFile } from '../../log/data-dir-files.ts'
 import { decodeRecords } from '../../log/journal-format.ts'
 import { journalFiles } from '../../log/journal-replay.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { writeFileAtomic } from '../../runtime/atomic-file.ts'
 import { flipsOf } from './flips.ts'
 import {

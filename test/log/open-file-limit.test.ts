@@ -1,7 +1,7 @@
 /** More active logs than the open file limit. Each log eventually gets a file, whether the others are busy or idle. */
 import { describe, expect, it } from 'vitest'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchOf, coin, configOf, contentOf, createWorld, openDir, put, TOPIC_ID } from './support.ts'
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { patchBatch, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../../protocol/batch-header.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
+import { patchBatch, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchOf, configOf, contentOf, crashed, createWorld, NOW, openDir, openOrders, PARTITION, put, readWhole } from './support.ts'

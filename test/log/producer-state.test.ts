@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { crc32c } from '../../protocol/crc32c.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
 import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
 import { PRODUCER_EXPIRY_MS, PRODUCERS_MAX, ProducerState } from '../../log/producer-state.ts'
 

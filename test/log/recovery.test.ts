@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { verifyPartition } from '../../log/verify.ts'
-import { readBatchSize } from '../../protocol/batch-header.ts'
+import { readBatchSize } from '../../protocol/records/batch-header.ts'
 import { roll } from './compaction-support.ts'
 import {
   batchOf,

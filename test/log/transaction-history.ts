@@ -1,5 +1,5 @@
 /** The reference model of transactions: every batch that was appended to a log, and what a walk over the markers concludes from them. */
-import type { ProducerStamp } from '../../protocol/batch-builder.ts'
+import type { ProducerStamp } from '../../protocol/records/batch-builder.ts'
 import type { ReadRecord } from './transaction-support.ts'
 
 export interface HistoryBatch {

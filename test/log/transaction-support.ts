@@ -1,10 +1,17 @@
 /** Helpers that write transactions to a log, and read it as read-committed consumers do. */
 import { abortedForKafka, readCachedWithAborted, readCommitted, readWithAborted } from '../../log/committed-reads.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
-import { isControl, isTransactional, readAttributes, readLastOffset, readProducerId, readRecordCount } from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
-import { buildMarker, readMarker } from '../../protocol/control-batch.ts'
+import { BatchBuilder, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
+import {
+  isControl,
+  isTransactional,
+  readAttributes,
+  readLastOffset,
+  readProducerId,
+  readRecordCount,
+} from '../../protocol/records/batch-header.ts'
+import { readRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
+import { buildMarker, readMarker } from '../../protocol/records/control-batch.ts'
 import { bytesOf, type KeyedRecord, textOf } from './compaction-support.ts'
 import { NOW } from './support.ts'
 

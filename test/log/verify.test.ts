@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { dumpSegment } from '../../log/dump.ts'
 import { parseCheckpoint, serializeCheckpoint } from '../../log/checkpoint.ts'
 import { verifyDataDir, verifyPartition } from '../../log/verify.ts'
-import { readBatchSize } from '../../protocol/batch-header.ts'
+import { readBatchSize } from '../../protocol/records/batch-header.ts'
 import {
   configOf,
   createWorld,

@@ -1,6 +1,6 @@
 /** A transactional producer on the gRPC API over HTTP, which can leave a transaction open, and the contents of the `level-4` fixture. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 
 export const TOPIC = 'results'
 export const INPUT = 'input'

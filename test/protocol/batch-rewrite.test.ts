@@ -1,6 +1,6 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import {
   AT,
   isChecksumValid,
@@ -10,12 +10,12 @@ import {
   TRANSACTIONAL_BIT,
   validateProducedBatch,
   writeInt64,
-} from '../../protocol/batch-header.ts'
-import { readRecords } from '../../protocol/batch-reader.ts'
-import { asPlainBatch, isAbortedOrMarker, readDeleteHorizon, withoutRecords, withRecords } from '../../protocol/batch-rewrite.ts'
-import { buildMarker } from '../../protocol/control-batch.ts'
+} from '../../protocol/records/batch-header.ts'
+import { readRecords } from '../../protocol/records/batch-reader.ts'
+import { asPlainBatch, isAbortedOrMarker, readDeleteHorizon, withoutRecords, withRecords } from '../../protocol/records/batch-rewrite.ts'
+import { buildMarker } from '../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { RecordCursor } from '../../protocol/record-cursor.ts'
+import { RecordCursor } from '../../protocol/records/record-cursor.ts'
 
 const T = 1_800_000_000_000
 const PRODUCER = { id: 7, epoch: 2, baseSequence: 40 }

@@ -1,9 +1,9 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
-import { isChecksumValid, isControl, patchBatch, readBatchHeader, validateProducedBatch } from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
-import { crc32c } from '../../protocol/crc32c.ts'
+import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
+import { isChecksumValid, isControl, patchBatch, readBatchHeader, validateProducedBatch } from '../../protocol/records/batch-header.ts'
+import { readRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 const T = 1_700_000_000_000

@@ -1,6 +1,6 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
+import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import {
   batchSizeAt,
   isChecksumValid,
@@ -10,11 +10,11 @@ import {
   sequenceAfter,
   stampAppendTime,
   validateProducedBatch,
-} from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
-import { crc32c } from '../../protocol/crc32c.ts'
+} from '../../protocol/records/batch-header.ts'
+import { readRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { readVarint, varintSize, writeVarint } from '../../protocol/varint.ts'
+import { readVarint, varintSize, writeVarint } from '../../protocol/records/varint.ts'
 
 function oneRecord(): Buffer {
   const builder = new BatchBuilder()

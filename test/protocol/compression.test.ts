@@ -1,6 +1,13 @@
 import { fc } from '../support/properties.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { type Codec, codecNumber, compressAsync, compressionOfNumber, decompressAsync, loadCodec } from '../../protocol/compression.ts'
+import {
+  type Codec,
+  codecNumber,
+  compressAsync,
+  compressionOfNumber,
+  decompressAsync,
+  loadCodec,
+} from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 const NAMES = ['gzip', 'snappy', 'lz4', 'zstd'] as const

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { watchConnection } from '../../protocol/connection-watch.ts'
+import { watchConnection } from '../../protocol/grpc/connection-watch.ts'
 
 it.each([
   { bytesRead: 0, limitMs: 5000 },

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { deadLetterSources, deadLetterTopicOptions, deadLetterTopics, originOf } from '../../protocol/dead-letters.ts'
+import { deadLetterSources, deadLetterTopicOptions, deadLetterTopics, originOf } from '../../protocol/jobs/dead-letters.ts'
 
 const PARTITIONS = Array.from({ length: 20 }, () => ({ replicas: [1, 2] }))
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { frameOf } from '../../protocol/grpc-frame.ts'
-import { ScatterMessage } from '../../protocol/scatter-message.ts'
+import { frameOf } from '../../protocol/grpc/grpc-frame.ts'
+import { ScatterMessage } from '../../protocol/grpc/scatter-message.ts'
 
 it('a frame references large pieces without copying, and joins small ones', () => {
   const large = Buffer.alloc(5000, 'l')

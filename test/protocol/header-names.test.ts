@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { readPlainRecords } from '../../protocol/batch-reader.ts'
+import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
+import { readPlainRecords } from '../../protocol/records/batch-reader.ts'
 
 it('never takes a header name for the similar one of the previous record', () => {
   // The character codes of 'Ã¤' are the UTF-8 bytes of 'ä'.

@@ -1,7 +1,7 @@
 /** Job ids and option headers. */
 import { expect, it } from 'vitest'
-import { parseJobHeaders, tokenOf, withJobHeaders } from '../../protocol/job-headers.ts'
-import { formatJobId, newToken, parseJobId } from '../../protocol/job-ids.ts'
+import { parseJobHeaders, tokenOf, withJobHeaders } from '../../protocol/jobs/job-headers.ts'
+import { formatJobId, newToken, parseJobId } from '../../protocol/jobs/job-ids.ts'
 import { nodeRandom } from '../../runtime/node.ts'
 import { fc } from '../support/properties.ts'
 

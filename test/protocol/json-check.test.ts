@@ -1,9 +1,9 @@
 /** Large JSON values are validated, searched and written without being parsed. The results must equal those for small values. */
 import { expect, it } from 'vitest'
-import { hasJsonSyntax, isJson } from '../../protocol/json-check.ts'
+import { hasJsonSyntax, isJson } from '../../protocol/json/json-check.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { recordText } from '../../broker/transport/http/record-text.ts'
-import { recordJson } from '../../protocol/record-json.ts'
+import { recordJson } from '../../protocol/json/record-json.ts'
 
 const DOCUMENT = '{"a":[1,-0.5e+3,true,null,"x\\u00e4\\n",[7],{}], "b" : {"c":"]}\\"","c\\u0064":false},"n":1,"n":20E-1}'
 

@@ -1,6 +1,6 @@
 /** Paths select the same values in parsed and in scanned documents, and at least the value that each dot-separated name leads to. */
 import { expect, it } from 'vitest'
-import { scalarsAt, valuesAt } from '../../protocol/json-path.ts'
+import { scalarsAt, valuesAt } from '../../protocol/json/json-path.ts'
 import { between, type Chance, pick, streamOf } from '../support/random.ts'
 
 const NAMES = ['a', 'b', '0', '1', 'length']

@@ -1,6 +1,6 @@
 /** The JSON source scanner, checked against `JSON.parse` on generated documents. */
 import { expect, it } from 'vitest'
-import { compactJson, elementSources, measureJson, memberSources, quoteNumbers } from '../../protocol/json-source.ts'
+import { compactJson, elementSources, measureJson, memberSources, quoteNumbers } from '../../protocol/json/json-source.ts'
 import { fc } from '../support/properties.ts'
 
 const RUNS = { seed: 1, numRuns: 500 }

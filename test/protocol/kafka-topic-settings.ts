@@ -1,6 +1,6 @@
 /** Values that Apache Kafka accepts for a topic, at the edges of its ranges and of Java's syntax. */
-import { LONG_MAX } from '../../protocol/java-values.ts'
-import type { TopicConfig } from '../../protocol/topic-config.ts'
+import { LONG_MAX } from '../../protocol/settings/java-values.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 
 const MIB = 1024 ** 2
 const THOUSAND_YEARS_MS = 1000 * 365 * 86_400_000

@@ -7,7 +7,7 @@ import {
   encodeFetchRequest,
   encodeFetchResponse,
   encodeProduceRequest,
-} from '../../protocol/log-codec.ts'
+} from '../../protocol/grpc/log-codec.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 const bytes = fc.uint8Array({ maxLength: 60 }).map((array) => Buffer.from(array))

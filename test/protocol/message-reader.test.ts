@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { MessageReader, type MessageReaderOptions } from '../../protocol/message-reader.ts'
+import { MessageReader, type MessageReaderOptions } from '../../protocol/grpc/message-reader.ts'
 import { fc } from '../support/properties.ts'
 
 function framed(bytes: Buffer, flags = 0): Buffer {

@@ -1,7 +1,7 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { type Crc32c, crc32c, useNativeCrc32c } from '../../protocol/crc32c.ts'
-import { readVarint, varintSize, writeVarint } from '../../protocol/varint.ts'
+import { type Crc32c, crc32c, useNativeCrc32c } from '../../protocol/records/crc32c.ts'
+import { readVarint, varintSize, writeVarint } from '../../protocol/records/varint.ts'
 
 describe('variable-length integers', () => {
   it.each([

@@ -3,12 +3,12 @@ import { randomBytes } from 'node:crypto'
 import lz4 from 'lz4js'
 import snappy from 'snappyjs'
 import { describe, expect, it } from 'vitest'
-import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
-import { BATCH_HEADER_BYTES, readRecordCount } from '../../protocol/batch-header.ts'
-import { readRecords, type RecordView } from '../../protocol/batch-reader.ts'
-import { withRecords } from '../../protocol/batch-rewrite.ts'
-import { COMPRESSIONS, type CompressionName, loadCodec } from '../../protocol/compression.ts'
-import { memoryOf, RecordScanner, scanBatch, type ScannerOptions } from '../../protocol/record-scanner.ts'
+import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
+import { BATCH_HEADER_BYTES, readRecordCount } from '../../protocol/records/batch-header.ts'
+import { readRecords, type RecordView } from '../../protocol/records/batch-reader.ts'
+import { withRecords } from '../../protocol/records/batch-rewrite.ts'
+import { COMPRESSIONS, type CompressionName, loadCodec } from '../../protocol/compression/compression.ts'
+import { memoryOf, RecordScanner, scanBatch, type ScannerOptions } from '../../protocol/records/record-scanner.ts'
 
 const MIB = 1024 * 1024
 const CHUNKED: ScannerOptions = { wholeBytesMax: 1 }

@@ -6,7 +6,7 @@ import {
   decodeReplicaFetchResponse,
   encodeReplicaFetchRequest,
   encodeReplicaFetchResponse,
-} from '../../protocol/replica-codec.ts'
+} from '../../protocol/grpc/replica-codec.ts'
 
 const uint53 = fc.maxSafeNat()
 const error = fc.option(

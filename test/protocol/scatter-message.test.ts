@@ -1,8 +1,8 @@
 import * as grpc from '@grpc/grpc-js'
 import { afterEach, expect, it } from 'vitest'
 import { FetchRequest, ProduceResponse } from '../../protocol/gen/tidemark/v1/log.ts'
-import { type FetchResponseMessage, type LogHandlers, logService, type ProduceRequestMessage } from '../../protocol/log-codec.ts'
-import { inPieces, scatter } from '../../protocol/scatter-message.ts'
+import { type FetchResponseMessage, type LogHandlers, logService, type ProduceRequestMessage } from '../../protocol/grpc/log-codec.ts'
+import { inPieces, scatter } from '../../protocol/grpc/scatter-message.ts'
 
 /** Sends the codec's messages through a plain grpc-js client and server. */
 

@@ -2,8 +2,8 @@ import { fc } from '../support/properties.ts'
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { type ErrorCode, ERRORS, TidemarkError } from '../../protocol/errors.ts'
-import { decodeErrorDetail, encodeErrorDetail, errorOfStatus, fromErrorDetail, toErrorDetail } from '../../protocol/error-wire.ts'
-import { KEPT_SETTINGS } from '../../protocol/kept-settings.ts'
+import { decodeErrorDetail, encodeErrorDetail, errorOfStatus, fromErrorDetail, toErrorDetail } from '../../protocol/grpc/error-wire.ts'
+import { KEPT_SETTINGS } from '../../protocol/settings/kept-settings.ts'
 import { topicCollisionKey, validateTopicName } from '../../protocol/names.ts'
 import {
   checkTopicConfig,
@@ -12,7 +12,7 @@ import {
   isRetentionLimited,
   parseTopicConfig,
   TOPIC_SETTINGS,
-} from '../../protocol/topic-config.ts'
+} from '../../protocol/settings/topic-config.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../protocol/units.ts'
 import { VERSION } from '../../protocol/version.ts'
 

@@ -7,7 +7,7 @@ import type { Commit } from '../../broker/groups/offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../../broker/groups/partition-keys.ts'
 import { type PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import {
   type CommitOffsetsResponse,
   type FetchOffsetsResponse,

@@ -1,6 +1,6 @@
 /** The simulated gRPC client: the subset of `@grpc/grpc-js` that tidemark's clients use. */
 import * as grpc from '@grpc/grpc-js'
-import type { Dial, GrpcClient } from '../../protocol/grpc-dial.ts'
+import type { Dial, GrpcClient } from '../../protocol/grpc/grpc-dial.ts'
 import { type CallEvents, ClientCall, type Status, unavailable } from './grpc-calls.ts'
 import type { SimGrpcServer } from './grpc-server.ts'
 import { Connection, type SimNetwork } from './network.ts'

@@ -14,9 +14,9 @@ import {
   readLeaderEpoch,
   readProducerEpoch,
   readProducerId,
-} from '../../protocol/batch-header.ts'
-import { readPlainRecords, splitBatches } from '../../protocol/batch-reader.ts'
-import { readMarker } from '../../protocol/control-batch.ts'
+} from '../../protocol/records/batch-header.ts'
+import { readPlainRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
+import { readMarker } from '../../protocol/records/control-batch.ts'
 import type { SimCluster } from './cluster.ts'
 import type { Life } from './node.ts'
 import { must } from './oracles.ts'

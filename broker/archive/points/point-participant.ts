@@ -6,7 +6,7 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PointPartition } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
-import { isCompacted } from '../../../protocol/topic-config.ts'
+import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import { type LinkedAbort, linkAbort } from '../../../runtime/abort.ts'
 import { forEachConcurrently } from '../../../runtime/concurrently.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'

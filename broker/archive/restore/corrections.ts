@@ -4,9 +4,9 @@
  */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
-import { patchBatch, readBaseSequence, readProducerId } from '../../../protocol/batch-header.ts'
-import { readRecords } from '../../../protocol/batch-reader.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
+import { patchBatch, readBaseSequence, readProducerId } from '../../../protocol/records/batch-header.ts'
+import { readRecords } from '../../../protocol/records/batch-reader.ts'
 import { NO_LEADER_EPOCH } from '../../../protocol/ids.ts'
 import { CONSUMER_OFFSETS_TOPIC, SCHEDULED_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'

@@ -10,9 +10,9 @@ import {
   readLastOffset,
   readProducerEpoch,
   readProducerId,
-} from '../../../protocol/batch-header.ts'
-import { splitBatches } from '../../../protocol/batch-reader.ts'
-import { readMarker } from '../../../protocol/control-batch.ts'
+} from '../../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../../protocol/records/batch-reader.ts'
+import { readMarker } from '../../../protocol/records/control-batch.ts'
 import type { Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
 import { cutAt, type WriteObject } from '../cut.ts'

@@ -1,6 +1,6 @@
 /** Reads a restore point: its metadata, and each partition as it was at that instant. */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
-import { readRecords } from '../../../protocol/batch-reader.ts'
+import { readRecords } from '../../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Manifest, type PointPartition, RestorePoint } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'

@@ -5,11 +5,11 @@
  * settings, for which the gRPC connection has the fallbacks and the diagnostics.
  */
 import { formatAddress } from '../../../protocol/addresses.ts'
-import { DirectStream } from '../../../protocol/direct-client.ts'
+import { DirectStream } from '../../../protocol/grpc/direct-client.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
-import { CHANNEL_OPTIONS, watchRulesOf } from '../../../protocol/grpc-dial.ts'
-import { replicaService } from '../../../protocol/replica-codec.ts'
+import { CHANNEL_OPTIONS, watchRulesOf } from '../../../protocol/grpc/grpc-dial.ts'
+import { replicaService } from '../../../protocol/grpc/replica-codec.ts'
 import type { TlsClient } from '../../../runtime/tls-client.ts'
 import type { ReplicaStream, ReplicaStreamEvents } from './replica-fetcher.ts'
 

@@ -5,12 +5,12 @@
  * leader's. It never truncates to the high watermark.
  */
 import type { PartitionLog } from '../../../log/partition-log.ts'
-import { BATCH_HEADER_BYTES, readBaseOffset, readLastOffset } from '../../../protocol/batch-header.ts'
-import { splitBatches } from '../../../protocol/batch-reader.ts'
-import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { BATCH_HEADER_BYTES, readBaseOffset, readLastOffset } from '../../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../../protocol/records/batch-reader.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { EpochEnd, ReplicaFetchPartition } from '../../../protocol/gen/tidemark/v1/replica.ts'
-import type { ReplicaFetchResultMessage } from '../../../protocol/replica-codec.ts'
+import type { ReplicaFetchResultMessage } from '../../../protocol/grpc/replica-codec.ts'
 
 /** The action that a fetch response requires. */
 export type Step =

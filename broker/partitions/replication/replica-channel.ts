@@ -3,7 +3,7 @@ import type * as grpc from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
-import { type ReplicaFetchResponseMessage, replicaService } from '../../../protocol/replica-codec.ts'
+import { type ReplicaFetchResponseMessage, replicaService } from '../../../protocol/grpc/replica-codec.ts'
 import type { NodeCredentials } from './direct-stream.ts'
 import type { ReplicaChannel, ReplicaStream, ReplicaStreamEvents } from './replica-fetcher.ts'
 

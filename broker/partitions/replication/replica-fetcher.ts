@@ -12,12 +12,12 @@
  */
 
 import { AdaptiveFetchSize } from '../../../protocol/adaptive-fetch-size.ts'
-import { readBaseOffset } from '../../../protocol/batch-header.ts'
-import { splitBatches } from '../../../protocol/batch-reader.ts'
+import { readBaseOffset } from '../../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../../protocol/records/batch-reader.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
-import type { ReplicaFetchResponseMessage, ReplicaFetchResultMessage } from '../../../protocol/replica-codec.ts'
+import type { ReplicaFetchResponseMessage, ReplicaFetchResultMessage } from '../../../protocol/grpc/replica-codec.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { Partition } from '../partition.ts'
 import { stepFor } from './follower-rules.ts'

@@ -1,5 +1,5 @@
 /** Detects that the workers of a queue disagree on the ordering of jobs. */
-import type { Ordering } from '../../../protocol/queue-policy.ts'
+import type { Ordering } from '../../../protocol/jobs/queue-policy.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
 import { MIXED_ORDERING_WINDOW_MS } from '../warnings.ts'
 

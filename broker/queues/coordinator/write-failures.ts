@@ -2,7 +2,7 @@
  * Tracks what keeps a queue's dead letters or results from being written to their topic. A record that the topic refuses is retried with
  * its own backoff, so that it does not delay the others. The state is in memory: a new coordinator finds the refusals again. Pure.
  */
-import { isRecordRefusal } from '../../../protocol/dead-letters.ts'
+import { isRecordRefusal } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { LastingError } from '../../limits/lasting-error.ts'
 

@@ -9,10 +9,10 @@
  * letters of other sources and the target's own records.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { readLastOffset } from '../../../protocol/batch-header.ts'
-import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { readLastOffset } from '../../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { asBuffer } from '../../../protocol/buffers.ts'
-import { deadLetterTopics, NO_HISTORY, originOf } from '../../../protocol/dead-letters.ts'
+import { deadLetterTopics, NO_HISTORY, originOf } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 import { skipGap, stepForward } from '../../../protocol/offset-gaps.ts'

@@ -6,12 +6,12 @@
  * this to hold, the original is always read after the key index has reached the end of the log.
  */
 import { createHash } from 'node:crypto'
-import { readLastOffset } from '../../../protocol/batch-header.ts'
-import type { RecordView } from '../../../protocol/batch-reader.ts'
-import { applicationHeaders, verifiedHistory } from '../../../protocol/dead-letters.ts'
+import { readLastOffset } from '../../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import { applicationHeaders, verifiedHistory } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { sleep } from '../../../protocol/retry.ts'
-import { isCompacted } from '../../../protocol/topic-config.ts'
+import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { READ_STEP_BYTES } from '../../partitions/log-reads.ts'

@@ -1,6 +1,6 @@
 /** Listing, redriving and dropping dead letters are paginated. This file defines the request, result and page token of one page. */
-import type { RecordView } from '../../../protocol/batch-reader.ts'
-import type { DeadLetterOrigin, SkipReason } from '../../../protocol/dead-letters.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import type { DeadLetterOrigin, SkipReason } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 
 /** Maximum number of dead letters in a page. */

@@ -3,7 +3,7 @@
  * same partition run one after the other.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { batchRecordsMax } from '../../../protocol/backlog.ts'
+import { batchRecordsMax } from '../../../protocol/jobs/backlog.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type RetryLettersRequest, type RetryRefusal } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
 import type { RequestContext } from '../../access/request-context.ts'

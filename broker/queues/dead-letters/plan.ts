@@ -3,11 +3,11 @@
  * changes nothing.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
-import { BATCH_HEADER_BYTES } from '../../../protocol/batch-header.ts'
-import { compressToFit } from '../../../protocol/batch-rewrite.ts'
-import { NO_HISTORY, type RedriveHistory, redrivenHeaders, type SkipReason } from '../../../protocol/dead-letters.ts'
-import { isCompacted, type TopicConfig } from '../../../protocol/topic-config.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
+import { BATCH_HEADER_BYTES } from '../../../protocol/records/batch-header.ts'
+import { compressToFit } from '../../../protocol/records/batch-rewrite.ts'
+import { NO_HISTORY, type RedriveHistory, redrivenHeaders, type SkipReason } from '../../../protocol/jobs/dead-letters.ts'
+import { isCompacted, type TopicConfig } from '../../../protocol/settings/topic-config.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import type { Router } from '../../records/router.ts'

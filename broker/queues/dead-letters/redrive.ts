@@ -21,11 +21,11 @@ import {
   readLastOffset,
   readLastOffsetDelta,
   readProducerId,
-} from '../../../protocol/batch-header.ts'
-import { applicationHeaders } from '../../../protocol/dead-letters.ts'
+} from '../../../protocol/records/batch-header.ts'
+import { applicationHeaders } from '../../../protocol/jobs/dead-letters.ts'
 import { type ErrorCode, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { PendingRedrive } from '../../../protocol/gen/tidemark/v1/redrive.ts'
-import { tokenOf } from '../../../protocol/job-headers.ts'
+import { tokenOf } from '../../../protocol/jobs/job-headers.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { withNodeStamp } from '../../records/append.ts'
 import { nodeContext } from '../../records/node-context.ts'

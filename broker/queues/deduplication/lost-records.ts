@@ -3,8 +3,8 @@
  * worker, and the duplicates in other partitions never do.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { readBaseOffset, readLeaderEpoch } from '../../../protocol/batch-header.ts'
-import { validJobHeaders } from '../../../protocol/job-headers.ts'
+import { readBaseOffset, readLeaderEpoch } from '../../../protocol/records/batch-header.ts'
+import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { readBatches } from '../../records/read-batches.ts'
 import type { QueueProgress } from '../state/queue-state.ts'
 import type { QueuePlace } from '../status/job-queries.ts'

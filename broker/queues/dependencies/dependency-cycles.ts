@@ -2,9 +2,9 @@
  * Finds cycles of dependencies. A job can depend only on older jobs, but one of those can become a duplicate of a newer job that the queue
  * has read first.
  */
-import { validJobHeaders } from '../../../protocol/job-headers.ts'
-import { parseJobId, partitionOfId } from '../../../protocol/job-ids.ts'
-import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
+import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
+import { parseJobId, partitionOfId } from '../../../protocol/jobs/job-ids.ts'
+import { DESCRIBED_JOBS_MAX } from '../../../protocol/jobs/job-results.ts'
 import { placeOf, type QueuePlace } from '../status/job-queries.ts'
 import type { JobResolver } from '../status/job-resolver.ts'
 import type { OptionDeps } from '../coordinator/option-services.ts'

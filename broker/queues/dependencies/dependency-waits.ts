@@ -1,6 +1,6 @@
 /** Waits for the dependencies of a coordinator's blocked jobs, with the long polls that clients use to wait for results. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { orderOfJob, parseJobId, partitionOfId } from '../../../protocol/job-ids.ts'
+import { orderOfJob, parseJobId, partitionOfId } from '../../../protocol/jobs/job-ids.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import { SharedPolls } from '../../../protocol/shared-polls.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'

@@ -7,9 +7,9 @@
  */
 import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { JobRef } from '../../../protocol/job-ids.ts'
-import { HOLD_CACHE_MS } from '../../../protocol/job-options.ts'
-import { resultsTopics } from '../../../protocol/job-results.ts'
+import type { JobRef } from '../../../protocol/jobs/job-ids.ts'
+import { HOLD_CACHE_MS } from '../../../protocol/jobs/job-options.ts'
+import { resultsTopics } from '../../../protocol/jobs/job-results.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { THIS_NODE } from '../../records/router.ts'

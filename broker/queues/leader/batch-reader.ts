@@ -10,10 +10,10 @@ import {
   readLastOffset,
   readLastOffsetDelta,
   readRecordCount,
-} from '../../../protocol/batch-header.ts'
-import { compressionOfNumber, loadCodec } from '../../../protocol/compression.ts'
-import { JOB_HEADER_PREFIX } from '../../../protocol/job-headers.ts'
-import { decompressIfSmall, scanBatch } from '../../../protocol/record-scanner.ts'
+} from '../../../protocol/records/batch-header.ts'
+import { compressionOfNumber, loadCodec } from '../../../protocol/compression/compression.ts'
+import { JOB_HEADER_PREFIX } from '../../../protocol/jobs/job-headers.ts'
+import { decompressIfSmall, scanBatch } from '../../../protocol/records/record-scanner.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'
 import { readLog } from '../../partitions/log-reads.ts'
 import type { Partition } from '../../partitions/partition.ts'

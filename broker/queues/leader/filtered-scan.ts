@@ -1,7 +1,7 @@
 /** Scans a partition for the records that match the filter of a queue. */
-import type { RecordView } from '../../../protocol/batch-reader.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
-import { memoryOf } from '../../../protocol/record-scanner.ts'
+import { memoryOf } from '../../../protocol/records/record-scanner.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
 import type { DecodingFilter } from '../../records/decoding-filter.ts'

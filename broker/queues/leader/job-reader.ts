@@ -3,8 +3,8 @@
  * leased jobs afterwards.
  */
 import { hash } from 'node:crypto'
-import type { RecordView } from '../../../protocol/batch-reader.ts'
-import { verifiedHistory } from '../../../protocol/dead-letters.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import { verifiedHistory } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { murmur2 } from '../../../protocol/partitioner.ts'
 import type { Timers } from '../../../runtime/runtime.ts'

@@ -1,7 +1,7 @@
 /** A worker's request to the queue of one partition, and the response to it. */
-import type { RecordView } from '../../../protocol/batch-reader.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import type { WorkerPolicy } from '../../../protocol/queue-policy.ts'
+import type { WorkerPolicy } from '../../../protocol/jobs/queue-policy.ts'
 import type { Access } from '../../access/access.ts'
 import type { DecidedLease, Settlement, WorkerCall } from '../state/round.ts'
 

@@ -3,7 +3,7 @@
  * duplicates among them. If that is not possible yet, it cuts the scan short, so that settlements and earlier jobs are not delayed.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { DESCRIBED_JOBS_MAX } from '../../../protocol/job-results.ts'
+import { DESCRIBED_JOBS_MAX } from '../../../protocol/jobs/job-results.ts'
 import type { Clock, Log } from '../../../runtime/runtime.ts'
 import type { ClusterTime } from '../../membership/cluster-time.ts'
 import type { Access } from '../../access/access.ts'

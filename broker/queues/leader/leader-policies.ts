@@ -1,7 +1,7 @@
 /** The partition leader's part of filters, `ordering: 'latest'` and limits: determines what applies to each round. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import type { Ordering } from '../../../protocol/queue-policy.ts'
+import type { Ordering } from '../../../protocol/jobs/queue-policy.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
 import type { DecodingFilter } from '../../records/decoding-filter.ts'
 import { changesQueue, type JobRequest } from './job-request.ts'

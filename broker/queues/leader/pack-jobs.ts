@@ -1,6 +1,6 @@
 /** Fits the jobs that were leased to one worker into its response. Pure. */
-import { readBaseOffset, readLastOffset } from '../../../protocol/batch-header.ts'
-import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { readBaseOffset, readLastOffset } from '../../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import type { DeliveredJob, JobResponse } from './job-request.ts'
 import type { FoundRecords } from './record-reader.ts'
 import type { DecidedLease, Settlement } from '../state/round.ts'

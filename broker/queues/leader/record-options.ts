@@ -1,7 +1,7 @@
 /** Reads the job options of a record that the partition leader scans. Pure. */
-import type { RecordView } from '../../../protocol/batch-reader.ts'
-import { type JobHeaders, parseJobHeaders, tokenOf } from '../../../protocol/job-headers.ts'
-import { type JobRef, parseJobId, queueOfId } from '../../../protocol/job-ids.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import { type JobHeaders, parseJobHeaders, tokenOf } from '../../../protocol/jobs/job-headers.ts'
+import { type JobRef, parseJobId, queueOfId } from '../../../protocol/jobs/job-ids.ts'
 import { murmur2 } from '../../../protocol/partitioner.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { claimOf } from '../deduplication/claim-table.ts'

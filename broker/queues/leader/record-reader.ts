@@ -4,8 +4,8 @@
  * Records that were decoded in advance are cached, because workers lease only a few records of a batch at a time. The returned records
  * count against the node's read memory budget until `idle` or `close` is called. Only one call may be in progress at a time.
  */
-import type { RecordView } from '../../../protocol/batch-reader.ts'
-import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../../protocol/record-scanner.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../../protocol/records/record-scanner.ts'
 import { ReadLease, type ReadMemory } from '../../limits/read-memory.ts'
 import { READ_STEP_BYTES } from '../../partitions/log-reads.ts'
 import type { Partition } from '../../partitions/partition.ts'

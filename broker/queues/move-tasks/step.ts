@@ -1,8 +1,8 @@
 /** One step of a message move task: redrives the next messages of one partition, on the coordinator of that partition. */
-import { batchRecordsMax } from '../../../protocol/backlog.ts'
+import { batchRecordsMax } from '../../../protocol/jobs/backlog.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { MoveMessagesRequest, MoveMessagesResponse, MoveTask } from '../../../protocol/gen/tidemark/v1/redrive.ts'
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import { authorize } from '../../access/access.ts'
 import { accessOfOwner } from '../../access/owner-access.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -4,7 +4,7 @@
  */
 import { asBuffer } from '../../../protocol/buffers.ts'
 import { type MoveTask, RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import { Draft } from '../state/draft.ts'
 import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 

@@ -6,7 +6,7 @@ import type {
   UpdateMoveTasksRequest,
   UpdateMoveTasksResponse,
 } from '../../../protocol/gen/tidemark/v1/redrive.ts'
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import type { FailingTasks } from '../../limits/failing-tasks.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import { type Router, THIS_NODE } from '../../records/router.ts'

@@ -1,7 +1,7 @@
 /**
  * Describes and peeks at queues, combining the state from the coordinators with the offsets and records from the partition leaders.
  */
-import type { RecordView } from '../../../protocol/batch-reader.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { NODE_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'

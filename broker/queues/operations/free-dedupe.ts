@@ -1,8 +1,8 @@
 /** Frees the deduplication values of cancelled and purged jobs. Both functions run on any node, and can be repeated. */
-import { applicationHeaders } from '../../../protocol/dead-letters.ts'
+import { applicationHeaders } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { validJobHeaders } from '../../../protocol/job-headers.ts'
-import { isDelayedToken, isTimedToken, parseJobId, timeOfToken } from '../../../protocol/job-ids.ts'
+import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
+import { isDelayedToken, isTimedToken, parseJobId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { claimOf } from '../deduplication/claim-table.ts'
 import { storedTokenOf } from '../leader/record-options.ts'

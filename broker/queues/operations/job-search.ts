@@ -6,7 +6,7 @@
  * other partitions have already returned. The response reports the lease time that remains.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { memoryOf } from '../../../protocol/record-scanner.ts'
+import { memoryOf } from '../../../protocol/records/record-scanner.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { routineAbort } from '../../../runtime/abort.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'

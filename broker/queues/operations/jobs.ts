@@ -3,7 +3,7 @@
  * settlements to the leader of their partition.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { WorkerPolicy } from '../../../protocol/queue-policy.ts'
+import type { WorkerPolicy } from '../../../protocol/jobs/queue-policy.ts'
 import { authorize, NODE_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { ReadLease } from '../../limits/read-memory.ts'

@@ -6,8 +6,8 @@ import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-l
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Filter } from '../../../protocol/filter.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { boundedStack, checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
-import { isJson } from '../../../protocol/json-check.ts'
+import { boundedStack, checkProgressSize, checkResultSize, REQUEST_RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
+import { isJson } from '../../../protocol/json/json-check.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import {
   CONCURRENCY_MAX,
@@ -16,8 +16,8 @@ import {
   START_INTERVAL_MAX_MS,
   START_INTERVAL_MIN_MS,
   type WorkerPolicy,
-} from '../../../protocol/queue-policy.ts'
-import { leaseRulesOf, RECEIVED_OFFSETS_MAX } from '../../../protocol/queue-rules.ts'
+} from '../../../protocol/jobs/queue-policy.ts'
+import { leaseRulesOf, RECEIVED_OFFSETS_MAX } from '../../../protocol/jobs/queue-rules.ts'
 import { TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { checkNotRouteGroup } from '../../groups/route-groups.ts'

@@ -1,5 +1,5 @@
 /** The state changes that move outcomes to the results topic, and that drop the index entries of expired ones. Pure. */
-import { isTimedToken } from '../../../protocol/job-ids.ts'
+import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
 import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 import { endIndexOf, PAGE_OFFSETS, pageOf, withEntries } from './index-page.ts'
 import { withTokens } from './page-tokens.ts'

@@ -2,7 +2,7 @@
  * Finds archived outcomes by the tokens of ids that have no offset. An index page stores four bytes for each such job, which are too few to
  * rule out a wrong match. The caller therefore compares the token in the outcome. Pure.
  */
-import { timeOfToken } from '../../../protocol/job-ids.ts'
+import { timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import { murmur2 } from '../../../protocol/partitioner.ts'
 import { type IndexPage, PAGE_OFFSETS, type PageTokens } from './index-page.ts'
 

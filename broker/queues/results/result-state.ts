@@ -4,7 +4,7 @@
  * An outcome is first stored in the state log, in the same batch as the change that finishes its job, so neither can be lost without the
  * other. `archiver.ts` then moves it to the queue's results topic, and only its position remains here, in an index page.
  */
-import { isTimedToken } from '../../../protocol/job-ids.ts'
+import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
 import { endIndexOf, type IndexPage, PAGE_OFFSETS, pageOf, positionIn, truncatePage } from './index-page.ts'
 
 export interface JobOutcome {

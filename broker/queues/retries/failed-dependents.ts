@@ -6,7 +6,7 @@
  */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { parseJobId, partitionOfId } from '../../../protocol/job-ids.ts'
+import { parseJobId, partitionOfId } from '../../../protocol/jobs/job-ids.ts'
 import { forEachConcurrently } from '../../../runtime/concurrently.ts'
 import { chunksOf, nextTurn } from '../../../runtime/turns.ts'
 import type { FailingTasks } from '../../limits/failing-tasks.ts'

@@ -1,5 +1,5 @@
 /** The jobs of a queue partition that have failed because of a dependency, each with the job that failed first. Pure. */
-import { queueOfId } from '../../../protocol/job-ids.ts'
+import { queueOfId } from '../../../protocol/jobs/job-ids.ts'
 import type { JobPosition } from '../deduplication/claim-table.ts'
 
 /** The position is that of the job for which the id stood, which differs for a duplicate or after a redrive. */

@@ -5,8 +5,8 @@
  * (`../dead-letters/letter-retries.ts`), which lets only one of them happen. That coordinator calls `revive`.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { targetGroupOf } from '../../../protocol/dead-letter-targets.ts'
-import { deadLetterTopics } from '../../../protocol/dead-letters.ts'
+import { targetGroupOf } from '../../../protocol/jobs/dead-letter-targets.ts'
+import { deadLetterTopics } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type {
   EndBackoffRequest,
@@ -17,7 +17,7 @@ import type {
   RetryLettersRequest,
   RetryRefusal,
 } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
-import { validJobHeaders } from '../../../protocol/job-headers.ts'
+import { validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { type RoutedCall, type Router, THIS_NODE } from '../../records/router.ts'
 import { withDigest } from '../leader/job-reader.ts'

@@ -6,7 +6,7 @@
  * does an expiry count as a failed attempt. An expiry that an outage of the cluster explains is always excused, and makes no job a suspect.
  * With `jobs.lease.expiry=count`, every expiry counts.
  */
-import type { LeaseRules } from '../../../protocol/queue-rules.ts'
+import type { LeaseRules } from '../../../protocol/jobs/queue-rules.ts'
 import { type Job, NO_LEASE } from './queue-state.ts'
 import { isSqsWorker } from './sqs-rules.ts'
 

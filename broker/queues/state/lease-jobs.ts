@@ -1,5 +1,5 @@
 /** Leases the available jobs of a queue to a batch of worker requests. Pure. */
-import type { LeaseRules } from '../../../protocol/queue-rules.ts'
+import type { LeaseRules } from '../../../protocol/jobs/queue-rules.ts'
 import { afterReject, isLastAttempt, UNLIMITED_ATTEMPTS } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { expiryOf } from './option-state.ts'

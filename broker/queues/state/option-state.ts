@@ -1,5 +1,5 @@
 /** The part of a queue's state that serves job options: indexes of its jobs, and the records that only these options need. Pure. */
-import { isTimedToken } from '../../../protocol/job-ids.ts'
+import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
 import { BLOCKED_JOB_BYTES, DEDUPE_ID, ENTRY_BYTES, FAILED_DEPENDENT } from './queue-memory.ts'
 import { type CauseRecord, FailureCauses } from '../retries/failure-causes.ts'
 import { TimeQueue } from './time-queue.ts'

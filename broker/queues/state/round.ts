@@ -1,7 +1,7 @@
 /** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { Retirement } from '../../../protocol/gen/tidemark/v1/queues.ts'
-import type { Ordering } from '../../../protocol/queue-policy.ts'
+import type { Ordering } from '../../../protocol/jobs/queue-policy.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
 import type { ScannedRange } from './intake.ts'
 

@@ -1,6 +1,6 @@
 /** Ends leases and backoffs, because a worker settles a job or because they expire. Pure. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { LeaseRules } from '../../../protocol/queue-rules.ts'
+import type { LeaseRules } from '../../../protocol/jobs/queue-rules.ts'
 import { afterExpiry, afterReject, afterRelease, afterRetry, clearsSuspicion } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { withStack } from './job-stacks.ts'

@@ -1,7 +1,7 @@
 /** Removes the stored cancellations of delayed jobs that will never reach their queue, for example because they were purged or filtered. */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isTimedToken, timeOfToken } from '../../../protocol/job-ids.ts'
+import { isTimedToken, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 import type { OptionDeps } from '../coordinator/option-services.ts'
 import { unreadOffset } from './token-decisions.ts'

@@ -5,9 +5,9 @@
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { tokenOf } from '../../../protocol/job-headers.ts'
-import { isTimedToken, parseJobId, timeOfToken } from '../../../protocol/job-ids.ts'
-import { missingResultError } from '../../../protocol/job-states.ts'
+import { tokenOf } from '../../../protocol/jobs/job-headers.ts'
+import { isTimedToken, parseJobId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
+import { missingResultError } from '../../../protocol/jobs/job-states.ts'
 import { logRangeOf } from '../../records/read-batches.ts'
 import { LONG_POLL_GRACE_MS, type Router, THIS_NODE } from '../../records/router.ts'
 import {

@@ -1,6 +1,6 @@
 /** Derives the status of a job from the state of its queue, and decides its cancellation. Pure. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isFinalState, type JobStateName } from '../../../protocol/job-states.ts'
+import { isFinalState, type JobStateName } from '../../../protocol/jobs/job-states.ts'
 import { Draft } from '../state/draft.ts'
 import { stackOf } from '../state/job-stacks.ts'
 import type { JobPosition } from '../deduplication/claim-table.ts'

@@ -1,6 +1,6 @@
 /** Looks up and cancels the jobs whose ids have no offset, in the state of their queue. Pure. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isTimedToken } from '../../../protocol/job-ids.ts'
+import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
 import { Draft } from '../state/draft.ts'
 import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 import type { CancelContext } from './job-status.ts'

@@ -2,12 +2,12 @@
  * Finds the jobs of ids that the queue's state does not have: among the delayed records, and in the part of the log that the queue has not
  * read. It looks in that order, which is the direction in which a record moves, so it cannot miss one in transit.
  */
-import { readLastOffset } from '../../../protocol/batch-header.ts'
-import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { readLastOffset } from '../../../protocol/records/batch-header.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type DelayedJobRequest, type DelayedJobResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
-import { tokenOf } from '../../../protocol/job-headers.ts'
-import { isDelayedToken, isTimedToken, timeOfToken } from '../../../protocol/job-ids.ts'
+import { tokenOf } from '../../../protocol/jobs/job-headers.ts'
+import { isDelayedToken, isTimedToken, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import { type LogPositionsDeps, lookUpPositions } from '../../records/log-positions.ts'
 import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../../records/read-batches.ts'
 import type { Target } from '../../records/router.ts'

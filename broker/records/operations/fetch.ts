@@ -21,7 +21,7 @@ import {
   type TransactionalLog,
   withoutAborted,
 } from '../../../log/committed-reads.ts'
-import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
+import { readBatchSize, readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { gapAt } from '../../../protocol/offset-gaps.ts'

@@ -8,10 +8,10 @@
  */
 import { isReservedTopic } from '../../../controller/metadata/lookup.ts'
 import { checkTimestampUnit } from '../../../log/append-checks.ts'
-import { hasNodeProducerId, isTransactionalBatch } from '../../../protocol/batch-header.ts'
+import { hasNodeProducerId, isTransactionalBatch } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
-import { isCompacted } from '../../../protocol/topic-config.ts'
+import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Partition } from '../../partitions/partition.ts'

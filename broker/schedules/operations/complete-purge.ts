@@ -1,7 +1,7 @@
 /** The complete purge of a queue: discards its waiting and leased jobs, and cancels the delayed records that would become its jobs. */
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { hasConsumerGroups, type TopicGroupsDeps } from '../../groups/topic-groups.ts'
 import { listQueues } from '../../queues/list-queues.ts'

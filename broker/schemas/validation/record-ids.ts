@@ -1,5 +1,5 @@
 /** Reads the schema ids of keys or values. A header takes precedence over the prefix even if it is malformed, as deserializers may fail on it. */
-import { type Cursor, readVarint } from '../../../protocol/varint.ts'
+import { type Cursor, readVarint } from '../../../protocol/records/varint.ts'
 import { FRAME_PREFIX_BYTES, frameOf, SCHEMA_ID_HEADERS, type SchemaId } from '../../../schemas/framing.ts'
 import type { RecordFields } from '../../records/schema-check.ts'
 

@@ -1,5 +1,5 @@
 /** Runs a whole transaction within one request, for a client without a session. The node acts as the transactional producer. */
-import { sequenceAfter } from '../../../protocol/batch-header.ts'
+import { sequenceAfter } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { cancelled } from '../../../protocol/retry.ts'
 import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions.ts'

@@ -3,7 +3,7 @@
  * so they are not forwarded.
  */
 import type { NodeMetadata } from '../../../controller/metadata/image.ts'
-import { hasClientProducerId, isTransactionalBatch, readProducerEpoch, readProducerId } from '../../../protocol/batch-header.ts'
+import { hasClientProducerId, isTransactionalBatch, readProducerEpoch, readProducerId } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -1,6 +1,6 @@
 /** Serves unary calls on a direct stream. See `StreamedCall` in the gRPC API. */
 import { setMaxListeners } from 'node:events'
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { StreamedCall, StreamedResult } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { Lazy } from '../../../runtime/lazy.ts'

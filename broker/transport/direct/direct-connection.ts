@@ -1,18 +1,18 @@
 /**
  * A direct stream: the messages of one stream on a dedicated TCP connection, without HTTP/2. `OpenStream` in the gRPC API
- * specifies the protocol, and `protocol/direct-stream.ts` has the code that both ends share.
+ * specifies the protocol, and `protocol/grpc/direct-stream.ts` has the code that both ends share.
  *
  * Memory is bounded by backpressure: the socket is paused while the stream has too many requests in flight, and while a large request waits
  * for memory.
  */
 import type net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
-import { DIRECT_PREFACE, type DirectMethod, EMPTY_MESSAGE, errorFrame, messageFrame } from '../../../protocol/direct-stream.ts'
+import { DIRECT_PREFACE, type DirectMethod, EMPTY_MESSAGE, errorFrame, messageFrame } from '../../../protocol/grpc/direct-stream.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { OpenStream } from '../../../protocol/gen/tidemark/v1/log.ts'
-import { writeFrame } from '../../../protocol/grpc-frame.ts'
-import { logService } from '../../../protocol/log-codec.ts'
-import { MessageReader } from '../../../protocol/message-reader.ts'
+import { writeFrame } from '../../../protocol/grpc/grpc-frame.ts'
+import { logService } from '../../../protocol/grpc/log-codec.ts'
+import { MessageReader } from '../../../protocol/grpc/message-reader.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
 import { type Access, FULL_ACCESS, NODE_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -1,7 +1,7 @@
 /** Serves all direct stream connections of a node. */
 import type net from 'node:net'
-import { errorFrame } from '../../../protocol/direct-stream.ts'
-import { writeFrame } from '../../../protocol/grpc-frame.ts'
+import { errorFrame } from '../../../protocol/grpc/direct-stream.ts'
+import { writeFrame } from '../../../protocol/grpc/grpc-frame.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import type { Broker } from '../../broker.ts'
 import { stillStarting } from '../grpc/status.ts'

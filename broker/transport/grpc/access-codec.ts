@@ -1,5 +1,5 @@
 /** Converts between the messages of the `Access` service and the types of its operations. Loaded lazily with the service. */
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   type AddRulesResponse,

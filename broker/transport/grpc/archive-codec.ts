@@ -1,5 +1,5 @@
 /** Converts the status of the archive to and from its gRPC messages. */
-import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail, toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type { DescribeArchiveResponse, PartitionArchiveProgress } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import type { ReportArchiveResponse } from '../../../protocol/gen/tidemark/v1/archive_reports.ts'
 import type { ArchiveDescription } from '../../archive/operations/describe.ts'

@@ -8,7 +8,7 @@ import type { NodeMetadata, PartitionMetadata } from '../../../controller/metada
 import { listedConfigs } from '../../../controller/metadata/topic-defaults.ts'
 import { decodeResource } from '../../../controller/request-codec.ts'
 import type { ConfigResource } from '../../../controller/requests.ts'
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type {
   DescribeClusterResponse,
   DescribeConfigsRequest,

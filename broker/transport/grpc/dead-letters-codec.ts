@@ -8,7 +8,7 @@ import type {
   RedriveDeadLettersRequest,
   RedriveDeadLettersResponse,
 } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
-import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
+import { fromRecordMessage, toRecordMessage } from '../../../protocol/records/record-message.ts'
 import {
   EMPTY_PAGE,
   type LetterFilter,

@@ -1,5 +1,5 @@
 /** The `DeadLetters` service for clients, and the `Redrive` service between nodes. */
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { DeadLettersServer } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import type { RedriveServer } from '../../../protocol/gen/tidemark/v1/redrive.ts'

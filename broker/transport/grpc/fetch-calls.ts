@@ -1,6 +1,6 @@
 /** The gRPC fetch handler, shared by the unary call and the streams. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { FetchRequestMessage, FetchResponseMessage } from '../../../protocol/log-codec.ts'
+import type { FetchRequestMessage, FetchResponseMessage } from '../../../protocol/grpc/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'

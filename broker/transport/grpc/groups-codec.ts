@@ -1,5 +1,5 @@
 /** Converts between the messages of the `Groups` service and the types of its operations. Loaded lazily with the service. */
-import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail, toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   type AssignedPartitions as AssignedPartitionsMessage,

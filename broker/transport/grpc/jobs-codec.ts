@@ -1,7 +1,7 @@
 /** Converts between the messages of the `Jobs` service and the types of its operations. */
 import type { JobState, JobStatus as JobStatusMessage } from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import type { JobStatus } from '../../queues/status/job-status.ts'
-import { JOB_STATE_NAMES } from '../../../protocol/job-states.ts'
+import { JOB_STATE_NAMES } from '../../../protocol/jobs/job-states.ts'
 
 export function encodeJobStatus({ state, result, duplicateOf, waitingFor, ...job }: JobStatus): JobStatusMessage {
   return {

@@ -1,5 +1,5 @@
 /** The `Jobs` service. */
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { type JobsServer, type RerunJobResponse } from '../../../protocol/gen/tidemark/v1/jobs.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { Broker } from '../../broker.ts'

@@ -4,7 +4,7 @@
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { ServiceEntry } from '../../../protocol/service-table.ts'
+import type { ServiceEntry } from '../../../protocol/grpc/service-table.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
 import type { Broker } from '../../broker.ts'
 import type { StreamCall } from '../stream-call.ts'

@@ -1,5 +1,5 @@
 /** Converts between the messages of the `Log` service and the types of its operations, in both directions for calls that nodes forward. */
-import { fromErrorDetail, toPartitionErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail, toPartitionErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   Acks,
@@ -17,7 +17,7 @@ import type {
   FetchResponseMessage,
   ProduceRequestMessage,
   ProduceResponseMessage,
-} from '../../../protocol/log-codec.ts'
+} from '../../../protocol/grpc/log-codec.ts'
 import type { FetchRequest, FetchResult } from '../../records/operations/fetch.ts'
 import type {
   DeleteRecordsPartition,

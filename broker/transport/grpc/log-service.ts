@@ -1,6 +1,6 @@
 /** The `Log` service. The unary and streaming variants of produce and fetch share their handlers. */
 import type { DescribeLogsRequest, DescribeLogsResponse } from '../../../protocol/gen/tidemark/v1/log.ts'
-import type { LogHandlers } from '../../../protocol/log-codec.ts'
+import type { LogHandlers } from '../../../protocol/grpc/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { deleteRecords, describeDiskUsage, describeLogs, listOffsets } from '../../records/operations/logs.ts'

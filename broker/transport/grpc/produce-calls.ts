@@ -5,7 +5,7 @@
  * sender.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { ProduceRequestMessage, ProduceResponseMessage } from '../../../protocol/log-codec.ts'
+import type { ProduceRequestMessage, ProduceResponseMessage } from '../../../protocol/grpc/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { produce } from '../../records/operations/produce.ts'

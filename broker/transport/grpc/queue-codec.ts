@@ -1,5 +1,5 @@
 /** Converts between the messages of the `Queues` service and the types of its operations. Loaded lazily with the service. */
-import { fromErrorDetail, toErrorDetail, toPartitionErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail, toErrorDetail, toPartitionErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   type DescribeQueuesResponse,
@@ -13,9 +13,9 @@ import {
   type WorkRequest as WorkRequestMessage,
   type WorkResponse,
 } from '../../../protocol/gen/tidemark/v1/queues.ts'
-import { ORDERINGS, policyOf } from '../../../protocol/queue-policy.ts'
-import { encodeOrdering, explainRefusedPolicy } from '../../../protocol/queue-policy-wire.ts'
-import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
+import { ORDERINGS, policyOf } from '../../../protocol/jobs/queue-policy.ts'
+import { encodeOrdering, explainRefusedPolicy } from '../../../protocol/jobs/queue-policy-wire.ts'
+import { fromRecordMessage, toRecordMessage } from '../../../protocol/records/record-message.ts'
 import type { JobResponse } from '../../queues/leader/job-request.ts'
 import type { PeekedJob, QueueDescription } from '../../queues/operations/describe-queues.ts'
 import type { PurgeResult } from '../../queues/operations/purge-queues.ts'

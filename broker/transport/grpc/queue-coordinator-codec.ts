@@ -6,7 +6,7 @@ import type {
   RescannedRange,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { JobOrder } from '../../../protocol/gen/tidemark/v1/queues.ts'
-import { ORDERINGS } from '../../../protocol/queue-policy.ts'
+import { ORDERINGS } from '../../../protocol/jobs/queue-policy.ts'
 import type { ScannedRange } from '../../queues/state/intake.ts'
 import { NO_TOTALS, type QueueId } from '../../queues/state/queue-state.ts'
 import type { QueueListing } from '../../queues/coordinator/queue-summary.ts'

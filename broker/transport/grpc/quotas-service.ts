@@ -1,5 +1,5 @@
 /** The `Quotas` service: maps each RPC to its operation. */
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type { QuotasServer } from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import { alterQuotas, describeQuotas } from '../../access/operations/quotas.ts'
 import type { Broker } from '../../broker.ts'

@@ -1,5 +1,5 @@
 /** Handles server reflection requests. */
-import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
+import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import {
   type ServerReflectionRequest as Request,
   type ServerReflectionResponse as Response,

@@ -4,9 +4,9 @@
  */
 import type { MethodDefinition, ServiceDefinition } from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
-import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { logService } from '../../../protocol/log-codec.ts'
+import { logService } from '../../../protocol/grpc/log-codec.ts'
 import type { RemoteBroker } from '../../broker.ts'
 import type { TrackedJob } from '../../queues/coordinator/coordinator.ts'
 import type { Inspection, RemoteOriginals } from '../../queues/dead-letters/originals.ts'

@@ -1,5 +1,5 @@
 /** Encodes the transaction calls that `remote-node.ts` makes on another node. */
-import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { toParticipantSets } from '../../transactions/participants.ts'
 import type { RemoteTransactions } from '../../transactions/remote-transactions.ts'

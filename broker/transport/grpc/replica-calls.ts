@@ -1,7 +1,7 @@
 /** Serves the fetches of one follower, on a gRPC stream or a direct stream. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
-import { type ReplicaFetchResponseMessage, replicaService } from '../../../protocol/replica-codec.ts'
+import { type ReplicaFetchResponseMessage, replicaService } from '../../../protocol/grpc/replica-codec.ts'
 import type { Broker } from '../../broker.ts'
 import { replicaFetch } from '../../partitions/operations/replica-fetch.ts'
 import { LeaderSessions } from '../../partitions/replication/leader-sessions.ts'

@@ -1,6 +1,6 @@
 /** Encodes the responses of the `Replica` service. Its requests need no conversion. */
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
-import type { ReplicaFetchResponseMessage } from '../../../protocol/replica-codec.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
+import type { ReplicaFetchResponseMessage } from '../../../protocol/grpc/replica-codec.ts'
 import type { ReplicaFetchResponse } from '../../partitions/operations/replica-fetch.ts'
 
 export function encodeReplicaFetchResponse(

@@ -6,8 +6,8 @@
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { type ReceivingCallInternals, receivingCallInternals } from '../../../protocol/grpc-inside.ts'
-import { requestTooLarge } from '../../../protocol/request-bounds.ts'
+import { type ReceivingCallInternals, receivingCallInternals } from '../../../protocol/grpc/grpc-inside.ts'
+import { requestTooLarge } from '../../../protocol/grpc/request-bounds.ts'
 import type { Limits } from '../../config/node-config.ts'
 import { type ContentEncoding, decompress } from '../decompress.ts'
 import { type BudgetRuntime, ReceiveBudget, ReceiveShare } from '../receive-budget.ts'

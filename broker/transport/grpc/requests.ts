@@ -6,7 +6,7 @@
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { NODE_SERVICES } from '../../../protocol/gen/node-services.ts'
-import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
+import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/grpc/request-bounds.ts'
 import { thrownMessage } from '../../../runtime/identity.ts'
 import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'

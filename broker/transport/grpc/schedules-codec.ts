@@ -10,7 +10,7 @@ import {
   ScheduleAction,
 } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { topicIdOf } from '../../../protocol/ids.ts'
-import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
+import { fromRecordMessage, toRecordMessage } from '../../../protocol/records/record-message.ts'
 import type { DelayedRecord, DelayRecordsRequest as DelayOperationRequest } from '../../schedules/operations/delayed-records.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import { fromScheduleMessage, NO_STATUS, toScheduleMessage } from '../../schedules/schedule-records.ts'

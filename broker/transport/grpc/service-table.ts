@@ -1,7 +1,7 @@
 /** All gRPC services of tidemark, by their name without the package, such as `Cluster`. */
 import { CLIENT_SERVICES } from '../../../protocol/gen/client-services.ts'
 import { NODE_SERVICES } from '../../../protocol/gen/node-services.ts'
-import type { DefinitionOf, RequestOf, ResponseOf } from '../../../protocol/service-table.ts'
+import type { DefinitionOf, RequestOf, ResponseOf } from '../../../protocol/grpc/service-table.ts'
 
 export const SERVICES: typeof CLIENT_SERVICES & typeof NODE_SERVICES = { ...CLIENT_SERVICES, ...NODE_SERVICES }
 

@@ -1,7 +1,7 @@
 /** Converts call-level errors to gRPC statuses. The machine-readable details are in a binary trailer. */
 import type { Duplex } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
-import { ERROR_TRAILER, encodeErrorDetail } from '../../../protocol/error-wire.ts'
+import { ERROR_TRAILER, encodeErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
 import { OUTCOME_TRAILER } from '../../../protocol/forwarding.ts'
 import { grpcJs } from './grpc-js.ts'

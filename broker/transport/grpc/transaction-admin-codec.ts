@@ -1,5 +1,5 @@
 /** Converts between the messages of the `TransactionAdmin` service and the types of its operations. */
-import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail, toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type * as wire from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import type { TransactionDescription } from '../../transactions/descriptions.ts'

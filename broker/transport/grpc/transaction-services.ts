@@ -1,5 +1,5 @@
 /** The `Transactions` service for clients, and the `TransactionCoordinator` service, which only other nodes call. */
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type {
   RegisterParticipantsRequest,
   ResolveTransactionsRequest,

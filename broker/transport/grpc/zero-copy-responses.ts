@@ -8,11 +8,11 @@
  */
 import type { Writable } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
-import { frameOf, writeFrame } from '../../../protocol/grpc-frame.ts'
-import { type ServerCallInternals, serverCallInternals } from '../../../protocol/grpc-inside.ts'
-import { logService } from '../../../protocol/log-codec.ts'
-import { replicaService } from '../../../protocol/replica-codec.ts'
-import { inPieces, type ScatterMessage } from '../../../protocol/scatter-message.ts'
+import { frameOf, writeFrame } from '../../../protocol/grpc/grpc-frame.ts'
+import { type ServerCallInternals, serverCallInternals } from '../../../protocol/grpc/grpc-inside.ts'
+import { logService } from '../../../protocol/grpc/log-codec.ts'
+import { replicaService } from '../../../protocol/grpc/replica-codec.ts'
+import { inPieces, type ScatterMessage } from '../../../protocol/grpc/scatter-message.ts'
 
 const CARRY_BATCHES: ReadonlySet<string> = new Set([logService.fetch.path, logService.fetchStream.path, replicaService.fetch.path])
 

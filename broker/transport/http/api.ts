@@ -4,7 +4,7 @@
  * This does not use a web framework: there are a dozen routes with at most one path parameter each, and request bodies must be read under the node's
  * memory budget, which rules out a framework's body parsing.
  */
-import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
+import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
 import type { RequestContext } from '../../access/request-context.ts'

@@ -3,11 +3,11 @@
  * or protobuf body. It uses the same handlers as the gRPC server.
  */
 import type http from 'node:http'
-import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
-import { encodeErrorDetail } from '../../../protocol/error-wire.ts'
+import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
+import { encodeErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
-import { type CallMessages, messagesOf } from '../../../protocol/json-messages.ts'
-import { PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
+import { type CallMessages, messagesOf } from '../../../protocol/json/json-messages.ts'
+import { PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/grpc/request-bounds.ts'
 import { invariant } from '../../../runtime/invariant.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
 import type { Access } from '../../access/access.ts'

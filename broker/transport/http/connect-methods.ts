@@ -6,7 +6,7 @@ import type {
   FetchResponseMessage,
   ProduceRequestMessage,
   ProduceResponseMessage,
-} from '../../../protocol/log-codec.ts'
+} from '../../../protocol/grpc/log-codec.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import type { JobResponse } from '../../queues/leader/job-request.ts'

@@ -2,8 +2,8 @@
  * The metrics of the dead-letter partitions that this node leads. They are read from the logs, so they cover queues, webhooks and consumer
  * groups alike, and keep their values across restarts and failovers.
  */
-import { truncatedCompanionSource } from '../../../protocol/companion-topics.ts'
-import { deadLetterSources } from '../../../protocol/dead-letters.ts'
+import { truncatedCompanionSource } from '../../../protocol/jobs/companion-topics.ts'
+import { deadLetterSources } from '../../../protocol/jobs/dead-letters.ts'
 import { countOffsets, type Gaps } from '../../../protocol/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'

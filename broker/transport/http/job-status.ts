@@ -1,9 +1,9 @@
 /** The requests about one job, which is identified by its id, or by its group, partition and offset. */
 import { isUtf8 } from 'node:buffer'
-import { parseJobId } from '../../../protocol/job-ids.ts'
-import { missingResultError, reasonWithCause } from '../../../protocol/job-states.ts'
-import { isJson } from '../../../protocol/json-check.ts'
-import { compactJson } from '../../../protocol/json-source.ts'
+import { parseJobId } from '../../../protocol/jobs/job-ids.ts'
+import { missingResultError, reasonWithCause } from '../../../protocol/jobs/job-states.ts'
+import { isJson } from '../../../protocol/json/json-check.ts'
+import { compactJson } from '../../../protocol/json/json-source.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'

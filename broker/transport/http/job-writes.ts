@@ -1,9 +1,9 @@
 /** `POST /queues/TOPIC/add`: adds one job or a list of jobs, and returns their ids. All are validated before any is written. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { formatJobId } from '../../../protocol/job-ids.ts'
-import { type CheckedJob, checkJobOptions, type JobOptions, partitionOfJob, planJob } from '../../../protocol/job-options.ts'
-import { elementSources, memberSources } from '../../../protocol/json-source.ts'
-import { parseRecord, RECORD_FIELDS, type RecordInput } from '../../../protocol/record-input.ts'
+import { formatJobId } from '../../../protocol/jobs/job-ids.ts'
+import { type CheckedJob, checkJobOptions, type JobOptions, partitionOfJob, planJob } from '../../../protocol/jobs/job-options.ts'
+import { elementSources, memberSources } from '../../../protocol/json/json-source.ts'
+import { parseRecord, RECORD_FIELDS, type RecordInput } from '../../../protocol/json/record-input.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'

@@ -2,10 +2,10 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/units.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { measureJson } from '../../../protocol/json-source.ts'
-import type { ParsedJson } from '../../../protocol/record-input.ts'
+import { measureJson } from '../../../protocol/json/json-source.ts'
+import type { ParsedJson } from '../../../protocol/json/record-input.ts'
 
-export { isObject, type JsonObject, type ParsedJson, withoutNulls } from '../../../protocol/record-input.ts'
+export { isObject, type JsonObject, type ParsedJson, withoutNulls } from '../../../protocol/json/record-input.ts'
 
 /**
  * The maximum number of values in a JSON body. Two bytes of JSON can become an object of a hundred bytes, so the body size alone does not

@@ -4,12 +4,12 @@
  * This does not use a generator: the record and queue routes have no protobuf definition, so their schemas would be written by hand in any
  * case. The other schemas are derived from the protobuf descriptors.
  */
-import type { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
+import type { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
 import { ERRORS } from '../../../protocol/errors.ts'
-import { DEPENDENCIES_MAX } from '../../../protocol/job-headers.ts'
-import { JOB_STATE_NAMES } from '../../../protocol/job-states.ts'
-import { type CallSchema, type JsonSchema, schemasOf } from '../../../protocol/json-schema.ts'
-import { PER_KEY_MAX } from '../../../protocol/queue-policy.ts'
+import { DEPENDENCIES_MAX } from '../../../protocol/jobs/job-headers.ts'
+import { JOB_STATE_NAMES } from '../../../protocol/jobs/job-states.ts'
+import { type CallSchema, type JsonSchema, schemasOf } from '../../../protocol/json/json-schema.ts'
+import { PER_KEY_MAX } from '../../../protocol/jobs/queue-policy.ts'
 import { isForClients } from './connect-calls.ts'
 
 const text: JsonSchema = { type: 'string' }

@@ -1,6 +1,6 @@
 /** Finds and parses the records of a JSON body. */
-import { elementSources, memberSources } from '../../../protocol/json-source.ts'
-import { parseRecord, RECORD_FIELDS, type RecordInput } from '../../../protocol/record-input.ts'
+import { elementSources, memberSources } from '../../../protocol/json/json-source.ts'
+import { parseRecord, RECORD_FIELDS, type RecordInput } from '../../../protocol/json/record-input.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { ClusterTime } from '../../membership/cluster-time.ts'
 import { isObject, type ParsedJson, withoutNulls } from './json.ts'

@@ -3,9 +3,9 @@
  * in pieces, as the client accepts them.
  */
 import { isUtf8 } from 'node:buffer'
-import type { RecordView } from '../../../protocol/batch-reader.ts'
-import { recordJson } from '../../../protocol/record-json.ts'
-import { isJson, skipSpace } from '../../../protocol/json-check.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import { recordJson } from '../../../protocol/json/record-json.ts'
+import { isJson, skipSpace } from '../../../protocol/json/json-check.ts'
 import type { SchemaNote } from '../../../schemas/framing.ts'
 import type { JsonObject } from './json.ts'
 

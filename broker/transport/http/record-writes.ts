@@ -1,6 +1,6 @@
 /** `POST /topics/NAME/records`: writes the records of a JSON body or an NDJSON upload. */
 import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { RECORD_FIELDS, type RecordInput } from '../../../protocol/record-input.ts'
+import { RECORD_FIELDS, type RecordInput } from '../../../protocol/json/record-input.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import type { ClusterTime } from '../../membership/cluster-time.ts'

@@ -10,7 +10,7 @@
  */
 import type http from 'node:http'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { SMALL_FRAME_BYTES } from '../../../protocol/frame-reader.ts'
+import { SMALL_FRAME_BYTES } from '../../../protocol/grpc/frame-reader.ts'
 import { cancelled } from '../../../protocol/retry.ts'
 import type { Limits } from '../../config/node-config.ts'
 import { ByteBudget } from '../../limits/backpressure.ts'

@@ -1,6 +1,6 @@
 /** `POST /transactions`: writes records to any topics and acknowledges jobs, atomically. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { RECORD_FIELDS, type RecordInput } from '../../../protocol/record-input.ts'
+import { RECORD_FIELDS, type RecordInput } from '../../../protocol/json/record-input.ts'
 import { authorize } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'

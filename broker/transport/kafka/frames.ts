@@ -1,9 +1,9 @@
 /** Kafka framing: a 4-byte length followed by a request or a response. */
-import { FrameReader as Reader } from '../../../protocol/frame-reader.ts'
+import { FrameReader as Reader } from '../../../protocol/grpc/frame-reader.ts'
 import { codecOf, type Draft, type Fields } from './schema.ts'
 import { malformed, WireReader, WireWriter } from './wire.ts'
 
-export { SMALL_FRAME_BYTES } from '../../../protocol/frame-reader.ts'
+export { SMALL_FRAME_BYTES } from '../../../protocol/grpc/frame-reader.ts'
 
 const LENGTH_BYTES = 4
 

@@ -1,6 +1,6 @@
 /** The requests in flight on one Kafka connection. Responses are written in request order, whatever order they complete in. */
 import type net from 'node:net'
-import { writeFrame } from '../../../protocol/grpc-frame.ts'
+import { writeFrame } from '../../../protocol/grpc/grpc-frame.ts'
 import type { PendingResponse } from './call.ts'
 import { encodeResponse, type KafkaRequest } from './request.ts'
 

@@ -1,6 +1,6 @@
 /** Detects Kafka clients that hold memory by sending a request too slowly, or by not reading their responses. */
 import type net from 'node:net'
-import { unsentBytesOf } from '../../../protocol/connection-watch.ts'
+import { unsentBytesOf } from '../../../protocol/grpc/connection-watch.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime, Timer, Timers } from '../../../runtime/runtime.ts'
 import { BYTES_PER_SECOND_MIN, receiveTimeoutMs, STALL_MS } from '../receive-timeouts.ts'

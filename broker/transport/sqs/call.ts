@@ -1,6 +1,6 @@
 /** One authenticated request to the SQS API, and the lookup of the queue that it names. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { RequiredPermission } from '../../access/required-permissions.ts'
 import type { Broker } from '../../broker.ts'

@@ -1,10 +1,10 @@
 /** The actions that create, change, purge and delete queues. */
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { companionTopics } from '../../../protocol/companion-topics.ts'
+import { companionTopics } from '../../../protocol/jobs/companion-topics.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
-import { parseTopicConfig, type TopicConfig } from '../../../protocol/topic-config.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
+import { parseTopicConfig, type TopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { audited } from '../../access/audit/audited.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
 import { COMPLETE_PURGE } from '../../queues/audit-changes.ts'

@@ -1,7 +1,7 @@
 /** The actions that list and describe queues. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicNameProblem } from '../../../protocol/names.ts'
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import { describeQueues, type QueueDescription } from '../../queues/operations/describe-queues.ts'
 import { ensureQueue } from '../../queues/operations/ensure-queue.ts'
 import { nodeContext } from '../../records/node-context.ts'

@@ -1,5 +1,5 @@
 /** Amazon's error types, and the translation of the node's errors into them. */
-import { TARGET_KEY } from '../../../protocol/dead-letter-targets.ts'
+import { TARGET_KEY } from '../../../protocol/jobs/dead-letter-targets.ts'
 import { ERRORS, type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
 import { connectStatusOf } from '../http/status.ts'
 

@@ -1,7 +1,7 @@
 /** Message attributes: their validation, their digest, and their form as record headers. Pure. */
 import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
+import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
 import { invalidParameter, quoted } from './errors.ts'
 import type { Fields } from './fields.ts'
 

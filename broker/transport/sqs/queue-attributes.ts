@@ -1,5 +1,5 @@
 /** Translates the attributes and tags of a queue to topic settings, and back. Pure. */
-import type { TopicConfig } from '../../../protocol/topic-config.ts'
+import type { TopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { formatDuration } from '../../../protocol/units.ts'
 import { isObject } from '../http/json.ts'
 import { nameInArn, queueArn } from './addresses.ts'

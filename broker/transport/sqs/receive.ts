@@ -1,5 +1,5 @@
 /** `ReceiveMessage`. The visibility timeout is a lease, and every request is a new worker. */
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import { UNLIMITED_ATTEMPTS } from '../../queues/state/attempts.ts'
 import { type ReceivedJob, type ReceiveRequest, receiveJobs, reserveJobs } from '../../queues/operations/jobs.ts'
 import { workPermissions } from '../../queues/operations/queues.ts'

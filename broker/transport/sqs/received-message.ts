@@ -1,8 +1,8 @@
 /** Converts a leased record, from any producer, to the message that a client receives. No record is refused. Pure. */
 import { hash } from 'node:crypto'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { DEAD_HEADERS } from '../../../protocol/dead-letters.ts'
-import { JOB_HEADERS } from '../../../protocol/job-headers.ts'
+import { DEAD_HEADERS } from '../../../protocol/jobs/dead-letters.ts'
+import { JOB_HEADERS } from '../../../protocol/jobs/job-headers.ts'
 import type { ReceivedJob } from '../../queues/operations/jobs.ts'
 import { DELAYED_TIMESTAMP_HEADER } from '../../schedules/reserved-headers.ts'
 import { ACCOUNT, queueArn } from './addresses.ts'

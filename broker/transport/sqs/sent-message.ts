@@ -1,7 +1,7 @@
 /** Validates a message that a client sends, and converts it to a record. Pure. */
 import { hash } from 'node:crypto'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { JOB_HEADERS } from '../../../protocol/job-headers.ts'
+import { JOB_HEADERS } from '../../../protocol/jobs/job-headers.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
 import { isFifo } from './call.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'

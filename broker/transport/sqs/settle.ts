@@ -1,6 +1,6 @@
 /** `DeleteMessage`, `ChangeMessageVisibility` and their batch forms. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { sqsGroupOf } from '../../../protocol/queue-rules.ts'
+import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import { describeJobs } from '../../queues/operations/job-status.ts'
 import { type SettleResult, settleJobs } from '../../queues/operations/jobs.ts'
 import { blockedJobsError } from '../../queues/operations/receipts.ts'

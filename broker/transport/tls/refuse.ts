@@ -4,10 +4,10 @@
  */
 import http2 from 'node:http2'
 import type net from 'node:net'
-import { errorFrame } from '../../../protocol/direct-stream.ts'
-import { ERROR_TRAILER, encodeErrorDetail } from '../../../protocol/error-wire.ts'
+import { errorFrame } from '../../../protocol/grpc/direct-stream.ts'
+import { ERROR_TRAILER, encodeErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { ERRORS, type TidemarkError } from '../../../protocol/errors.ts'
-import { writeFrame } from '../../../protocol/grpc-frame.ts'
+import { writeFrame } from '../../../protocol/grpc/grpc-frame.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import type { DetectedProtocol } from '../port.ts'
 

@@ -1,5 +1,5 @@
 /** Exports the resources of a cluster as a configuration. `Admin` loads this file on first use. */
-import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { AccessRule } from '../../../protocol/gen/tidemark/v1/access.ts'
 import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'

@@ -1,5 +1,5 @@
 /** Reads and plans the `quotas` section. */
-import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { formatSize, parseSize } from '../../../protocol/units.ts'
 import { QUOTA_KEYS, QuotaAdmin, type QuotaDescription, type QuotaSubject } from '../quota-admin.ts'
 import { formatSubject } from '../quota-text.ts'

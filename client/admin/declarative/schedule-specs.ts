@@ -1,6 +1,6 @@
 /** Reads the `schedules` section of a configuration. */
 import { isUint8Array } from 'node:util/types'
-import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
+import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
 import { scheduleNameProblem } from '../../../protocol/names.ts'
 import { thrownMessage } from '../../../runtime/identity.ts'
 import { warnIfLossy } from '../../lossy-values.ts'

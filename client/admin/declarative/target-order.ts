@@ -1,5 +1,5 @@
 /** Orders topic changes by `jobs.dead.letter.topic`. A target must exist before its sources, and no intermediate state may have a loop. */
-import { TARGET_KEY, targetIn } from '../../../protocol/dead-letter-targets.ts'
+import { TARGET_KEY, targetIn } from '../../../protocol/jobs/dead-letter-targets.ts'
 import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import type { Alteration } from './topic-settings.ts'
 import type { DesiredTopic } from './topic-specs.ts'

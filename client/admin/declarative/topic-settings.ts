@@ -1,10 +1,16 @@
 /** Compares the settings of existing topics with the configuration. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
-import { parseJavaLong } from '../../../protocol/java-values.ts'
-import { keptSetting } from '../../../protocol/kept-settings.ts'
-import { settingAmbiguity } from '../../../protocol/setting-spellings.ts'
-import { isCompacted, parseTopicConfig, parseTopicSetting, TOPIC_SETTINGS, type TopicConfig } from '../../../protocol/topic-config.ts'
+import { parseJavaLong } from '../../../protocol/settings/java-values.ts'
+import { keptSetting } from '../../../protocol/settings/kept-settings.ts'
+import { settingAmbiguity } from '../../../protocol/settings/setting-spellings.ts'
+import {
+  isCompacted,
+  parseTopicConfig,
+  parseTopicSetting,
+  TOPIC_SETTINGS,
+  type TopicConfig,
+} from '../../../protocol/settings/topic-config.ts'
 import { inRequests } from '../../transport/transport.ts'
 import { recordDeletions } from '../record-deletions.ts'
 import { affectsRetention, retentionWarnings } from '../retention-warnings.ts'

@@ -1,9 +1,9 @@
 /** Reads the `topics` section of a configuration. */
-import { KEPT_SETTINGS, keptSetting } from '../../../protocol/kept-settings.ts'
+import { KEPT_SETTINGS, keptSetting } from '../../../protocol/settings/kept-settings.ts'
 import { topicCollisionKey } from '../../../protocol/names.ts'
 import { nearestName } from '../../../protocol/nearest-name.ts'
-import { storedSpelling } from '../../../protocol/setting-spellings.ts'
-import { checkTopicConfig, TOPIC_SETTINGS } from '../../../protocol/topic-config.ts'
+import { storedSpelling } from '../../../protocol/settings/setting-spellings.ts'
+import { checkTopicConfig, TOPIC_SETTINGS } from '../../../protocol/settings/topic-config.ts'
 import { JsonNumber } from '../../lossless-json.ts'
 import { type Field, isMapping } from './field.ts'
 

@@ -1,5 +1,5 @@
 /** Reads the current topics and their settings. */
-import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { type ConfigEntry, ConfigScope, type TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ClusterClient } from '../../cluster-client.ts'

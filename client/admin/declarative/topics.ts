@@ -1,9 +1,9 @@
 /** Plans the creation of topics, changes of their settings, and additional partitions. */
-import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ConfigScope, type TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
-import { isCompacted, parseTopicConfig } from '../../../protocol/topic-config.ts'
+import { isCompacted, parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { readCurrentTopic } from '../changes.ts'
 import { affectsRetention, needsArchive, retentionWarnings } from '../retention-warnings.ts'
 import { alterTopicConfigs, createTopic, growTopic } from '../topic-changes.ts'

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { ANONYMOUS } from '../../../broker/access/access.ts'
 import { AclIndex, type AuthorizationRequest } from '../../../broker/access/acl-index.ts'
 import type { Acl } from '../../../controller/metadata/access.ts'
-import { COMPANION_KINDS, companionTopics } from '../../../protocol/companion-topics.ts'
+import { COMPANION_KINDS, companionTopics } from '../../../protocol/jobs/companion-topics.ts'
 import { INTERNAL_TOPICS } from '../../../protocol/internal-topics.ts'
 import { fc } from '../../support/properties.ts'
 

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { type ConfigSources, defaultNodeConfig, environmentName, loadNodeConfig } from '../../../broker/config/config.ts'
 import { NODE_SETTINGS } from '../../../broker/config/node-settings.ts'
 import { parseListenAddress } from '../../../broker/config/setting-values.ts'
-import { TOPIC_SETTINGS } from '../../../protocol/topic-config.ts'
+import { TOPIC_SETTINGS } from '../../../protocol/settings/topic-config.ts'
 import { parseSize } from '../../../protocol/units.ts'
 
 const entryOf = (sources: ConfigSources, key: string) => loadNodeConfig(sources).entries.find((entry) => entry.key === key)

@@ -20,7 +20,7 @@ import {
   stageOffsets,
   type TransactionId,
 } from '../../../broker/groups/transactional-offsets.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { TestGroup, TestTopics } from './support.ts'
 
 const DAY_MS = 86_400_000

@@ -2,8 +2,8 @@
 import { expect, it, vi } from 'vitest'
 import { ReadLease, ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { RecordMerge } from '../../../broker/records/record-merge.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
-import { scanBatch } from '../../../protocol/record-scanner.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
+import { scanBatch } from '../../../protocol/records/record-scanner.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 
 const MIB = 1024 * 1024

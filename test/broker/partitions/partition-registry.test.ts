@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { parseTopicConfig } from '../../../protocol/topic-config.ts'
+import { parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { overwrite, PARTITION, readWhole } from '../../log/support.ts'
 import { idOf } from '../../controller/fixtures.ts'
 import { ReplicaCluster, TOPIC } from './replication/replica-cluster.ts'

@@ -5,7 +5,7 @@ import { type CopyResults, DeadLetterWriter } from '../../../broker/queues/dead-
 import { ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { Router } from '../../../broker/records/router.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
-import { patchBatch } from '../../../protocol/batch-header.ts'
+import { patchBatch } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 import { batchOf } from '../../log/support.ts'

@@ -8,7 +8,7 @@ import type { JobRequest, JobResponse } from '../../../broker/queues/leader/job-
 import { PartitionQueue, type PartitionQueueParts } from '../../../broker/queues/leader/partition-queue.ts'
 import type { RoundRequest } from '../../../broker/queues/state/round.ts'
 import { ReadLease, ReadMemory } from '../../../broker/limits/read-memory.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { silentLog } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'

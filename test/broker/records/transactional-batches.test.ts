@@ -3,7 +3,7 @@ import { checkTransactionalBatch } from '../../../broker/records/transactional-b
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
 import { TransactionState } from '../../../log/transaction-state.ts'
-import { buildMarker } from '../../../protocol/control-batch.ts'
+import { buildMarker } from '../../../protocol/records/control-batch.ts'
 import { batchFrom } from '../../log/transaction-support.ts'
 
 it('refuses a Kafka batch if its transaction has ended since the coordinator confirmed it', () => {

@@ -3,7 +3,7 @@ import * as decisions from '../../../broker/transactions/decisions.ts'
 import { markerEffect, markerToAppend, type ProducerEpoch } from '../../../broker/transactions/markers.ts'
 import type { Participant } from '../../../broker/transactions/participants.ts'
 import { decodeRecord, encodeRecord, type TransactionalProducer } from '../../../broker/transactions/producer-records.ts'
-import { isLaterTransaction, nextTransactionNumber } from '../../../protocol/control-batch.ts'
+import { isLaterTransaction, nextTransactionNumber } from '../../../protocol/records/control-batch.ts'
 import { PARTICIPANTS_MAX, TRANSACTION_EPOCH_MAX } from '../../../protocol/transactions.ts'
 
 const partition = (number: number): Participant => ({ kind: 'partition', topic: 'orders', topicId: 'id', partition: number })

@@ -1,7 +1,7 @@
 /** Fuzz targets for record batches, as they are produced, consumed and rewritten by compaction. */
 import fc from 'fast-check'
 import { abortedForKafka, withoutAborted } from '../../../log/committed-reads.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import {
   BATCH_HEADER_BYTES,
   BATCH_LENGTH_OVERHEAD_BYTES,
@@ -12,13 +12,13 @@ import {
   readRecordCount,
   updateChecksum,
   validateProducedBatch,
-} from '../../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../../protocol/batch-reader.ts'
-import { withoutRecords, withRecords } from '../../../protocol/batch-rewrite.ts'
-import { COMPRESSIONS, loadCodec } from '../../../protocol/compression.ts'
-import { readMarker } from '../../../protocol/control-batch.ts'
-import { RecordCursor } from '../../../protocol/record-cursor.ts'
-import { readVarint, varintSize, writeVarint } from '../../../protocol/varint.ts'
+} from '../../../protocol/records/batch-header.ts'
+import { readRecords, splitBatches } from '../../../protocol/records/batch-reader.ts'
+import { withoutRecords, withRecords } from '../../../protocol/records/batch-rewrite.ts'
+import { COMPRESSIONS, loadCodec } from '../../../protocol/compression/compression.ts'
+import { readMarker } from '../../../protocol/records/control-batch.ts'
+import { RecordCursor } from '../../../protocol/records/record-cursor.ts'
+import { readVarint, varintSize, writeVarint } from '../../../protocol/records/varint.ts'
 import { markerOf } from '../../log/transaction-support.ts'
 import { must, type Target } from '../target.ts'
 

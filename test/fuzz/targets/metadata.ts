@@ -11,7 +11,7 @@ import { decodeEntry, decodeSnapshot, encodeEntry, messageFromWire, messageToWir
 import { isWellFormed } from '../../../controller/raft/well-formed.ts'
 import { SnapshotFiles } from '../../../controller/snapshot-files.ts'
 import { decodeState, encodeState, type Link, NEW_STATE } from '../../../controller/level-raft-store.ts'
-import { crc32c } from '../../../protocol/crc32c.ts'
+import { crc32c } from '../../../protocol/records/crc32c.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { MetadataBatch, MetadataSnapshot } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { QuorumMessage, QuorumService } from '../../../protocol/gen/tidemark/v1/quorum.ts'

@@ -18,7 +18,7 @@ import { changeOf, messageToWire, snapshotFromBytes } from '../../../controller/
 import { type Entry, makeMessage, type Message, type MessageType } from '../../../controller/raft/messages.ts'
 import { openRaftLog, type RaftLog } from '../../../controller/raft-log.ts'
 import type { RaftState } from '../../../controller/raft-store.ts'
-import { decodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.ts'
+import { decodeErrorDetail, ERROR_TRAILER } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { MetadataBatch } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { QuorumMessage, QuorumService, QuorumSnapshot } from '../../../protocol/gen/tidemark/v1/quorum.ts'

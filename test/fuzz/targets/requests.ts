@@ -1,7 +1,7 @@
 /** Sends fuzzed requests for every gRPC method to the port of a real node. */
 import http2 from 'node:http2'
 import { decodeRequest } from '../../../broker/transport/grpc/requests.ts'
-import { decodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.ts'
+import { decodeErrorDetail, ERROR_TRAILER } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Chance } from '../../support/random.ts'
 import { startTidemark, type TestTidemark } from '../../../testing/index.ts'

@@ -2,7 +2,7 @@
 import { ClusterClient } from '../../../client/cluster-client.ts'
 import { Tidemark } from '../../../client/connect.ts'
 import type { Connection, StreamEvents, Transport } from '../../../client/transport/transport.ts'
-import { COMPRESSIONS, loadCodec } from '../../../protocol/compression.ts'
+import { COMPRESSIONS, loadCodec } from '../../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   DescribeClusterResponse,

@@ -6,7 +6,7 @@ import { ATTRIBUTE_NAMES, readAttribute, settingsOf, tagSettings } from '../../.
 import { decodeHandle, encodeHandle } from '../../../broker/transport/sqs/receipt-handles.ts'
 import { messageOf } from '../../../broker/transport/sqs/received-message.ts'
 import { MESSAGE_FIELDS, parseMessage, uuidOf } from '../../../broker/transport/sqs/sent-message.ts'
-import { parseTopicConfig } from '../../../protocol/topic-config.ts'
+import { parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { must, type Target } from '../target.ts'
 
 const queue = { name: 'q', topicId: 'A'.repeat(22), config: parseTopicConfig({ 'sqs.queue': 'fifo', 'sqs.dedupe.content': 'true' }) }

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { afterEach, expect, it } from 'vitest'
-import { readRecords, splitBatches } from '../../../protocol/batch-reader.ts'
+import { readRecords, splitBatches } from '../../../protocol/records/batch-reader.ts'
 import {
   AlterConfigsRequest,
   ClusterService,
@@ -13,7 +13,7 @@ import {
 } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { FetchRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
-import { logService } from '../../../protocol/log-codec.ts'
+import { logService } from '../../../protocol/grpc/log-codec.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { codeOf } from '../../client/support.ts'
 import { client as clientOf, clusterOf, startAll, type TestNode } from '../cluster-support.ts'

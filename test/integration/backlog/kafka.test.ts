@@ -1,7 +1,7 @@
 /** Kafka produce requests for a full partition. `test/kafka-clients/backlog.ts` tests the real clients. */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { INIT_PRODUCER_ID, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { kafkaClient } from '../auth/raw-clients.ts'
 import { eventually, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'

@@ -1,7 +1,7 @@
 /** The gRPC methods that need a partition leader, called over HTTP. Any node forwards them, except for Produce and Fetch. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { NEVER_MS } from '../../support/timeouts.ts'
 

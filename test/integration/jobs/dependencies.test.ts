@@ -2,7 +2,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { MetadataCatchUp } from '../../../broker/membership/metadata-catch-up.ts'
 import { Reject } from '../../../client/index.ts'
-import { formatJobId, parseJobId } from '../../../protocol/job-ids.ts'
+import { formatJobId, parseJobId } from '../../../protocol/jobs/job-ids.ts'
 import { captureWarnings } from '../../support/warnings.ts'
 import { SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
 import { endOffsetOf, failureOf, fromAllNodes, newQueue, queueSettings, startWorker, textQueue, times } from './job-support.ts'

@@ -1,6 +1,6 @@
 /** Adding jobs over HTTP, and naming them by their ids. */
 import { describe, expect, it } from 'vitest'
-import { formatJobId, parseJobId, timeOfToken } from '../../../protocol/job-ids.ts'
+import { formatJobId, parseJobId, timeOfToken } from '../../../protocol/jobs/job-ids.ts'
 import { Bucket } from '../archive/archive-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES, shareCluster } from '../topologies.ts'
 import { endOffsetOf, newQueue, startWorker, textQueue, times } from './job-support.ts'

@@ -1,6 +1,6 @@
 /** Retiring a worker id through the gRPC API. `test/sim/scenarios/lost-deliveries.test.ts` covers when workers do that. */
 import { describe, expect, it } from 'vitest'
-import { RECEIVED_OFFSETS_MAX } from '../../../protocol/queue-rules.ts'
+import { RECEIVED_OFFSETS_MAX } from '../../../protocol/jobs/queue-rules.ts'
 import { send } from '../cluster-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 

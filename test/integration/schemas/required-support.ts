@@ -1,7 +1,7 @@
 /** The fixture of the tests of `schema.required`. */
 import { onTestFinished } from 'vitest'
 import { INIT_PRODUCER_ID, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { framePrefix } from '../../../schemas/framing.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { avroRecord, TestRegistry } from '../../support/registry.ts'

@@ -1,6 +1,6 @@
 /** Results, progress and cancellation of jobs over HTTP. */
 import { describe, expect, it } from 'vitest'
-import { RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
+import { RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { newQueue, shareCluster } from './support.ts'
 import { NEVER } from '../../support/timeouts.ts'

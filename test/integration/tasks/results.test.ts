@@ -2,7 +2,7 @@
 import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { json, Reject } from '../../../client/index.ts'
-import { RESULT_BYTES_MAX } from '../../../protocol/job-results.ts'
+import { RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { aborted, newQueue, shareCluster } from './support.ts'
 import { NEVER } from '../../support/timeouts.ts'

@@ -7,8 +7,8 @@ import { type Context, context, createContextKey, diag, propagation, SpanKind, S
 import { AlwaysOffSampler, ParentBasedSampler, type ReadableSpan } from '@opentelemetry/sdk-trace-node'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { type JobHandler, type ProcessEvent, sqliteOffsets, type Tidemark, topic, traceContextOf } from '../../../client/index.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
-import { BATCH_HEADER_BYTES } from '../../../protocol/batch-header.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
+import { BATCH_HEADER_BYTES } from '../../../protocol/records/batch-header.ts'
 import { type Deployment, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { headersIn, inSpan, messagesOf, running, SPAN_ID, Spans, TRACE_ID, TRACEPARENT, traceparentOf } from './tracing-support.ts'
 

@@ -10,7 +10,7 @@ import {
   END_TXN,
   TXN_OFFSET_COMMIT,
 } from '../../../broker/transport/kafka/schemas/transactions.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { kafkaClient } from '../auth/raw-clients.ts'
 import type { TestNode } from '../cluster-support.ts'

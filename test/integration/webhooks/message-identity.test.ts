@@ -1,7 +1,7 @@
 /** What a receiver can rely on: the `webhook-id` of a record, and the header that marks a tombstone. */
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import type { QueueName, Tidemark } from '../../../client/index.ts'
-import { NODE_PRODUCER_ID_MIN } from '../../../protocol/batch-header.ts'
+import { NODE_PRODUCER_ID_MIN } from '../../../protocol/records/batch-header.ts'
 import { batchOf } from '../../log/support.ts'
 import { forgedLetter, rejectAll } from '../dead-letters/support.ts'
 import { call, via } from '../http/http-support.ts'

@@ -1,7 +1,7 @@
 /** Valid and malformed record batches. */
-import { BatchBuilder, type ProducerStamp } from '../../../protocol/batch-builder.ts'
-import { updateChecksum, writeInt64 } from '../../../protocol/batch-header.ts'
-import type { CompressionName } from '../../../protocol/compression.ts'
+import { BatchBuilder, type ProducerStamp } from '../../../protocol/records/batch-builder.ts'
+import { updateChecksum, writeInt64 } from '../../../protocol/records/batch-header.ts'
+import type { CompressionName } from '../../../protocol/compression/compression.ts'
 
 /**
  * The timestamp of the test records. It is far enough in the past that clock differences do not matter, and recent enough that retention

@@ -2,7 +2,7 @@
 import type { Draft, Message } from '../../../broker/transport/kafka/schema.ts'
 import { DELETE_RECORDS } from '../../../broker/transport/kafka/schemas/admin.ts'
 import { FETCH, INIT_PRODUCER_ID, LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
-import { loadCodec } from '../../../protocol/compression.ts'
+import { loadCodec } from '../../../protocol/compression/compression.ts'
 import { requestFrame } from '../../support/raw-kafka-client.ts'
 import { batchOf, disputedBatches, oddBatches, TIME_MS } from './batches.ts'
 import { type Side, until, versionsOf } from './side.ts'

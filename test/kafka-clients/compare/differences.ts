@@ -1,6 +1,6 @@
 /** Compares the responses of two servers, ignoring values that necessarily differ. */
-import { readBatchHeader } from '../../../protocol/batch-header.ts'
-import { splitBatches } from '../../../protocol/batch-reader.ts'
+import { readBatchHeader } from '../../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../../protocol/records/batch-reader.ts'
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import { TIME_MS } from './batches.ts'
 import type { Exchange, Side } from './side.ts'

@@ -10,7 +10,7 @@ import {
   END_TXN,
   TXN_OFFSET_COMMIT,
 } from '../../../broker/transport/kafka/schemas/transactions.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { type Side, until } from './side.ts'
 
 /** The error codes of a coordinator that is not ready, or is still writing markers. */

@@ -1,7 +1,7 @@
 /** Derives from Java's description of a value what the manual says tidemark returns for it. It uses none of tidemark's Avro code. */
 import { isDeepStrictEqual } from 'node:util'
 import { isJsonObject, numberText } from '../../../schemas/exact-json.ts'
-import { canonicalDecimal } from '../../../protocol/decimal.ts'
+import { canonicalDecimal } from '../../../protocol/json/decimal.ts'
 
 interface DatumType {
   readonly type: string

@@ -15,7 +15,7 @@ import type { IsrProposal } from '../../../broker/partitions/replication/leader-
 import type { AlterPartitionResult } from '../../../controller/requests.ts'
 import { LeaderEpochs } from '../../../log/leader-epochs.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { toErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import type { ReplicaFetchPartition, ReplicaFetchResult } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import { Interned } from './interned.ts'
 import { argumentOf, type Kind, kindOf } from './replica-input.ts'

@@ -326,7 +326,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M42',
     what: 'the batch reader allocates memory for the declared record count without validating it',
-    file: 'protocol/batch-reader.ts',
+    file: 'protocol/records/batch-reader.ts',
     find: 'if (recordCount < 0 || recordCount > (bytes.length - start) / 7) {',
     replace: 'if (recordCount < 0) {',
     tests: ['test/protocol/batch-rules.test.ts'],
@@ -342,7 +342,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'L02',
     what: 'the Snappy decoder allocates the declared uncompressed size without validating it',
-    file: 'protocol/compression-snappy.ts',
+    file: 'protocol/compression/compression-snappy.ts',
     find: 'if (uncompressedBytes > block.length * EXPANSION_MAX)',
     replace: 'if (uncompressedBytes < 0)',
     tests: ['test/protocol/compression.test.ts'],

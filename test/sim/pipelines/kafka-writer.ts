@@ -2,7 +2,7 @@
 import type net from 'node:net'
 import { KAFKA_CODE } from '../../../broker/transport/kafka/errors.ts'
 import { PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { partitionForKey } from '../../../protocol/partitioner.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import type { SimCluster } from '../cluster.ts'

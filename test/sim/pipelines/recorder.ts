@@ -1,8 +1,8 @@
 /** Records the history of a topic. It reads each committed record from the leader's log at once, before compaction can remove it. */
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import { readLocalBatches } from '../../../broker/records/read-batches.ts'
-import { readLastOffset } from '../../../protocol/batch-header.ts'
-import { readRecords } from '../../../protocol/batch-reader.ts'
+import { readLastOffset } from '../../../protocol/records/batch-header.ts'
+import { readRecords } from '../../../protocol/records/batch-reader.ts'
 import type { SimCluster } from '../cluster.ts'
 import type { Entry, Offsets } from './outcome.ts'
 

@@ -1,7 +1,7 @@
 /** The downloads that consumers cause when they read more archived partitions than the cache has chunks. */
 import { expect, it } from 'vitest'
 import { PeerChannels } from '../../../controller/peer-channels.ts'
-import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
+import { readBatchSize, readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { FetchRequest, type FetchResponse, LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { streamOf } from '../../support/random.ts'
 import { ARCHIVE_CONFIG, TIERED, untilArchiving } from '../archive-workload.ts'

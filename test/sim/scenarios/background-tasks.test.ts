@@ -1,7 +1,7 @@
 /** Background tasks that fail because of disk faults or missing replicas. */
 import { expect, it, vi } from 'vitest'
 import type { TaskFailure } from '../../../broker/limits/failing-tasks.ts'
-import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { SIM_CONFIG } from '../cluster.ts'
 import type { SimNode } from '../node.ts'

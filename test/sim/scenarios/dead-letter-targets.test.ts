@@ -1,8 +1,8 @@
 /** Two queues share a dead-letter target, and the letters of one are redriven, while random faults are injected. */
 import { expect, it, vi } from 'vitest'
 import { Reject } from '../../../client/queue/reject.ts'
-import { TARGET_KEY } from '../../../protocol/dead-letter-targets.ts'
-import { DEAD_HEADERS } from '../../../protocol/dead-letters.ts'
+import { TARGET_KEY } from '../../../protocol/jobs/dead-letter-targets.ts'
+import { DEAD_HEADERS } from '../../../protocol/jobs/dead-letters.ts'
 import { between, streamOf } from '../../support/random.ts'
 import { Faults } from '../faults.ts'
 import { play } from './scenario.ts'

@@ -1,6 +1,6 @@
 /** Consumers that read from the follower in their rack, while that follower is stale, cut off, damaged or removed. */
 import { describe, expect, it } from 'vitest'
-import type { PartitionFetchResultMessage } from '../../../protocol/log-codec.ts'
+import type { PartitionFetchResultMessage } from '../../../protocol/grpc/log-codec.ts'
 import { addressOf } from '../node.ts'
 import { play, type Scenario, type ScenarioOptions, TOPIC } from './scenario.ts'
 

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { listOffsets, LATEST } from '../../../client/consumer/positions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { FetchResponseMessage, ProduceResponseMessage } from '../../../protocol/log-codec.ts'
+import type { FetchResponseMessage, ProduceResponseMessage } from '../../../protocol/grpc/log-codec.ts'
 import { batchOf } from '../../log/support.ts'
 import type { SimClient } from '../cluster.ts'
 import { addressOf } from '../node.ts'

@@ -7,7 +7,7 @@
  *
  * For the same reason, `schema.required` refuses its requests as a whole, and holds them while the schema registry is unavailable.
  */
-import { hasClientProducerId } from '../../../../protocol/batch-header.ts'
+import { hasClientProducerId } from '../../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { RequestContext } from '../../../access/request-context.ts'
 import { backlogRefusal } from '../../../records/backlog-check.ts'

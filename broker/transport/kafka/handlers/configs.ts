@@ -2,7 +2,7 @@
 import { anyTopic } from '../../../../controller/metadata/lookup.ts'
 import { configLayers } from '../../../../controller/metadata/topic-defaults.ts'
 import type { ConfigResource } from '../../../../controller/requests.ts'
-import { clusterKeyOf } from '../../../../protocol/cluster-config.ts'
+import { clusterKeyOf } from '../../../../protocol/settings/cluster-config.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { validateTopicName } from '../../../../protocol/names.ts'
 import { type ConfigChange, type ConfigChanges, changeConfigs, describeConfigs } from '../../../topics/operations/configs.ts'

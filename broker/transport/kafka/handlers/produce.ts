@@ -12,13 +12,13 @@ import {
   isTransactionalBatch,
   readAttributes,
   readBatchSize,
-} from '../../../../protocol/batch-header.ts'
+} from '../../../../protocol/records/batch-header.ts'
 import { detachSlice } from '../../../../protocol/buffers.ts'
-import { codecNumber } from '../../../../protocol/compression.ts'
+import { codecNumber } from '../../../../protocol/compression/compression.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
-import { type RecordSelector, scanBatch } from '../../../../protocol/record-scanner.ts'
-import { isCompacted } from '../../../../protocol/topic-config.ts'
+import { type RecordSelector, scanBatch } from '../../../../protocol/records/record-scanner.ts'
+import { isCompacted } from '../../../../protocol/settings/topic-config.ts'
 import { createDeferred, type Deferred } from '../../../../runtime/deferred.ts'
 import type { Timer } from '../../../../runtime/runtime.ts'
 import type { RequestContext } from '../../../access/request-context.ts'

@@ -1,7 +1,7 @@
 /** Replicas of a compacted topic compact independently. Under any leader, a key has its latest value or is deleted. */
 import { describe, expect, it } from 'vitest'
 import type { Partition } from '../../../../broker/partitions/partition.ts'
-import { readLastOffset } from '../../../../protocol/batch-header.ts'
+import { readLastOffset } from '../../../../protocol/records/batch-header.ts'
 import { batchesOf, type LeftRecord, recordsOf } from '../../../log/compaction-support.ts'
 import { ReplicaCluster } from './replica-cluster.ts'
 

@@ -4,7 +4,7 @@ import { divergenceOf } from '../../../../broker/partitions/replication/leader-r
 import { nextFetch, stepFor } from '../../../../broker/partitions/replication/follower-rules.ts'
 import type { DataDir } from '../../../../log/data-dir.ts'
 import type { PartitionLog } from '../../../../log/partition-log.ts'
-import { patchBatch } from '../../../../protocol/batch-header.ts'
+import { patchBatch } from '../../../../protocol/records/batch-header.ts'
 import { batchOf, contentOf, createWorld, openDir, openOrders } from '../../../log/support.ts'
 
 const LEADER_EPOCH = 9

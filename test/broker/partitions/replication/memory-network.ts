@@ -8,7 +8,7 @@ import {
   decodeReplicaFetchResponse,
   encodeReplicaFetchResponse,
   type ReplicaFetchResponseMessage,
-} from '../../../../protocol/replica-codec.ts'
+} from '../../../../protocol/grpc/replica-codec.ts'
 import type { VirtualTime } from '../../../sim/virtual-time.ts'
 
 /** Handles the replica fetch requests of one stream. */

@@ -10,7 +10,7 @@ import {
 } from '../../../../broker/partitions/replication/replica-fetcher.ts'
 import { PeerChannels } from '../../../../controller/peer-channels.ts'
 import type { ReplicaFetchRequest } from '../../../../protocol/gen/tidemark/v1/replica.ts'
-import type { ReplicaFetchResultMessage } from '../../../../protocol/replica-codec.ts'
+import type { ReplicaFetchResultMessage } from '../../../../protocol/grpc/replica-codec.ts'
 import { nodeRuntime, silentLog } from '../../../../runtime/node.ts'
 import { chanceOf } from '../../../support/random.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'

@@ -3,7 +3,7 @@ import { expect, it, vi } from 'vitest'
 import { KeyIndexes } from '../../../../broker/queues/dead-letters/key-index.ts'
 import type { Partition } from '../../../../broker/partitions/partition.ts'
 import { ReadMemory } from '../../../../broker/limits/read-memory.ts'
-import { BatchBuilder } from '../../../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../../../protocol/records/batch-builder.ts'
 import { createWorld, NOW, openDir, openOrders } from '../../../log/support.ts'
 
 const FOREVER = Number.POSITIVE_INFINITY

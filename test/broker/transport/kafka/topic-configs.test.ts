@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { describeTopicConfigs, fromKafkaValue, toKafkaValue } from '../../../../broker/transport/kafka/topic-configs.ts'
-import { checkTopicConfig, DEFAULT_TOPIC_CONFIG, parseTopicConfig, TOPIC_SETTINGS } from '../../../../protocol/topic-config.ts'
+import { checkTopicConfig, DEFAULT_TOPIC_CONFIG, parseTopicConfig, TOPIC_SETTINGS } from '../../../../protocol/settings/topic-config.ts'
 import { KAFKA_SETTINGS } from '../../../protocol/kafka-topic-settings.ts'
 
 describe('settings for Kafka', () => {

@@ -1,7 +1,7 @@
 /** Checks that a restored cluster is one moment of the original, and that the application continues from there exactly once. */
 import { expect, vi } from 'vitest'
 import { type Tidemark, TidemarkError } from '../../../../client/index.ts'
-import { deadLetterTopic } from '../../../../protocol/dead-letters.ts'
+import { deadLetterTopic } from '../../../../protocol/jobs/dead-letters.ts'
 import { contentOf } from '../archive-support.ts'
 import {
   CLERK,

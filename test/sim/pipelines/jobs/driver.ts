@@ -3,7 +3,7 @@ import type { QueueCoordinator } from '../../../../broker/queues/coordinator/coo
 import type { QueueState } from '../../../../broker/queues/state/queue-state.ts'
 import type { QueueSummary } from '../../../../broker/queues/coordinator/queue-summary.ts'
 import type { Tidemark } from '../../../../client/index.ts'
-import { parseJobId } from '../../../../protocol/job-ids.ts'
+import { parseJobId } from '../../../../protocol/jobs/job-ids.ts'
 import { between, streamOf } from '../../../support/random.ts'
 import type { SimCluster } from '../../cluster.ts'
 import { FAULT_NAMES, Faults } from '../../faults.ts'

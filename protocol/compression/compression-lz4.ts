@@ -1,0 +1,286 @@
+/**
+ * The LZ4 frame format.
+ *
+ * No existing package fits. The fast ones are native add-ons, which the client must not require, and the WebAssembly ones do not support
+ * frames. `lz4js` (pure JavaScript) writes linked blocks, which Java clients reject, misreads block checksums, has no bounds checks and
+ * allocates 4 MiB per frame. This module therefore uses only its block compressor and hash, and implements the framing and a decompressor
+ * that is safe for untrusted input.
+ *
+ * ```
+ * uint32 magic, FLG, BD, [uint64 content size], header checksum
+ * { uint32 length with the top bit for "stored", block, [uint32 block checksum] } …, uint32 0, [uint32 content checksum]
+ * ```
+ * All numbers are little-endian. Content checksums are not verified, because the record batch has its own. Frames that need a dictionary
+ * are rejected.
+ *
+ * A block is a list of sequences. Each has a token (two 4-bit lengths), literals, a two-byte match distance and a match length. A length of
+ * 15 continues in additional bytes. The last sequence has only literals.
+ */
+import { type Codec, corruptStream, tooLarge } from './compression-codec.ts'
+import { TidemarkError } from '../errors.ts'
+import { literalCopy, repeatCopy } from './repeat-copy.ts'
+
+const MAGIC = 0x184d2204
+const DESCRIPTOR_AT = 4
+
+const FLG = { versionMask: 0xc0, version: 0x40, independent: 0x20, blockChecksum: 0x10, contentSize: 0x08, contentChecksum: 0x04 }
+const FLG_RESERVED = 0x02
+const FLG_DICTIONARY = 0x01
+const BD_RESERVED = 0x8f
+
+/** The maximum block size, indexed by bits 4 to 6 of the frame's block descriptor (BD) byte. */
+const BLOCK_BYTES_OF: Readonly<Record<number, number>> = { 4: 1 << 16, 5: 1 << 18, 6: 1 << 20, 7: 1 << 22 }
+const STORED_BIT = 0x8000_0000
+
+const WRITTEN_BLOCK_ID = 5
+/**
+ * The uncompressed size of the blocks that this module writes. It is 16 bytes below the declared maximum to work around `lz4js`, which can
+ * end a match 10 bytes before the end of the data. The reference decoder requires the last match to start at least 12 bytes before the end
+ * of the block's capacity.
+ */
+const WRITTEN_BLOCK_BYTES = (1 << 18) - 16
+const HASH_ENTRIES = 1 << 16
+
+/** The maximum compression ratio of a block. */
+const EXPANSION_MAX = 255
+
+/** How much earlier output a block can refer to. A match distance has two bytes, so the limit is 64 KiB. */
+const HISTORY_BYTES = 1 << 16
+
+const REPEAT_BYTES_MIN = 4
+const LENGTH_CONTINUES = 15
+const OUTPUT_BYTES_INITIAL = 1024
+
+interface Lz4Js {
+  /** Returns the number of bytes written, or 0 if the input is incompressible. */
+  compressBlock(source: Uint8Array, target: Uint8Array, start: number, length: number, hashTable: Uint32Array): number
+  compressBound(length: number): number
+}
+
+export interface XxHash32 {
+  hash(seed: number, bytes: Uint8Array, start: number, length: number): number
+}
+
+export async function openLz4(): Promise<Codec> {
+  const [{ default: lz4 }, { default: xxHash }] = (await Promise.all([import('lz4js'), import('lz4js/xxh32.js')])) as [
+    { default: Lz4Js },
+    { default: XxHash32 },
+  ]
+  const hashTable = new Uint32Array(HASH_ENTRIES)
+  return {
+    compress: (uncompressed) => compressFrame(lz4, xxHash, hashTable, uncompressed),
+    decompress: (compressed, maxBytes) => decompressLz4(xxHash, compressed, maxBytes),
+    decompressChunks: (compressed) => decompressBlocks(xxHash, compressed),
+  }
+}
+
+function compressFrame(lz4: Lz4Js, xxHash: XxHash32, hashTable: Uint32Array, uncompressed: Buffer): Buffer {
+  const header = Buffer.alloc(15)
+  header.writeUInt32LE(MAGIC)
+  header[DESCRIPTOR_AT] = FLG.version | FLG.independent | FLG.contentSize
+  header[DESCRIPTOR_AT + 1] = WRITTEN_BLOCK_ID << 4
+  header.writeUIntLE(uncompressed.length, DESCRIPTOR_AT + 2, 6)
+  header[14] = (xxHash.hash(0, header, DESCRIPTOR_AT, 10) >>> 8) & 0xff
+  const parts: Buffer[] = [header]
+  for (let start = 0; start < uncompressed.length; start += WRITTEN_BLOCK_BYTES)
+    parts.push(compressBlock(lz4, hashTable, uncompressed.subarray(start, start + WRITTEN_BLOCK_BYTES)))
+  parts.push(Buffer.alloc(4))
+  return Buffer.concat(parts)
+}
+
+/** Compresses one block and returns it with its length prefix. Blocks are independent, so the hash table is reset first. */
+function compressBlock(lz4: Lz4Js, hashTable: Uint32Array, uncompressed: Buffer): Buffer {
+  hashTable.fill(0)
+  const target = Buffer.allocUnsafe(4 + lz4.compressBound(uncompressed.length))
+  const compressedBytes = lz4.compressBlock(uncompressed, target.subarray(4), 0, uncompressed.length, hashTable)
+  const isStored = compressedBytes === 0 || compressedBytes >= uncompressed.length
+  if (isStored) uncompressed.copy(target, 4)
+  const length = isStored ? uncompressed.length : compressedBytes
+  target.writeUInt32LE(isStored ? length + STORED_BIT : length)
+  return target.subarray(0, 4 + length)
+}
+
+interface FrameHeader {
+  readonly position: number
+  readonly blockBytesMax: number
+  readonly isIndependent: boolean
+  readonly contentBytes: number | undefined
+  readonly blockChecksumBytes: number
+  readonly contentChecksumBytes: number
+}
+
+function readFrameHeader(xxHash: XxHash32, compressed: Buffer): FrameHeader {
+  if (compressed.length < DESCRIPTOR_AT + 3 || compressed.readUInt32LE() !== MAGIC) throw corruptStream('lz4', 'this is not a frame')
+  const flags = compressed[DESCRIPTOR_AT] as number
+  const blockDescriptor = compressed[DESCRIPTOR_AT + 1] as number
+  if ((flags & FLG.versionMask) !== FLG.version || (flags & FLG_RESERVED) !== 0 || (blockDescriptor & BD_RESERVED) !== 0)
+    throw corruptStream('lz4', 'the frame is of an unknown version')
+  if ((flags & FLG_DICTIONARY) !== 0) throw new TidemarkError('UNSUPPORTED_COMPRESSION', 'an lz4 frame needs a dictionary')
+  const blockBytesMax = BLOCK_BYTES_OF[blockDescriptor >>> 4]
+  if (blockBytesMax === undefined) throw corruptStream('lz4', `block size ${blockDescriptor >>> 4} is unknown`)
+  const hasContentSize = (flags & FLG.contentSize) !== 0
+  const checksumAt = DESCRIPTOR_AT + 2 + (hasContentSize ? 8 : 0)
+  if (checksumAt >= compressed.length) throw corruptStream('lz4', 'the frame header is cut off')
+  const checksum = (xxHash.hash(0, compressed, DESCRIPTOR_AT, checksumAt - DESCRIPTOR_AT) >>> 8) & 0xff
+  if (compressed[checksumAt] !== checksum) throw corruptStream('lz4', 'the checksum of the frame header is wrong')
+  return {
+    position: checksumAt + 1,
+    blockBytesMax,
+    isIndependent: (flags & FLG.independent) !== 0,
+    contentBytes: hasContentSize ? Number(compressed.readBigUInt64LE(DESCRIPTOR_AT + 2)) : undefined,
+    blockChecksumBytes: (flags & FLG.blockChecksum) === 0 ? 0 : 4,
+    contentChecksumBytes: (flags & FLG.contentChecksum) === 0 ? 0 : 4,
+  }
+}
+
+export function decompressLz4(xxHash: XxHash32, compressed: Buffer, maxBytes: number): Buffer {
+  const frame = readFrameHeader(xxHash, compressed)
+  const { contentBytes } = frame
+  if (contentBytes !== undefined && contentBytes > maxBytes) throw tooLarge('lz4', maxBytes)
+  if (contentBytes !== undefined && contentBytes > compressed.length * EXPANSION_MAX)
+    throw corruptStream('lz4', `a frame of ${compressed.length} bytes claims to hold ${contentBytes}`)
+  const output = new Output(contentBytes ?? compressed.length * 4, maxBytes)
+  for (const block of blocksOf(frame, compressed)) appendBlock(frame, block, output)
+  checkContentBytes(frame, output.length)
+  return output.finish()
+}
+
+/** Decompresses one block at a time, and keeps only the history that the next block may refer to. */
+function* decompressBlocks(xxHash: XxHash32, compressed: Buffer): Generator<Buffer> {
+  const frame = readFrameHeader(xxHash, compressed)
+  let history: Buffer = Buffer.alloc(0)
+  let uncompressedBytes = 0
+  for (const block of blocksOf(frame, compressed)) {
+    const expectedBytes = Math.min(frame.blockBytesMax, block.bytes.length * EXPANSION_MAX)
+    const output = new Output(history.length + expectedBytes, history.length + frame.blockBytesMax)
+    output.append(history)
+    appendBlock(frame, block, output)
+    const uncompressed = output.finish()
+    uncompressedBytes += uncompressed.length - history.length
+    yield uncompressed.subarray(history.length)
+    if (!frame.isIndependent) history = uncompressed.subarray(-HISTORY_BYTES)
+  }
+  checkContentBytes(frame, uncompressedBytes)
+}
+
+interface Block {
+  readonly bytes: Buffer
+  readonly isStored: boolean
+}
+
+function* blocksOf(frame: FrameHeader, compressed: Buffer): Generator<Block> {
+  let { position } = frame
+  for (;;) {
+    if (compressed.length - position < 4) throw corruptStream('lz4', 'the frame is cut off')
+    const word = compressed.readUInt32LE(position)
+    position += 4
+    if (word === 0) break
+    const length = word & ~STORED_BIT
+    if (length > compressed.length - position || length > frame.blockBytesMax)
+      throw corruptStream('lz4', `a block claims ${length} bytes, ${compressed.length - position} are left`)
+    yield { bytes: compressed.subarray(position, position + length), isStored: word >= STORED_BIT }
+    position += length + frame.blockChecksumBytes
+  }
+  position += frame.contentChecksumBytes
+  if (position !== compressed.length) throw corruptStream('lz4', `the frame ends at byte ${position} of ${compressed.length}`)
+}
+
+function appendBlock(frame: FrameHeader, { bytes, isStored }: Block, output: Output): void {
+  if (isStored) output.append(bytes)
+  else decompressBlock(bytes, output, { isIndependent: frame.isIndependent, maxBytes: frame.blockBytesMax })
+}
+
+function checkContentBytes({ contentBytes }: FrameHeader, uncompressedBytes: number): void {
+  if (contentBytes !== undefined && contentBytes !== uncompressedBytes)
+    throw corruptStream('lz4', `the frame claims ${contentBytes} bytes and holds ${uncompressedBytes}`)
+}
+
+/** The output buffer of the decompressor. Grows up to `maxBytes`. */
+class Output {
+  #bytes: Buffer
+  #length = 0
+  readonly #maxBytes: number
+
+  constructor(expectedBytes: number, maxBytes: number) {
+    this.#bytes = Buffer.allocUnsafe(Math.min(maxBytes, Math.max(OUTPUT_BYTES_INITIAL, expectedBytes)))
+    this.#maxBytes = maxBytes
+  }
+
+  get length(): number {
+    return this.#length
+  }
+
+  append(bytes: Uint8Array, from = 0, length = bytes.length): void {
+    this.#reserve(length)
+    literalCopy(this.#bytes, this.#length, bytes, from, length)
+    this.#length += length
+  }
+
+  /**
+   * Appends a copy of `length` bytes that start `distance` bytes before the end of the output. `distance` must not exceed the output
+   * length.
+   */
+  repeat(distance: number, length: number): void {
+    this.#reserve(length)
+    repeatCopy(this.#bytes, this.#length, distance, length)
+    this.#length += length
+  }
+
+  finish(): Buffer {
+    return this.#bytes.subarray(0, this.#length)
+  }
+
+  #reserve(bytes: number): void {
+    const needed = this.#length + bytes
+    if (needed <= this.#bytes.length) return
+    if (needed > this.#maxBytes) throw tooLarge('lz4', this.#maxBytes)
+    const grown = Buffer.allocUnsafe(Math.min(this.#maxBytes, Math.max(needed, this.#bytes.length * 2)))
+    this.#bytes.copy(grown, 0, 0, this.#length)
+    this.#bytes = grown
+  }
+}
+
+/** Decompresses `block` into `output`. A linked block may refer to the output of earlier blocks. */
+function decompressBlock(block: Buffer, output: Output, limits: { readonly isIndependent: boolean; readonly maxBytes: number }): void {
+  const blockStart = output.length
+  const historyStart = limits.isIndependent ? blockStart : 0
+  let at = 0
+  while (at < block.length) {
+    const token = block[at++] as number
+    let literalBytes = token >>> 4
+    if (literalBytes === LENGTH_CONTINUES) {
+      let byte: number
+      do {
+        byte = byteAt(block, at++)
+        literalBytes += byte
+      } while (byte === 255)
+    }
+    if (literalBytes > block.length - at)
+      throw corruptStream('lz4', `a literal claims ${literalBytes} bytes, ${block.length - at} are left`)
+    if (literalBytes > 0) output.append(block, at, literalBytes)
+    at += literalBytes
+    if (at === block.length) break
+    if (block.length - at < 2) throw corruptStream('lz4', 'a distance is cut off')
+    const distance = (block[at] as number) | ((block[at + 1] as number) << 8)
+    at += 2
+    let repeatBytes = (token & 15) + REPEAT_BYTES_MIN
+    if ((token & 15) === LENGTH_CONTINUES) {
+      let byte: number
+      do {
+        byte = byteAt(block, at++)
+        repeatBytes += byte
+      } while (byte === 255)
+    }
+    if (distance === 0 || distance > output.length - historyStart)
+      throw corruptStream('lz4', `a copy from ${distance} back, ${output.length - historyStart} written`)
+    output.repeat(distance, repeatBytes)
+    if (output.length - blockStart > limits.maxBytes) throw corruptStream('lz4', `a block is larger than ${limits.maxBytes} bytes`)
+  }
+  if (output.length - blockStart > limits.maxBytes) throw corruptStream('lz4', `a block is larger than ${limits.maxBytes} bytes`)
+}
+
+function byteAt(block: Buffer, at: number): number {
+  const byte = block[at]
+  if (byte === undefined) throw corruptStream('lz4', 'a length is cut off')
+  return byte
+}

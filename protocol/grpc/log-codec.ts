@@ -1,0 +1,264 @@
+/**
+ * Zero-copy codecs for the messages that carry record batches.
+ *
+ * `ProduceRequest` and `FetchResponse` have handwritten codecs: decoding returns slices of the received message, and encoding passes the
+ * batches as separate pieces. A streamed `FetchRequest` has a handwritten encoder, because a consumer at the end of the log sends one per
+ * batch. Property tests verify compatibility with the generated code, which all other messages use.
+ */
+import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
+import type * as grpc from '@grpc/grpc-js'
+import { thrownMessage } from '../../runtime/identity.ts'
+import { TidemarkError } from '../errors.ts'
+import { ErrorDetail } from '../gen/tidemark/v1/errors.ts'
+import {
+  type Acks,
+  type DeleteRecordsRequest,
+  type DeleteRecordsResponse,
+  type DescribeLogsRequest,
+  type DescribeLogsResponse,
+  type FetchRequest,
+  type ListOffsetsRequest,
+  type ListOffsetsResponse,
+  LogService,
+  ProduceResponse,
+} from '../gen/tidemark/v1/log.ts'
+import { FieldWriter } from './protobuf-fields.ts'
+import { FIELDS_MAX } from './request-bounds.ts'
+import { scatter } from './scatter-message.ts'
+
+export interface PartitionProduceMessage {
+  readonly topic: string
+  /** The 16-byte topic id, or empty if the topic is identified by name only. */
+  readonly topicId: Buffer
+  readonly partition: number
+  readonly leaderEpochPlusOne: number
+  readonly batch: Buffer
+  readonly expectedOffset?: number | undefined
+}
+
+export interface ProduceRequestMessage {
+  readonly correlationId: number
+  readonly acks: Acks
+  readonly timeoutMs: number
+  readonly partitions: readonly PartitionProduceMessage[]
+}
+
+export interface PartitionFetchResultMessage {
+  readonly topic: string
+  readonly partition: number
+  readonly error: ErrorDetail | undefined
+  readonly highWatermark: number
+  readonly logStartOffset: number
+  /** Each buffer holds one or more complete batches. */
+  readonly batches: readonly Buffer[]
+  readonly preferredReplica?: number | undefined
+}
+
+export interface FetchResponseMessage {
+  readonly correlationId: number
+  readonly partitions: readonly PartitionFetchResultMessage[]
+}
+
+export type ProduceResponseMessage = ProduceResponse
+export type FetchRequestMessage = FetchRequest
+
+const WIRE = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const
+
+/** The typical encoded size of a message's own fields, and of each partition's. */
+const ENTRY_BYTES = 48
+const NO_BYTES: Buffer = Buffer.alloc(0)
+
+export function encodeProduceRequest(message: ProduceRequestMessage): Buffer {
+  const pieces: Uint8Array[] = []
+  let head = new BinaryWriter()
+  if (message.correlationId !== 0) head.uint32(8).uint64(message.correlationId)
+  if (message.acks !== 0) head.uint32(16).int32(message.acks)
+  if (message.timeoutMs !== 0) head.uint32(24).uint32(message.timeoutMs)
+  for (const entry of message.partitions) {
+    const body = new BinaryWriter()
+    if (entry.topic !== '') body.uint32(10).string(entry.topic)
+    if (entry.topicId.length > 0) body.uint32(18).bytes(entry.topicId)
+    if (entry.partition !== 0) body.uint32(24).int32(entry.partition)
+    if (entry.leaderEpochPlusOne !== 0) body.uint32(32).int32(entry.leaderEpochPlusOne)
+    if (entry.expectedOffset !== undefined) body.uint32(48).uint64(entry.expectedOffset)
+    if (entry.batch.length > 0) body.uint32(42).uint32(entry.batch.length)
+    const bodyBytes = body.finish()
+    head.uint32(34).uint32(bodyBytes.length + entry.batch.length)
+    pieces.push(head.finish(), bodyBytes, entry.batch)
+    head = new BinaryWriter()
+  }
+  pieces.push(head.finish())
+  return scatter(pieces)
+}
+
+export function decodeProduceRequest(bytes: Buffer): ProduceRequestMessage {
+  return decoding('ProduceRequest', () => {
+    const reader = new BinaryReader(bytes)
+    const message = { correlationId: 0, acks: 0 as Acks, timeoutMs: 0, partitions: [] as PartitionProduceMessage[] }
+    while (reader.pos < bytes.length) {
+      const [field, wire] = reader.tag()
+      if (field === 1 && wire === WIRE.varint) message.correlationId = uint53(reader)
+      else if (field === 2 && wire === WIRE.varint) message.acks = reader.int32() as Acks
+      else if (field === 3 && wire === WIRE.varint) message.timeoutMs = reader.uint32()
+      else if (field === 4 && wire === WIRE.bytes) pushBounded(message.partitions, decodePartitionProduce(slice(reader, bytes)))
+      else reader.skip(wire, field)
+    }
+    return message
+  })
+}
+
+function decodePartitionProduce(bytes: Buffer): PartitionProduceMessage {
+  const reader = new BinaryReader(bytes)
+  let topic = ''
+  let topicId: Buffer = NO_BYTES
+  let partition = 0
+  let leaderEpochPlusOne = 0
+  let batch: Buffer = NO_BYTES
+  let expectedOffset: number | undefined
+  while (reader.pos < bytes.length) {
+    const [field, wire] = reader.tag()
+    if (field === 1 && wire === WIRE.bytes) topic = reader.string()
+    else if (field === 2 && wire === WIRE.bytes) topicId = slice(reader, bytes)
+    else if (field === 3 && wire === WIRE.varint) partition = reader.int32()
+    else if (field === 4 && wire === WIRE.varint) leaderEpochPlusOne = reader.int32()
+    else if (field === 5 && wire === WIRE.bytes) batch = slice(reader, bytes)
+    else if (field === 6 && wire === WIRE.varint) expectedOffset = uint53(reader)
+    else reader.skip(wire, field)
+  }
+  return { topic, topicId, partition, leaderEpochPlusOne, batch, expectedOffset }
+}
+
+export function encodeFetchRequest(message: FetchRequest): Buffer {
+  const writer = new FieldWriter(ENTRY_BYTES * (1 + message.partitions.length))
+  writer.uint(1, message.correlationId)
+  writer.uint(2, message.maxWaitMs)
+  writer.uint(3, message.minBytes)
+  writer.uint(4, message.maxBytes)
+  for (const entry of message.partitions) {
+    const start = writer.beginMessage(5)
+    writer.string(1, entry.topic)
+    if (entry.topicId.length > 0) writer.bytes(2, entry.topicId)
+    writer.int32(3, entry.partition)
+    writer.int32(4, entry.leaderEpochPlusOne)
+    writer.uint(5, entry.offset)
+    writer.uint(6, entry.maxBytes)
+    writer.int32(7, entry.lastEpochPlusOne)
+    writer.uint(8, Number(entry.suspect))
+    writer.endMessage(start)
+  }
+  if (message.uncommitted !== undefined) writer.optionalUint(6, Number(message.uncommitted))
+  if (message.rack !== undefined) writer.bytes(7, Buffer.from(message.rack))
+  return writer.slice()
+}
+
+export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
+  const writer = new FieldWriter(ENTRY_BYTES * (1 + message.partitions.length))
+  writer.uint(1, message.correlationId)
+  for (const result of message.partitions) {
+    const start = writer.beginMessage(2)
+    writer.string(1, result.topic)
+    writer.int32(2, result.partition)
+    if (result.error !== undefined) writer.bytes(3, ErrorDetail.encode(result.error).finish())
+    writer.uint(4, result.highWatermark)
+    writer.uint(5, result.logStartOffset)
+    writer.optionalUint(7, result.preferredReplica)
+    writer.endMessageWith(start, 6, result.batches)
+  }
+  return scatter(writer.pieces())
+}
+
+export function decodeFetchResponse(bytes: Buffer): FetchResponseMessage {
+  return decoding('FetchResponse', () => {
+    const reader = new BinaryReader(bytes)
+    const message = { correlationId: 0, partitions: [] as PartitionFetchResultMessage[] }
+    while (reader.pos < bytes.length) {
+      const [field, wire] = reader.tag()
+      if (field === 1 && wire === WIRE.varint) message.correlationId = uint53(reader)
+      else if (field === 2 && wire === WIRE.bytes) pushBounded(message.partitions, decodePartitionFetchResult(slice(reader, bytes)))
+      else reader.skip(wire, field)
+    }
+    return message
+  })
+}
+
+function decodePartitionFetchResult(bytes: Buffer): PartitionFetchResultMessage {
+  const reader = new BinaryReader(bytes)
+  const result = {
+    topic: '',
+    partition: 0,
+    error: undefined as ErrorDetail | undefined,
+    highWatermark: 0,
+    logStartOffset: 0,
+    batches: [] as Buffer[],
+    preferredReplica: undefined as number | undefined,
+  }
+  while (reader.pos < bytes.length) {
+    const [field, wire] = reader.tag()
+    if (field === 1 && wire === WIRE.bytes) result.topic = reader.string()
+    else if (field === 2 && wire === WIRE.varint) result.partition = reader.int32()
+    else if (field === 3 && wire === WIRE.bytes) result.error = ErrorDetail.decode(slice(reader, bytes))
+    else if (field === 4 && wire === WIRE.varint) result.highWatermark = uint53(reader)
+    else if (field === 5 && wire === WIRE.varint) result.logStartOffset = uint53(reader)
+    else if (field === 6 && wire === WIRE.bytes) result.batches = [slice(reader, bytes)]
+    else if (field === 7 && wire === WIRE.varint) result.preferredReplica = reader.uint32()
+    else reader.skip(wire, field)
+  }
+  return result
+}
+
+/** The next length-delimited field as a slice of `bytes`. Throws when the length is too large. */
+export function slice(reader: BinaryReader, bytes: Buffer): Buffer {
+  const length = reader.uint32()
+  const start = reader.pos
+  if (length > bytes.length - start) throw new RangeError(`a field claims ${length} bytes, ${bytes.length - start} are left`)
+  reader.pos = start + length
+  return bytes.subarray(start, start + length)
+}
+
+export function pushBounded<T>(list: T[], item: T): void {
+  if (list.length >= FIELDS_MAX) throw new RangeError(`more than ${FIELDS_MAX} partitions`)
+  list.push(item)
+}
+
+function uint53(reader: BinaryReader): number {
+  const value = Number(reader.uint64())
+  if (value > Number.MAX_SAFE_INTEGER) throw new RangeError('a number exceeds 2^53')
+  return value
+}
+
+function decoding<T>(messageType: string, decode: () => T): T {
+  try {
+    return decode()
+  } catch (error) {
+    throw new TidemarkError('INVALID_REQUEST', `a ${messageType} cannot be decoded: ${thrownMessage(error)}`, {
+      cause: error,
+    })
+  }
+}
+
+/**
+ * The definition of the gRPC `Log` service, with zero-copy codecs for produce requests and fetch responses. Used by servers and clients.
+ */
+export const logService = {
+  ...LogService,
+  produce: { ...LogService.produce, requestSerialize: encodeProduceRequest, requestDeserialize: decodeProduceRequest },
+  produceStream: { ...LogService.produceStream, requestSerialize: encodeProduceRequest, requestDeserialize: decodeProduceRequest },
+  fetch: { ...LogService.fetch, responseSerialize: encodeFetchResponse, responseDeserialize: decodeFetchResponse },
+  fetchStream: {
+    ...LogService.fetchStream,
+    requestSerialize: encodeFetchRequest,
+    responseSerialize: encodeFetchResponse,
+    responseDeserialize: decodeFetchResponse,
+  },
+} as const
+
+/** The server-side handlers of `logService`. */
+export interface LogHandlers extends grpc.UntypedServiceImplementation {
+  produce: grpc.handleUnaryCall<ProduceRequestMessage, ProduceResponse>
+  fetch: grpc.handleUnaryCall<FetchRequest, FetchResponseMessage>
+  produceStream: grpc.handleBidiStreamingCall<ProduceRequestMessage, ProduceResponse>
+  fetchStream: grpc.handleBidiStreamingCall<FetchRequest, FetchResponseMessage>
+  listOffsets: grpc.handleUnaryCall<ListOffsetsRequest, ListOffsetsResponse>
+  deleteRecords: grpc.handleUnaryCall<DeleteRecordsRequest, DeleteRecordsResponse>
+  describeLogs: grpc.handleUnaryCall<DescribeLogsRequest, DescribeLogsResponse>
+}
