@@ -22,7 +22,7 @@ import { isCompacted, type TopicConfig } from '../protocol/settings/topic-config
 import { formatDuration } from '../protocol/units.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { AppendDecompressor } from './append-decompressor.ts'
-import { follows } from './batch-walk.ts'
+import { follows } from './segments/batch-walk.ts'
 import type { ProducerBatch } from './producer-state.ts'
 
 interface CheckParts {

@@ -7,7 +7,7 @@
  * acknowledged records.
  */
 import { TidemarkError } from '../protocol/errors.ts'
-import { jsonFile, parseJsonFile, whyUnreadable } from './data-dir-files.ts'
+import { jsonFile, parseJsonFile, whyUnreadable } from './directory/data-dir-files.ts'
 import type { SegmentId } from './file-names.ts'
 
 export interface SegmentMark extends SegmentId {

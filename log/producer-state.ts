@@ -13,13 +13,13 @@
  * ```
  *
  * All fields are big-endian. Version 1 is Kafka's format, which stores only the last batch. Version 3 is written only for a log that has
- * had a transaction, and ends with the state from `transaction-state.ts`.
+ * had a transaction, and ends with the state from `transactions/transaction-state.ts`.
  */
 import { isTransactional, readAttributes, sequenceAfter } from '../protocol/records/batch-header.ts'
 import { crc32c } from '../protocol/records/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../protocol/ids.ts'
-import { TransactionState } from './transaction-state.ts'
+import { TransactionState } from './transactions/transaction-state.ts'
 
 /** A producer's state expires after this long without an append, unless it has an open transaction. */
 export const PRODUCER_EXPIRY_MS: number = 24 * 3_600_000

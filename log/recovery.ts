@@ -16,20 +16,20 @@ import {
   readLeaderEpoch,
 } from '../protocol/records/batch-header.ts'
 import type { Log } from '../runtime/runtime.ts'
-import type { LogDirectory } from './aborted-index.ts'
+import type { LogDirectory } from './transactions/aborted-index.ts'
 import { producerOf } from './append-checks.ts'
 import { replaceFile } from '../runtime/atomic-file.ts'
-import { beyondSegment, type Damage, follows, type PlacedBatch } from './batch-walk.ts'
+import { beyondSegment, type Damage, follows, type PlacedBatch } from './segments/batch-walk.ts'
 import type { Checkpoint, CompactionState } from './checkpoint.ts'
-import { readLogFile } from './data-dir-files.ts'
-import { isDiskFull } from './directory-health.ts'
+import { readLogFile } from './directory/data-dir-files.ts'
+import { isDiskFull } from './directory/directory-health.ts'
 import { LEADER_EPOCHS_FILE, offsetName, SNAPSHOT_SUFFIX } from './file-names.ts'
 import { LeaderEpochs } from './leader-epochs.ts'
-import { OffsetIndex } from './offset-index.ts'
+import { OffsetIndex } from './segments/offset-index.ts'
 import { ProducerState } from './producer-state.ts'
-import { isLate, type Segment, type SegmentParts } from './segment.ts'
-import { checkBegin, checkEnd, corruptLogError, findSegments, readCheckpoint, withoutCheckpoint } from './segment-files.ts'
-import { TimeIndex } from './time-index.ts'
+import { isLate, type Segment, type SegmentParts } from './segments/segment.ts'
+import { checkBegin, checkEnd, corruptLogError, findSegments, readCheckpoint, withoutCheckpoint } from './segments/segment-files.ts'
+import { TimeIndex } from './segments/time-index.ts'
 
 export interface RecoveredLog {
   /** The segments, sorted by offset; the last one is the active segment. Empty for a new partition. */

@@ -4,10 +4,10 @@
  */
 import { isCompacted, isRetentionLimited, type TopicConfig } from '../protocol/settings/topic-config.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
-import type { LogSegments } from './log-segments.ts'
+import type { LogSegments } from './segments/log-segments.ts'
 import type { LogWriter } from './log-writer.ts'
-import type { Segment } from './segment.ts'
-import type { TimedOffset } from './time-lookup.ts'
+import type { Segment } from './segments/segment.ts'
+import type { TimedOffset } from './segments/time-lookup.ts'
 
 /** Records older than this fraction of the retention time count as about to be deleted. */
 const NEARLY_EXPIRED_RATIO = 0.9

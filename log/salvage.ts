@@ -8,7 +8,7 @@ import { totalBytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { replaceFileWith } from '../runtime/atomic-file.ts'
 import type { FileHandle, Runtime, Timer } from '../runtime/runtime.ts'
-import { makeDurableDirectory, withStorageErrors } from './data-dir-files.ts'
+import { makeDurableDirectory, withStorageErrors } from './directory/data-dir-files.ts'
 import { asideName, LOG_SUFFIX } from './file-names.ts'
 import type { PartitionLog } from './partition-log.ts'
 

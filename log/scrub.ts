@@ -6,10 +6,10 @@
  */
 import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../protocol/records/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import type { Damage } from './batch-walk.ts'
+import type { Damage } from './segments/batch-walk.ts'
 import type { LeaderEpochs } from './leader-epochs.ts'
-import type { Segment } from './segment.ts'
-import { follows } from './batch-walk.ts'
+import type { Segment } from './segments/segment.ts'
+import { follows } from './segments/batch-walk.ts'
 
 /** The position in a log at which the next scrub step starts. */
 export interface ScrubCursor {

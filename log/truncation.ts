@@ -22,8 +22,8 @@ import {
   segmentOfName,
   TIME_INDEX_SUFFIX,
 } from './file-names.ts'
-import { Segment, type SegmentParts } from './segment.ts'
-import { checkEnd, readCheckpoint } from './segment-files.ts'
+import { Segment, type SegmentParts } from './segments/segment.ts'
+import { checkEnd, readCheckpoint } from './segments/segment-files.ts'
 
 /** The segment and byte position at which to truncate, and the resulting log end offset. */
 interface TruncationPoint {

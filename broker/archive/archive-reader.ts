@@ -1,6 +1,6 @@
 /** Serves reads and lookups of one partition's archived records through the download cache, and reads ahead for sequential readers. */
-import type { AbortedTransaction } from '../../log/aborted-index.ts'
-import type { TimedOffset } from '../../log/time-lookup.ts'
+import type { AbortedTransaction } from '../../log/transactions/aborted-index.ts'
+import type { TimedOffset } from '../../log/segments/time-lookup.ts'
 import { readBatchSize, readLastOffset } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'

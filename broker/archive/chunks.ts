@@ -7,9 +7,9 @@
  * ```
  * The manifest has the size and checksum of each chunk, so one ranged request returns all that a reader needs.
  */
-import type { AbortedTransaction } from '../../log/aborted-index.ts'
-import type { BatchesWithAborted } from '../../log/committed-reads.ts'
-import { encodeTable, TableReader } from '../../log/number-tables.ts'
+import type { AbortedTransaction } from '../../log/transactions/aborted-index.ts'
+import type { BatchesWithAborted } from '../../log/transactions/committed-reads.ts'
+import { encodeTable, TableReader } from '../../log/transactions/number-tables.ts'
 import {
   DELETE_HORIZON_BIT,
   isAppendTime,

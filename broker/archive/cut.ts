@@ -18,7 +18,7 @@ import {
 } from '../../protocol/compression/compression.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { RecordCursor } from '../../protocol/records/record-cursor.ts'
-import type { BatchesWithAborted } from '../../log/committed-reads.ts'
+import type { BatchesWithAborted } from '../../log/transactions/committed-reads.ts'
 import { chunkBytes, chunksOf } from './chunks.ts'
 import { emptyManifest } from './manifest.ts'
 import { type ArchiveLoader, ManifestIndex } from './manifest-index.ts'

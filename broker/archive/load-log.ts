@@ -3,7 +3,7 @@
  * restarts empty at the end of the archive. A compacted partition is downloaded instead, because compaction needs all of its records.
  */
 import { type ArchiveState, archivedBelow, isTiered } from '../../controller/metadata/archives.ts'
-import { withoutAborted } from '../../log/committed-reads.ts'
+import { withoutAborted } from '../../log/transactions/committed-reads.ts'
 import { NO_PRODUCER } from '../../protocol/records/batch-builder.ts'
 import { patchProducer, readBaseOffset, readLastOffset } from '../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'

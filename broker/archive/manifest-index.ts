@@ -1,5 +1,5 @@
 /** Finds objects and chunks in a manifest, and loads only the pages that it needs. */
-import { findInBatch, type TimedOffset } from '../../log/time-lookup.ts'
+import { findInBatch, type TimedOffset } from '../../log/segments/time-lookup.ts'
 import { readBaseOffset, readMaxTimestamp } from '../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import type { Extent, Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'

@@ -10,7 +10,7 @@ import { checkAllNodesSupport } from '../../controller/metadata/feature-levels.t
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import { replicaCount, topicById } from '../../controller/metadata/lookup.ts'
 import { configLayers } from '../../controller/metadata/topic-defaults.ts'
-import type { BatchesWithAborted } from '../../log/committed-reads.ts'
+import type { BatchesWithAborted } from '../../log/transactions/committed-reads.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Extent, Manifest, ManifestPage, type ManifestTopic } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { ArchiveCommit } from '../../protocol/gen/tidemark/v1/controller.ts'

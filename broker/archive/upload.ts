@@ -2,7 +2,7 @@
  * Copies records from the leader's log to the store. Only records below the last stable offset are copied, so they are committed and the
  * outcome of their transactions is known. Objects are independent of segments, whose boundaries differ between replicas.
  */
-import { readWithAborted } from '../../log/committed-reads.ts'
+import { readWithAborted } from '../../log/transactions/committed-reads.ts'
 import { freeRead } from '../../log/read-memory.ts'
 import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { sleep } from '../../protocol/retry.ts'

@@ -2,7 +2,7 @@
 import type { ActiveController } from '../../controller/active-controller.ts'
 import { lostStateRemedy, type RaftState } from '../../controller/raft-store.ts'
 import { readQuorum } from '../../controller/stored-quorum.ts'
-import type { DataDirIdentity } from '../../log/directory-owner.ts'
+import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'
 import type { Runtime } from '../../runtime/runtime.ts'

@@ -11,7 +11,7 @@ import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.t
 import type { QuorumSender } from '../../controller/quorum-transport.ts'
 import type { RaftStore } from '../../controller/raft-store.ts'
 import { readQuorum } from '../../controller/stored-quorum.ts'
-import type { DataDirIdentity } from '../../log/directory-owner.ts'
+import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
 import { formatAddress, splitAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'

@@ -21,7 +21,7 @@ import type { PeerAddress, PeerChannels, ProbeResult } from '../../controller/pe
 import type { RaftStore } from '../../controller/raft-store.ts'
 import type { LogReport } from '../../controller/requests.ts'
 import { StallDetector } from '../../controller/stall-detector.ts'
-import type { DataDirIdentity } from '../../log/directory-owner.ts'
+import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {

@@ -2,7 +2,7 @@
  * Compacts the node's logs in two lanes, each with one log at a time, dirtiest first. The state logs of the coordinators have their own
  * lane and the first claim on the rate limit, because a failover takes as long as reading them.
  */
-import { CompactionPace } from '../../log/compaction-pace.ts'
+import { CompactionPace } from '../../log/compaction/compaction-pace.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isInternalTopic, SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'

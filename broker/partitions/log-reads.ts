@@ -1,5 +1,5 @@
 /** Reads batches from a local partition for the node's own use: coordinator replay, queues, dead letters, schedules and offset lookups. */
-import { readCommitted, type TransactionalLog } from '../../log/committed-reads.ts'
+import { readCommitted, type TransactionalLog } from '../../log/transactions/committed-reads.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
 
 /** The default size of one read. */

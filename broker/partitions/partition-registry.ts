@@ -8,8 +8,8 @@
 
 import type { MetadataDelta, MetadataImage, PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { DataDir } from '../../log/data-dir.ts'
-import type { DirectoryHealth } from '../../log/directory-health.ts'
+import type { DataDir } from '../../log/directory/data-dir.ts'
+import type { DirectoryHealth } from '../../log/directory/directory-health.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'

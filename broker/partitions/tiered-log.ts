@@ -7,10 +7,10 @@
  * Offsets and leader epochs come from the cluster metadata, so they are known while the object store is down.
  */
 import { type ArchiveState, archivedBelow } from '../../controller/metadata/archives.ts'
-import type { AbortedTransaction } from '../../log/aborted-index.ts'
-import type { TransactionalLog } from '../../log/committed-reads.ts'
+import type { AbortedTransaction } from '../../log/transactions/aborted-index.ts'
+import type { TransactionalLog } from '../../log/transactions/committed-reads.ts'
 import { checkOffsetIn, type PartitionLog } from '../../log/partition-log.ts'
-import type { TimedOffset } from '../../log/time-lookup.ts'
+import type { TimedOffset } from '../../log/segments/time-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { NO_LEADER_EPOCH } from '../../protocol/ids.ts'
 import { gapAt, skipGap } from '../../protocol/offset-gaps.ts'

@@ -3,7 +3,7 @@
  * and group, so lookups have limited concurrency, decode no records, and share their results.
  */
 import { freeRead } from '../../log/read-memory.ts'
-import type { TimedOffset } from '../../log/time-lookup.ts'
+import type { TimedOffset } from '../../log/segments/time-lookup.ts'
 import { codecOf, readAttributes, readLastOffset } from '../../protocol/records/batch-header.ts'
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'

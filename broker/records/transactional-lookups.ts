@@ -2,9 +2,9 @@
  * Offset lookups in partitions that have had transactions. Markers and aborted records occupy offsets and have timestamps, so neither
  * offset arithmetic nor the time index gives the result. These lookups read the batches instead.
  */
-import { abortedLookup, readWithAborted } from '../../log/committed-reads.ts'
+import { abortedLookup, readWithAborted } from '../../log/transactions/committed-reads.ts'
 import { freeRead } from '../../log/read-memory.ts'
-import type { TimedOffset } from '../../log/time-lookup.ts'
+import type { TimedOffset } from '../../log/segments/time-lookup.ts'
 import {
   codecOf,
   isControl,

@@ -1,5 +1,5 @@
 /** A set of record keys, stored as 53-bit hashes in an open-addressing table that doubles as needed. Keys cannot be removed. */
-import { HASH_WORDS, hashKey, SECRET_BYTES } from '../../log/key-hash.ts'
+import { HASH_WORDS, hashKey, SECRET_BYTES } from '../../log/compaction/key-hash.ts'
 import type { Random } from '../../runtime/runtime.ts'
 
 const SLOTS_MIN = 256

@@ -4,7 +4,7 @@
  * This is how the coordinator learns that a client of the library has died. It also ends hanging transactions, which no marker would ever
  * end: those opened by a batch that arrived after the marker, and those whose marker or coordinator state was lost.
  */
-import type { OpenTransaction } from '../../log/transaction-state.ts'
+import type { OpenTransaction } from '../../log/transactions/transaction-state.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'

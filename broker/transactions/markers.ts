@@ -4,7 +4,7 @@
  * A marker can arrive late or more than once, and must then not end the producer's next transaction. Transactions are told apart by their
  * epoch. Kafka's classic protocol runs many transactions in one epoch, so each also has a number.
  */
-import type { LastMarker, OpenTransaction } from '../../log/transaction-state.ts'
+import type { LastMarker, OpenTransaction } from '../../log/transactions/transaction-state.ts'
 import { isLaterTransaction, NO_TRANSACTION_NUMBER, type StoredMarker } from '../../protocol/records/control-batch.ts'
 import type { Participant } from './participants.ts'
 

@@ -33,7 +33,7 @@ async function checkSegment(segment: string): Promise<void> {
 
 async function dump(segment: string, options: GlobalOptions): Promise<void> {
   const [{ dumpSegment, transactionRole }, { nodeFiles }, { compressionOfNumber }, { codecOf }] = await Promise.all([
-    import('../../log/dump.ts'),
+    import('../../log/tools/dump.ts'),
     import('../../runtime/node-files.ts'),
     import('../../protocol/compression/compression.ts'),
     import('../../protocol/records/batch-header.ts'),
@@ -75,7 +75,7 @@ function checksumLabel(isValid: boolean, { output }: GlobalOptions): string {
 
 async function exportRecords(path: string, includesUncommitted: boolean): Promise<void> {
   const [{ dumpSegment, transactionRole, uncommittedBatches }, { nodeFiles }, { readRecords }, { recordJson }] = await Promise.all([
-    import('../../log/dump.ts'),
+    import('../../log/tools/dump.ts'),
     import('../../runtime/node-files.ts'),
     import('../../protocol/records/batch-reader.ts'),
     import('../../protocol/json/record-json.ts'),
@@ -102,7 +102,7 @@ async function exportRecords(path: string, includesUncommitted: boolean): Promis
 
 async function verify(directory: string, options: GlobalOptions): Promise<void> {
   const [{ machineDataDirs, verifyDataDir, verifyPartition }, { nodeFiles }] = await Promise.all([
-    import('../../log/verify.ts'),
+    import('../../log/tools/verify.ts'),
     import('../../runtime/node-files.ts'),
   ])
   if ((await nodeFiles.stat(directory)) === undefined) throw missing(directory)
@@ -130,7 +130,7 @@ async function verify(directory: string, options: GlobalOptions): Promise<void> 
 /** Warns if the segments of a data directory may lack their newest records, as after a crash. */
 async function noteJournal(...dataDirs: string[]): Promise<void> {
   const [{ journalFiles }, { nodeFiles }] = await Promise.all([
-    import('../../log/journal-replay.ts'),
+    import('../../log/journal/journal-replay.ts'),
     import('../../runtime/node-files.ts'),
   ])
   if ((await Promise.all(dataDirs.map((path) => journalFiles(nodeFiles, path)))).flat().length > 0)

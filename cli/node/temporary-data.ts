@@ -20,7 +20,7 @@ export async function removeUnused(directory: string): Promise<void> {
 
 /** Deletes a node's data directory. If the directory is locked, keeps it and resolves to its path. */
 async function removeUnlessLocked(path: string): Promise<string | undefined> {
-  const { lockDataDir } = await import('../../log/data-dir.ts')
+  const { lockDataDir } = await import('../../log/directory/data-dir.ts')
   try {
     const lock = await lockDataDir(nodeFiles, path)
     await nodeFiles.removeTree(path)

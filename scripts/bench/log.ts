@@ -10,7 +10,7 @@
 import { closeSync, fdatasync, fdatasyncSync, mkdtempSync, openSync, readdirSync, readSync, rmSync, writev } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { DataDir } from '../../log/data-dir.ts'
+import { DataDir } from '../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { validateProducedBatch } from '../../protocol/records/batch-header.ts'

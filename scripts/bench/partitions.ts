@@ -6,7 +6,7 @@
 import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { DataDir } from '../../log/data-dir.ts'
+import { DataDir } from '../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { DEFAULT_TOPIC_CONFIG } from '../../protocol/settings/topic-config.ts'

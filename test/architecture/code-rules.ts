@@ -16,8 +16,8 @@ const MAY_USE_PROCESS = new Set(['broker/config/config.ts'])
 export const LOCAL_CLOCK_USERS: Readonly<Record<string, string>> = {
   'broker/membership/cluster-time.ts': 'compares the local clock with the cluster time',
   'broker/membership/registration.ts': 'reports the local clock to the controller',
-  'log/data-dir.ts': 'needs a default for tools that open a data directory without a cluster',
-  'log/directory-owner.ts': 'stores when the data directory was created, before the node has joined a cluster',
+  'log/directory/data-dir.ts': 'needs a default for tools that open a data directory without a cluster',
+  'log/directory/directory-owner.ts': 'stores when the data directory was created, before the node has joined a cluster',
   'broker/membership/other-cluster.ts': 'computes the age of the data directory from that time',
   'broker/transport/tls/certificates.ts': 'predicts the certificate checks of OpenSSL, which uses the local clock',
   'broker/archive/store/s3-client.ts': 'recognizes a signature that was rejected because of the local clock',

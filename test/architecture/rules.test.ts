@@ -22,16 +22,16 @@ describe('imports', () => {
   const wrong: readonly [path: string, text: string, objection: RegExp][] = [
     ['runtime/node.ts', "import { x } from '../protocol/ids.ts'", /runtime\/ may import no other module/],
     ['test/log/x.test.ts', "import fc from 'fast-check'", /support\/properties\.ts/],
-    ['log/segment.ts', "import { x } from '../broker/node/server.ts'", /log\/ may import protocol, runtime/],
-    ['log/segment.ts', "import type { X } from '../client/types.ts'", /log\/ may import/],
-    ['log/segment.ts', "export { x } from '../controller/image.ts'", /log\/ may import/],
-    ['log/segment.ts', "type X = import('../controller/image.ts').X", /log\/ may import/],
+    ['log/segments/segment.ts', "import { x } from '../broker/node/server.ts'", /log\/ may import protocol, runtime/],
+    ['log/segments/segment.ts', "import type { X } from '../client/types.ts'", /log\/ may import/],
+    ['log/segments/segment.ts', "export { x } from '../controller/image.ts'", /log\/ may import/],
+    ['log/segments/segment.ts', "type X = import('../controller/image.ts').X", /log\/ may import/],
     ['client/connect.ts', "const x = await import('../broker/node/server.ts')", /client\/ may import schemas, protocol, runtime/],
     ['client/connect.ts', "import { Level } from 'level'", /client\/ may import only the packages @grpc\/grpc-js/],
     ['broker/partitions/partition.ts', "import { connect } from '../../client/connect.ts'", /broker\/ may import/],
-    ['log/segment.ts', "import { open } from 'node:fs/promises'", /come from the Runtime/],
+    ['log/segments/segment.ts', "import { open } from 'node:fs/promises'", /come from the Runtime/],
     ['broker/partitions/partition.ts', "import { setTimeout } from 'node:timers/promises'", /come from the Runtime/],
-    ['log/segment.ts', "import { connect } from 'node:net'", /must not use the network/],
+    ['log/segments/segment.ts', "import { connect } from 'node:net'", /must not use the network/],
     ['broker/partitions/partition.ts', "import { randomBytes } from 'node:crypto'", /random\.bytes/],
     ['controller/controller.ts', "import { Level } from 'level'", /level-raft-store/],
     ['controller/raft/raft.ts', "import { x } from '../../protocol/ids.ts'", /may import only its own files/],
@@ -57,7 +57,7 @@ describe('imports', () => {
     ['cli/topics/topic.ts', "import { startNode } from '../../broker/node/server.ts'", /must not load a server/],
     ['cli/topics/topic.ts', "const x = await import('../../broker/node/server.ts')", /must not load a server/],
     ['cli/node/serve.ts', "import { startNode } from '../../broker/node/server.ts'", /by import\(\)/],
-    ['cli/node/serve.ts', "const x = await import('../../log/dump.ts')", /only cli\/node\/log\.ts/],
+    ['cli/node/serve.ts', "const x = await import('../../log/tools/dump.ts')", /only cli\/node\/log\.ts/],
     ['console/app.tsx', "import { X } from '../protocol/gen/tidemark/v1/log.ts'", /types only/],
     ['console/app.tsx', "import type { X } from '../broker/broker.ts'", /console\/ may import/],
     ['cli/main.ts', "import type { X } from '../controller/controller.ts'", /cli\/ may import/],
@@ -67,11 +67,11 @@ describe('imports', () => {
 
   const right: readonly [path: string, text: string][] = [
     [
-      'log/segment.ts',
+      'log/segments/segment.ts',
       "import { x } from '../protocol/ids.ts'\nimport type { Files } from '../runtime/runtime.ts'\nimport { y } from './checkpoint.ts'",
     ],
     ['cli/node/serve.ts', "import type { X } from '../../broker/node/server.ts'\nconst x = await import('../../broker/node/server.ts')"],
-    ['cli/node/log.ts', "const x = await import('../../log/dump.ts')"],
+    ['cli/node/log.ts', "const x = await import('../../log/tools/dump.ts')"],
     ['controller/level-raft-store.ts', "import { Level } from 'level'"],
     ['broker/partitions/partition.ts', "import { createHash } from 'node:crypto'"],
     ['broker/partitions/replication/leader-rules.ts', "import type { PartitionLog } from '../../../log/partition-log.ts'"],
@@ -174,7 +174,7 @@ describe('files', () => {
   it('rejects a barrel file that is not a package entry point', () => {
     expect(messages(checkBarrel('log/index.ts'))).toMatch(/barrel/)
     expect(checkBarrel('client/index.ts')).toEqual([])
-    expect(checkBarrel('log/offset-index.ts')).toEqual([])
+    expect(checkBarrel('log/segments/offset-index.ts')).toEqual([])
   })
 
   it('rejects a script that scripts/README.md does not mention', () => {
@@ -194,8 +194,8 @@ describe('files', () => {
   })
 
   it('rejects a reference to a missing file in a page or a comment', () => {
-    const exists = (path: string): boolean => path === 'log/segment.ts'
-    expect(messages(checkNamedFiles('log/a.ts', '/** See `log/segment.ts` and\n * `log/segments.ts`. */', exists))).toBe(
+    const exists = (path: string): boolean => path === 'log/segments/segment.ts'
+    expect(messages(checkNamedFiles('log/a.ts', '/** See `log/segments/segment.ts` and\n * `log/segments.ts`. */', exists))).toBe(
       '2: refers to log/segments.ts, which does not exist',
     )
   })

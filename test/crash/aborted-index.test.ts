@@ -1,6 +1,6 @@
 /** Simulates a power loss at every file system call while a file of the aborted index is written, rebuilt and deleted. */
 import { expect, it } from 'vitest'
-import { ENTRIES_PER_FILE } from '../../log/aborted-index.ts'
+import { ENTRIES_PER_FILE } from '../../log/transactions/aborted-index.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { configOf, createWorld, openDir, openOrders, PARTITION } from '../log/support.ts'
 import { committedRecords, TransactionWriter } from '../log/transaction-support.ts'

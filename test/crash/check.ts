@@ -3,7 +3,7 @@
  * writes.
  */
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { verifyPartition } from '../../log/verify.ts'
+import { verifyPartition } from '../../log/tools/verify.ts'
 import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../../protocol/records/batch-header.ts'
 import { readRecords } from '../../protocol/records/batch-reader.ts'
 import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'

@@ -2,7 +2,7 @@
  * A seeded workload on a log: appends, transactions, flushes, checkpoints, segment rolls, retention or compaction, truncation, restarts and crashes. At
  * every file system call, the `onCall` callback receives the state that must be recovered after a power loss at that point.
  */
-import type { DataDir } from '../../log/data-dir.ts'
+import type { DataDir } from '../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { isCompacted, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'

@@ -2,7 +2,7 @@
 import type { RequestContext } from '../../broker/access/request-context.ts'
 import { nodeHealth } from '../../broker/monitoring/operations/health.ts'
 import { SNAPSHOT_EVERY } from '../../controller/raft-snapshots.ts'
-import { verifyDataDir } from '../../log/verify.ts'
+import { verifyDataDir } from '../../log/tools/verify.ts'
 import type { SimCluster } from '../sim/cluster.ts'
 import { Broken, must } from '../sim/oracles.ts'
 import type { Damage } from './damages.ts'

@@ -1,5 +1,5 @@
 /** The kinds of files and folders in a data directory, and the ways to damage them. */
-import { decodeRecords, encodeHeader, saltOfName } from '../../log/journal-format.ts'
+import { decodeRecords, encodeHeader, saltOfName } from '../../log/journal/journal-format.ts'
 import { EMPTY, filterTree, folderOf, isFolder, type Tree } from './tree.ts'
 
 export const DAMAGES = [

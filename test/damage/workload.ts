@@ -1,7 +1,7 @@
 /** Uses every feature that stores data, and reads back what the cluster has acknowledged. */
 import { globSync } from 'node:fs'
 import type { Tidemark } from '../../client/index.ts'
-import { ENTRIES_PER_FILE } from '../../log/aborted-index.ts'
+import { ENTRIES_PER_FILE } from '../../log/transactions/aborted-index.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
 import { sleep } from '../../protocol/retry.ts'
 import type { Timers } from '../../runtime/runtime.ts'

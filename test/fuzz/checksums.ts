@@ -1,7 +1,7 @@
 /** Recomputes the checksum of each checksummed file format, so that mutated inputs reach the code behind the checksum check. */
 import { BATCH_HEADER_BYTES, readBatchSize, updateChecksum } from '../../protocol/records/batch-header.ts'
 import { crc32c } from '../../protocol/records/crc32c.ts'
-import { jsonFile } from '../../log/data-dir-files.ts'
+import { jsonFile } from '../../log/directory/data-dir-files.ts'
 
 /** Recomputes the checksum of a JSON file, whatever its fields. Input that is not valid JSON is returned unchanged. */
 export function repairJson(input: Buffer): Buffer {

@@ -1,6 +1,6 @@
 /** A node that belongs to a cluster does not form a second cluster, and loses no data when it rejoins. */
 import { describe, expect, it } from 'vitest'
-import { readIdentity, writeIdentity } from '../../log/directory-owner.ts'
+import { readIdentity, writeIdentity } from '../../log/directory/directory-owner.ts'
 import { freePort } from '../support/node-process.ts'
 import { client, clusterOf, healthOf, nodes, numbers, send, startAll, TestNode, valuesIn } from './cluster-support.ts'
 

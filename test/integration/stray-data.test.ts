@@ -3,7 +3,7 @@ import { cp, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { jsonFile } from '../../log/data-dir-files.ts'
+import { jsonFile } from '../../log/directory/data-dir-files.ts'
 import { type Log, startTidemark, type TestTidemark } from '../../testing/index.ts'
 import { digestsOf, valuesIn } from '../faults/support.ts'
 

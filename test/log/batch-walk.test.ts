@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { stepAt } from '../../log/batch-walk.ts'
+import { stepAt } from '../../log/segments/batch-walk.ts'
 import { batchOf } from './support.ts'
 
 it('a batch length that exceeds the file is corruption, and no buffer is allocated for it', () => {

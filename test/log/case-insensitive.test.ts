@@ -1,6 +1,6 @@
 /** Topics whose names differ only in case, on file systems that ignore case and on those that do not. */
 import { describe, expect, it } from 'vitest'
-import type { DataDir } from '../../log/data-dir.ts'
+import type { DataDir } from '../../log/directory/data-dir.ts'
 import type { Files } from '../../runtime/runtime.ts'
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import { configOf, contentOf, crashed, createWorld, DATA, openDir, overwrite, put, type TestWorld } from './support.ts'

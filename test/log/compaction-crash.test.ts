@@ -1,7 +1,7 @@
 /** Power loss at every file system call of a compaction, and again at every call of the subsequent recovery. */
 import { describe, expect, it } from 'vitest'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { verifyPartition } from '../../log/verify.ts'
+import { verifyPartition } from '../../log/tools/verify.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchesOf, compact, compactedConfig, keyedBatch, recordsOf, roll } from './compaction-support.ts'
 import { coin, createWorld, ManualTime, openDir, openOrders, PARTITION, type TestWorld } from './support.ts'

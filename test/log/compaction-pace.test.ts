@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { CompactionPace } from '../../log/compaction-pace.ts'
+import { CompactionPace } from '../../log/compaction/compaction-pace.ts'
 import { createWorld } from './support.ts'
 
 const running = new AbortController().signal

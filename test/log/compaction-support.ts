@@ -1,6 +1,6 @@
 /** Helpers that write keyed records and read those that survive compaction. */
-import { CompactionPace } from '../../log/compaction-pace.ts'
-import type { CompactionResult } from '../../log/compaction.ts'
+import { CompactionPace } from '../../log/compaction/compaction-pace.ts'
+import type { CompactionResult } from '../../log/compaction/compaction.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
 import { readBaseOffset, readLastOffset } from '../../protocol/records/batch-header.ts'

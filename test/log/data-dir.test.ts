@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { DataDir } from '../../log/data-dir.ts'
+import { DataDir } from '../../log/directory/data-dir.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import {

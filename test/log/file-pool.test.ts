@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { type FileLease, FilePool, LogFiles, openMaxOf } from '../../log/file-pool.ts'
+import { type FileLease, FilePool, LogFiles, openMaxOf } from '../../log/directory/file-pool.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { overwrite } from './support.ts'
 

@@ -3,7 +3,7 @@
  * wrong results. Indexes, epochs and producer state are rebuilt from the log, so their corruption does not prevent opening.
  */
 import { describe, expect, it } from 'vitest'
-import { readIdentity } from '../../log/directory-owner.ts'
+import { readIdentity } from '../../log/directory/directory-owner.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MemoryFiles } from '../../testing/memory-files.ts'

@@ -3,7 +3,7 @@
  * the transaction state is loaded, rebuilt from the corrupt log, or applied by compaction.
  */
 import { describe, expect, it } from 'vitest'
-import { ENTRIES_PER_FILE } from '../../log/aborted-index.ts'
+import { ENTRIES_PER_FILE } from '../../log/transactions/aborted-index.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'

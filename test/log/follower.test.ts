@@ -1,7 +1,7 @@
 /** Log operations of a follower: appending replicated batches unchanged, truncating divergent records and resetting. */
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import type { DataDir } from '../../log/data-dir.ts'
+import type { DataDir } from '../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { AT, patchBatch, readBaseOffset, updateChecksum } from '../../protocol/records/batch-header.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'

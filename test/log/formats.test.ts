@@ -2,8 +2,8 @@ import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { parseCheckpoint, serializeCheckpoint } from '../../log/checkpoint.ts'
 import { LeaderEpochs } from '../../log/leader-epochs.ts'
-import { OffsetIndex } from '../../log/offset-index.ts'
-import { TimeIndex } from '../../log/time-index.ts'
+import { OffsetIndex } from '../../log/segments/offset-index.ts'
+import { TimeIndex } from '../../log/segments/time-index.ts'
 import { flipsOf } from './flips.ts'
 
 const hex = (bytes: Buffer): string => bytes.toString('hex')

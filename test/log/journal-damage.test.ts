@@ -1,9 +1,9 @@
 /** A damaged journal can lose records, but never revives those of a truncated or deleted log. */
 import { describe, expect, it } from 'vitest'
-import type { DataDir } from '../../log/data-dir.ts'
-import { jsonFile, makeDurableDirectory } from '../../log/data-dir-files.ts'
-import { decodeRecords, encodeHeader, encodeSyncMark } from '../../log/journal-format.ts'
-import { journalFiles } from '../../log/journal-replay.ts'
+import type { DataDir } from '../../log/directory/data-dir.ts'
+import { jsonFile, makeDurableDirectory } from '../../log/directory/data-dir-files.ts'
+import { decodeRecords, encodeHeader, encodeSyncMark } from '../../log/journal/journal-format.ts'
+import { journalFiles } from '../../log/journal/journal-replay.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import {

@@ -1,7 +1,7 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { hashKey } from '../../log/key-hash.ts'
-import { KeyOffsets } from '../../log/key-offsets.ts'
+import { hashKey } from '../../log/compaction/key-hash.ts'
+import { KeyOffsets } from '../../log/compaction/key-offsets.ts'
 
 const random = { float: () => 0.5, bytes: (count: number) => Buffer.from(Array.from({ length: count }, (_, index) => index * 37)) }
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { verifyPartition } from '../../log/verify.ts'
+import { verifyPartition } from '../../log/tools/verify.ts'
 import { readBatchSize } from '../../protocol/records/batch-header.ts'
 import { roll } from './compaction-support.ts'
 import {

@@ -1,6 +1,6 @@
 /** A topic is deleted and recreated with the same name, so the new log reuses the paths of the old one. */
 import { expect, it } from 'vitest'
-import type { DataDir } from '../../log/data-dir.ts'
+import type { DataDir } from '../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { configOf, contentOf, crashed, createWorld, openDir, put } from './support.ts'

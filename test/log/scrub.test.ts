@@ -1,6 +1,6 @@
 /** Corruption found by scrubbing or by reads. A log returns the bytes that were written, or reports an error. */
 import { beforeEach, describe, expect, it } from 'vitest'
-import type { DataDir } from '../../log/data-dir.ts'
+import type { DataDir } from '../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { SCRUB_BEGIN, type ScrubCursor } from '../../log/scrub.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'

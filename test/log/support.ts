@@ -1,6 +1,6 @@
 /** An in-memory data directory with a manually advanced clock. */
-import { DataDir, type DataDirOptions } from '../../log/data-dir.ts'
-import type { JournalLimits } from '../../log/journal.ts'
+import { DataDir, type DataDirOptions } from '../../log/directory/data-dir.ts'
+import type { JournalLimits } from '../../log/journal/journal.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { readBaseOffset, readLastOffset } from '../../protocol/records/batch-header.ts'

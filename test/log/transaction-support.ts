@@ -1,5 +1,5 @@
 /** Helpers that write transactions to a log, and read it as read-committed consumers do. */
-import { abortedForKafka, readCachedWithAborted, readCommitted, readWithAborted } from '../../log/committed-reads.ts'
+import { abortedForKafka, readCachedWithAborted, readCommitted, readWithAborted } from '../../log/transactions/committed-reads.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/records/batch-builder.ts'
 import {

@@ -1,9 +1,9 @@
 /** An unreadable sector corrupts one file, and the rest of the directory stays in service. */
 import { beforeEach, describe, expect, it } from 'vitest'
-import type { DataDir } from '../../log/data-dir.ts'
+import type { DataDir } from '../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { SCRUB_BEGIN } from '../../log/scrub.ts'
-import { verifyPartition } from '../../log/verify.ts'
+import { verifyPartition } from '../../log/tools/verify.ts'
 import { configOf, contentOf, crashed, createWorld, openDir, openOrders, PARTITION, put, type TestWorld } from './support.ts'
 
 const COUNT = 20

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { dumpSegment } from '../../log/dump.ts'
+import { dumpSegment } from '../../log/tools/dump.ts'
 import { parseCheckpoint, serializeCheckpoint } from '../../log/checkpoint.ts'
-import { verifyDataDir, verifyPartition } from '../../log/verify.ts'
+import { verifyDataDir, verifyPartition } from '../../log/tools/verify.ts'
 import { readBatchSize } from '../../protocol/records/batch-header.ts'
 import {
   configOf,

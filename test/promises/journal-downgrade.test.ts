@@ -1,6 +1,6 @@
 /** Released versions replay the journal of this version, although they do not know its log ids. */
 import { expect, it } from 'vitest'
-import { journalFiles } from '../../log/journal-replay.ts'
+import { journalFiles } from '../../log/journal/journal-replay.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
 import { usePlace, valuesIn } from '../faults/support.ts'
 import { extractVersion } from './history.ts'

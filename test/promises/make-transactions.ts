@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import kafkajs from 'kafkajs'
 import { connect, type Tidemark } from '../../client/index.ts'
-import { ENTRIES_PER_FILE } from '../../log/aborted-index.ts'
+import { ENTRIES_PER_FILE } from '../../log/transactions/aborted-index.ts'
 import { freePort, NodeProcess } from '../support/node-process.ts'
 import { packFixture } from './pack-fixture.ts'
 import {

@@ -1,7 +1,7 @@
 /** The transactions that were stored at feature level 4 keep their outcome, and the open ones can still end. */
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { verifyDataDir } from '../../log/verify.ts'
+import { verifyDataDir } from '../../log/tools/verify.ts'
 import { TRANSACTION_HEARTBEAT_MS } from '../../protocol/transactions.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
 import { valuesIn } from '../faults/support.ts'

@@ -1,5 +1,5 @@
 /** Damage that removes records from the disk of a stopped node. The node detects some kinds, and others look like a torn write. */
-import { journalFiles } from '../../log/journal-replay.ts'
+import { journalFiles } from '../../log/journal/journal-replay.ts'
 import { type Chance, pick } from '../support/random.ts'
 import type { SimDisk } from './disk.ts'
 

@@ -8,7 +8,7 @@
  */
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
-import { readCommitted, withoutAborted } from '../../log/committed-reads.ts'
+import { readCommitted, withoutAborted } from '../../log/transactions/committed-reads.ts'
 import { ProducerState } from '../../log/producer-state.ts'
 import { readPlainRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'

@@ -2,7 +2,7 @@
  * Ends a partition at a restore point, and settles the transactions that were open in it. The restored log has no producer state, so the
  * outcomes cannot be left to markers. They go into the tables of aborted transactions, in new objects for the records that were not stable.
  */
-import type { AbortedTransaction } from '../../../log/aborted-index.ts'
+import type { AbortedTransaction } from '../../../log/transactions/aborted-index.ts'
 import {
   isTransactional,
   readAttributes,

@@ -5,7 +5,7 @@
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { type ArchiveState, EMPTY_ARCHIVE } from '../../../controller/metadata/archives.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
-import type { BatchesWithAborted } from '../../../log/committed-reads.ts'
+import type { BatchesWithAborted } from '../../../log/transactions/committed-reads.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'

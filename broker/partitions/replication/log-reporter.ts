@@ -5,7 +5,7 @@
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
 import type { LogReport } from '../../../controller/requests.ts'
-import type { ReplicaInventory } from '../../../log/replica-inventory.ts'
+import type { ReplicaInventory } from '../../../log/directory/replica-inventory.ts'
 import type { Log } from '../../../runtime/runtime.ts'
 import { durableOffset, type Partition } from '../partition.ts'
 import type { PartitionRegistry } from '../partition-registry.ts'

@@ -8,7 +8,7 @@
  *
  * In a partition with transactions, an index ends at the last stable offset, because a later record may still be aborted.
  */
-import { KeyOffsets } from '../../../log/key-offsets.ts'
+import { KeyOffsets } from '../../../log/compaction/key-offsets.ts'
 import { readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { countOffsets, stepBack } from '../../../protocol/offset-gaps.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'

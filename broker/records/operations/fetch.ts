@@ -20,7 +20,7 @@ import {
   readWithAborted,
   type TransactionalLog,
   withoutAborted,
-} from '../../../log/committed-reads.ts'
+} from '../../../log/transactions/committed-reads.ts'
 import { readBatchSize, readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'

@@ -1,5 +1,5 @@
 /** Log operations: ListOffsets, leader epoch end offsets, DeleteRecords and DescribeLogs. */
-import type { LogCompactor } from '../../../log/compaction.ts'
+import type { LogCompactor } from '../../../log/compaction/compaction.ts'
 import type { LogDescription } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'

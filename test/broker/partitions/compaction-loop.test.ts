@@ -3,7 +3,7 @@ import { FailingTasks } from '../../../broker/limits/failing-tasks.ts'
 import { CompactionLoop } from '../../../broker/partitions/compaction-loop.ts'
 import { CompactionCounters } from '../../../broker/limits/counters.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
-import type { DataDir } from '../../../log/data-dir.ts'
+import type { DataDir } from '../../../log/directory/data-dir.ts'
 import { compactedConfig, putKeyed, recordsOf, roll } from '../../log/compaction-support.ts'
 import { createWorld, flipBit, openDir, type TestWorld } from '../../log/support.ts'
 

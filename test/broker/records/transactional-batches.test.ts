@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { checkTransactionalBatch } from '../../../broker/records/transactional-batches.ts'
 import { levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
-import { TransactionState } from '../../../log/transaction-state.ts'
+import { TransactionState } from '../../../log/transactions/transaction-state.ts'
 import { buildMarker } from '../../../protocol/records/control-batch.ts'
 import { batchFrom } from '../../log/transaction-support.ts'
 

@@ -9,7 +9,7 @@ import { readManifest, readPage } from '../../../broker/archive/read-manifest.ts
 import { readPoint } from '../../../broker/archive/restore/point-source.ts'
 import { EMPTY_IMAGE } from '../../../controller/metadata/image.ts'
 import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
-import { encodeTable } from '../../../log/number-tables.ts'
+import { encodeTable } from '../../../log/transactions/number-tables.ts'
 import { crc32c } from '../../../protocol/records/crc32c.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Extent, Manifest, ManifestPage, RestorePoint } from '../../../protocol/gen/tidemark/v1/archive_records.ts'

@@ -1,6 +1,6 @@
 /** Fuzz targets for record batches, as they are produced, consumed and rewritten by compaction. */
 import fc from 'fast-check'
-import { abortedForKafka, withoutAborted } from '../../../log/committed-reads.ts'
+import { abortedForKafka, withoutAborted } from '../../../log/transactions/committed-reads.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import {
   BATCH_HEADER_BYTES,

@@ -5,7 +5,7 @@
 import fc from 'fast-check'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
 import { CHECKPOINT_FILE, LEADER_EPOCHS_FILE, LOG_SUFFIX, PARTITION_FILE, SNAPSHOT_SUFFIX } from '../../../log/file-names.ts'
-import { verifyPartition } from '../../../log/verify.ts'
+import { verifyPartition } from '../../../log/tools/verify.ts'
 import { type Chance, pick } from '../../support/random.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { recordsOf } from '../../log/compaction-support.ts'

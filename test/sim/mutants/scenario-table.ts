@@ -170,7 +170,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S22',
     what: 'the start count of a data directory is not incremented',
-    file: 'log/directory-owner.ts',
+    file: 'log/directory/directory-owner.ts',
     find: 'starts: current.starts + 1',
     replace: 'starts: current.starts',
     tests: ['test/log/data-dir.test.ts'],
@@ -274,7 +274,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'J03',
     what: 'a truncation does not cancel the journal records of the log',
-    file: 'log/data-dir.ts',
+    file: 'log/directory/data-dir.ts',
     find: '      await this.#journal.cancel(directoryName(log.directory))\n',
     replace: '',
     tests: ['test/log/journal-damage.test.ts'],
@@ -282,7 +282,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'J04',
     what: 'a recreated log does not cancel the journal records of its predecessor',
-    file: 'log/data-dir.ts',
+    file: 'log/directory/data-dir.ts',
     find: 'await this.#journal.cancel(directoryName(path))',
     replace: '',
     tests: ['test/log/journal-damage.test.ts'],
@@ -290,7 +290,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'J05',
     what: 'the partial journal write of a full disk is not truncated',
-    file: 'log/journal-file.ts',
+    file: 'log/journal/journal-file.ts',
     find: '      await handle.truncate(this.#sizeBytes)\n',
     replace: '',
     tests: ['test/log/journal.test.ts'],
@@ -298,7 +298,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'J06',
     what: 'a replay does not sync the segments',
-    file: 'log/journal-replay.ts',
+    file: 'log/journal/journal-replay.ts',
     find: '    await handle.datasync()\n',
     replace: '',
     tests: ['test/log/journal.test.ts'],
@@ -306,7 +306,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'J07',
     what: 'a journal barrier is written only once',
-    file: 'log/journal.ts',
+    file: 'log/journal/journal.ts',
     find: '    this.#current.file.append({ ...barrier, synced() {} })\n',
     replace: '',
     tests: ['test/log/journal-damage.test.ts'],

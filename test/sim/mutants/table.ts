@@ -186,7 +186,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M22',
     what: 'a failed fsync is retried',
-    file: 'log/segment-writer.ts',
+    file: 'log/segments/segment-writer.ts',
     find: 'health.latency.sync(lease.handle.datasync())',
     replace: 'health.latency.sync(lease.handle.datasync().catch(() => lease.handle.datasync()))',
     tests: ['test/log/faults.test.ts'],
@@ -194,7 +194,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M23',
     what: 'the directory is not fsynced after a segment roll',
-    file: 'log/log-segments.ts',
+    file: 'log/segments/log-segments.ts',
     find: '      await this.#parts.files.syncDirectory(this.#directory)\n    } catch (error) {\n      segment.forgetFiles()\n',
     replace: '    } catch (error) {\n      segment.forgetFiles()\n',
     tests: ['test/crash/crash.test.ts'],
@@ -202,7 +202,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M24',
     what: 'a segment index is trusted even though it contradicts the log',
-    file: 'log/segment.ts',
+    file: 'log/segments/segment.ts',
     find: 'const isIndexTrusted = this.active !== undefined || this.#isIndexRebuilt',
     replace: 'const isIndexTrusted = true',
     tests: ['test/log/recovery.test.ts'],
@@ -247,7 +247,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M31',
     what: 'the clean shutdown marker is not removed at startup',
-    file: 'log/directory-owner.ts',
+    file: 'log/directory/directory-owner.ts',
     find: '  await files.remove(path)\n',
     replace: '',
     tests: ['test/log/data-dir.test.ts'],
@@ -334,7 +334,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'L01',
     what: 'a log reader trusts a batch length that extends beyond the end of the file',
-    file: 'log/batch-walk.ts',
+    file: 'log/segments/batch-walk.ts',
     find: '    if (sizeBytes > fileBytesLeft) return',
     replace: '    if (sizeBytes < 0) return',
     tests: ['test/log/batch-walk.test.ts'],

@@ -7,7 +7,7 @@ import type { Mutant } from './mutant.ts'
 const DECISIONS = 'broker/transactions/decisions.ts'
 const MARKERS = 'broker/transactions/markers.ts'
 const SHARD = 'broker/transactions/transaction-shard.ts'
-const STATE = 'log/transaction-state.ts'
+const STATE = 'log/transactions/transaction-state.ts'
 
 const SEARCH = ['test/sim/exhaustive/transaction-search.test.ts']
 const SCENARIOS = ['test/sim/scenarios/transactions.test.ts']
@@ -293,7 +293,7 @@ const LOG_MUTANTS: readonly Mutant[] = [
   {
     id: 'XL08',
     what: 'the aborted index hides the earlier, committed batches of a producer',
-    file: 'log/committed-reads.ts',
+    file: 'log/transactions/committed-reads.ts',
     find: 'next !== undefined && next.firstOffset <= offset ? next : undefined',
     replace: 'next',
     tests: SEARCH,
@@ -301,7 +301,7 @@ const LOG_MUTANTS: readonly Mutant[] = [
   {
     id: 'XL09',
     what: 'a read uses an aborted index from which compaction has dropped entries meanwhile',
-    file: 'log/committed-reads.ts',
+    file: 'log/transactions/committed-reads.ts',
     find: 'if (log.transactions?.aborted.dropCount === dropCount) return',
     replace: 'if (dropCount >= 0) return',
     tests: LOG,
@@ -309,7 +309,7 @@ const LOG_MUTANTS: readonly Mutant[] = [
   {
     id: 'XL10',
     what: 'compaction goes beyond the last stable offset',
-    file: 'log/compaction.ts',
+    file: 'log/compaction/compaction.ts',
     find: 'const stableOffset = this.#stableOffset(highWatermark)',
     replace: 'const stableOffset = highWatermark',
     tests: LOG_MODEL,
@@ -317,7 +317,7 @@ const LOG_MUTANTS: readonly Mutant[] = [
   {
     id: 'XL11',
     what: 'compaction applies the outcome of a marker that is not durable',
-    file: 'log/compaction.ts',
+    file: 'log/compaction/compaction.ts',
     find: '    if (producers.transactions !== undefined) await flush()\n',
     replace: '',
     tests: LOG,
@@ -325,7 +325,7 @@ const LOG_MUTANTS: readonly Mutant[] = [
   {
     id: 'XL12',
     what: 'an aborted record supersedes a committed one in compaction',
-    file: 'log/compaction-pass.ts',
+    file: 'log/compaction/compaction-pass.ts',
     find: '< from || isAborted || isControl(',
     replace: '< from || isControl(',
     tests: LOG_MODEL,
@@ -333,7 +333,7 @@ const LOG_MUTANTS: readonly Mutant[] = [
   {
     id: 'XL13',
     what: 'compaction keeps aborted records as if they were committed',
-    file: 'log/batch-cleaner.ts',
+    file: 'log/compaction/batch-cleaner.ts',
     find: 'isAborted ? withoutRecords(batch) : asPlainBatch(batch)',
     replace: 'asPlainBatch(batch)',
     tests: LOG_MODEL,
@@ -341,7 +341,7 @@ const LOG_MUTANTS: readonly Mutant[] = [
   {
     id: 'XL14',
     what: 'compaction removes a marker, but leaves its batches transactional',
-    file: 'log/batch-cleaner.ts',
+    file: 'log/compaction/batch-cleaner.ts',
     find: 'isAborted ? withoutRecords(batch) : asPlainBatch(batch)',
     replace: 'isAborted ? withoutRecords(batch) : batch',
     tests: LOG_MODEL,

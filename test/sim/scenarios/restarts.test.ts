@@ -4,7 +4,7 @@
  */
 import { describe, expect, it } from 'vitest'
 import { recoveryReasons, salvageWarnings } from '../../../broker/monitoring/operations/recovery-health.ts'
-import { dumpSegment } from '../../../log/dump.ts'
+import { dumpSegment } from '../../../log/tools/dump.ts'
 import { remove, shorten } from '../data-loss.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 

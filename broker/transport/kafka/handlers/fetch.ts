@@ -7,7 +7,7 @@
  * Both isolation levels get the batches as they are stored, including markers. A `read_committed` client filters out the aborted records
  * itself, using the list of aborted transactions in the response.
  */
-import { abortedForKafka } from '../../../../log/committed-reads.ts'
+import { abortedForKafka } from '../../../../log/transactions/committed-reads.ts'
 import { freeRead } from '../../../../log/read-memory.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { createDeferred } from '../../../../runtime/deferred.ts'

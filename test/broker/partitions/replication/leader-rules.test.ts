@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { divergenceOf } from '../../../../broker/partitions/replication/leader-rules.ts'
 import { nextFetch, stepFor } from '../../../../broker/partitions/replication/follower-rules.ts'
-import type { DataDir } from '../../../../log/data-dir.ts'
+import type { DataDir } from '../../../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../../../log/partition-log.ts'
 import { patchBatch } from '../../../../protocol/records/batch-header.ts'
 import { batchOf, contentOf, createWorld, openDir, openOrders } from '../../../log/support.ts'

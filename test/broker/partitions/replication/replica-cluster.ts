@@ -22,7 +22,7 @@ import { assignClusterId, registerNode } from '../../../../controller/metadata/n
 import { createTopics } from '../../../../controller/metadata/topics.ts'
 import { MetadataView } from '../../../../controller/metadata-view.ts'
 import type { AlterPartitionsRequest, AlterPartitionsResponse } from '../../../../controller/requests.ts'
-import { DataDir } from '../../../../log/data-dir.ts'
+import { DataDir } from '../../../../log/directory/data-dir.ts'
 import { BatchBuilder } from '../../../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { MetadataBatch, MetadataRecord } from '../../../../protocol/gen/tidemark/v1/metadata.ts'
