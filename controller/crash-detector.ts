@@ -21,7 +21,7 @@ import type { Controller } from './controller.ts'
 import type { NodeMetadata } from './metadata/image.ts'
 import type { Unfollow } from './metadata-log.ts'
 import type { PeerChannels } from './peer-channels.ts'
-import type { RaftLog } from './raft-log.ts'
+import type { RaftLog } from './quorum/raft-log.ts'
 import { selectWitnesses } from './witnesses.ts'
 
 /** The backoff between connection attempts. It doubles, and is reset by a connection that stays open for the maximum. */

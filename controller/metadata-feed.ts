@@ -3,8 +3,8 @@ import { asField } from '../protocol/grpc/encoded-fields.ts'
 import type { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { type FetchMetadataRequest, FetchMetadataResponse } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataView } from './metadata-view.ts'
-import { withRegistered } from './quorum-changes.ts'
-import type { RaftLog } from './raft-log.ts'
+import { withRegistered } from './quorum/quorum-changes.ts'
+import type { RaftLog } from './quorum/raft-log.ts'
 
 /** Maximum metadata records per response. A single batch that exceeds the limit is sent in a response of its own. */
 const RECORDS_MAX = 20_000

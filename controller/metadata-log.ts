@@ -1,5 +1,5 @@
 /**
- * The interface of the metadata log, a replicated sequence of metadata batches. `raft-log.ts` implements it with a quorum of one or more
+ * The interface of the metadata log, a replicated sequence of metadata batches. `quorum/raft-log.ts` implements it with a quorum of one or more
  * controllers.
  *
  * A batch's offset is the number of batches before it, and is the same on every node.

@@ -18,7 +18,7 @@ import type { NodeMetadata } from './metadata/image.ts'
 import { isAvailable } from './metadata/lookup.ts'
 import type { Unfollow } from './metadata-log.ts'
 import type { PeerChannels } from './peer-channels.ts'
-import type { RaftLog } from './raft-log.ts'
+import type { RaftLog } from './quorum/raft-log.ts'
 import { selectWitnesses } from './witnesses.ts'
 
 const PING_TICKS = 2

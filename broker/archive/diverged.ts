@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { AHEAD } from '../../controller/recover-quorum.ts'
+import { AHEAD } from '../../controller/quorum/recover-quorum.ts'
 import { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
 import { encodeDocument } from './documents.ts'

@@ -1,7 +1,7 @@
 /** Encodes the documents that contain the whole metadata. That takes many turns of the event loop in a large cluster. */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { lazySnapshot } from '../../controller/metadata/snapshot.ts'
-import { SnapshotEncoder } from '../../controller/snapshot-encoder.ts'
+import { SnapshotEncoder } from '../../controller/quorum/snapshot-encoder.ts'
 import { asField } from '../../protocol/grpc/encoded-fields.ts'
 import { type PointPartition, RestorePoint } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { chunksOf, mapInTurns, nextTurn, type Turns } from '../../runtime/turns.ts'

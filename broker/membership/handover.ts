@@ -7,7 +7,7 @@
 import type { NodeMetadata } from '../../controller/metadata/image.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { PeerAddress, ProbeResult } from '../../controller/peer-channels.ts'
-import type { RaftLog } from '../../controller/raft-log.ts'
+import type { RaftLog } from '../../controller/quorum/raft-log.ts'
 import type { QuorumVoter } from '../../controller/requests.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { Registration } from './registration.ts'

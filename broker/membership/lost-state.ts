@@ -1,7 +1,7 @@
 /** Startup of a controller whose data directory has lost either its Raft store or its identity file, but still has the other. */
 import type { ActiveController } from '../../controller/active-controller.ts'
-import { lostStateRemedy, type RaftState } from '../../controller/raft-store.ts'
-import { readQuorum } from '../../controller/stored-quorum.ts'
+import { lostStateRemedy, type RaftState } from '../../controller/quorum/raft-store.ts'
+import { readQuorum } from '../../controller/quorum/stored-quorum.ts'
 import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'

@@ -8,9 +8,9 @@
  * A "claim" is a Raft message from a controller of another cluster that treats this node as its member.
  */
 import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
-import type { QuorumSender } from '../../controller/quorum-transport.ts'
-import type { RaftStore } from '../../controller/raft-store.ts'
-import { readQuorum } from '../../controller/stored-quorum.ts'
+import type { QuorumSender } from '../../controller/quorum/quorum-transport.ts'
+import type { RaftStore } from '../../controller/quorum/raft-store.ts'
+import { readQuorum } from '../../controller/quorum/stored-quorum.ts'
 import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
 import { formatAddress, splitAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'

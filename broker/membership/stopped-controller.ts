@@ -2,13 +2,13 @@
  * Offline access to the Raft state of a stopped controller. `tidemark quorum` uses it to show the state, and to make this controller the
  * only voter after a majority of the controllers is permanently lost. The data directory is locked while in use.
  */
-import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
+import { openLevelRaftStore } from '../../controller/quorum/level-raft-store.ts'
 import { machinesIn } from '../../controller/machines.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
-import type { RaftState, RaftStore } from '../../controller/raft-store.ts'
-import { recoverQuorum, survivingImage } from '../../controller/recover-quorum.ts'
-import { readQuorum, type StoredQuorum } from '../../controller/stored-quorum.ts'
+import type { RaftState, RaftStore } from '../../controller/quorum/raft-store.ts'
+import { recoverQuorum, survivingImage } from '../../controller/quorum/recover-quorum.ts'
+import { readQuorum, type StoredQuorum } from '../../controller/quorum/stored-quorum.ts'
 import { lockDataDir } from '../../log/directory/data-dir.ts'
 import { withStorageErrors } from '../../log/directory/data-dir-files.ts'
 import { type DataDirIdentity, readIdentity } from '../../log/directory/directory-owner.ts'

@@ -7,10 +7,10 @@
  * Shutdown: transfer leadership, reject new requests, finish in-flight calls, close the logs, and finally write the clean-shutdown marker.
  */
 
-import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
+import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
-import type { RaftStore } from '../../controller/raft-store.ts'
+import type { RaftStore } from '../../controller/quorum/raft-store.ts'
 import type { LogReport } from '../../controller/requests.ts'
 import { DataDir } from '../../log/directory/data-dir.ts'
 import { formatAddress } from '../../protocol/addresses.ts'
@@ -125,7 +125,7 @@ export function memoryQuorum(): RaftStore {
   return new MemoryRaftStore()
 }
 
-export type { RaftStore } from '../../controller/raft-store.ts'
+export type { RaftStore } from '../../controller/quorum/raft-store.ts'
 
 export async function startNode(config: NodeConfig, runtime: Runtime, options: StartOptions = {}): Promise<RunningNode> {
   const node = new Node(config, runtime, options)
@@ -328,7 +328,7 @@ class Node implements RunningNode {
 
   async #quorumStore(): Promise<RaftStore> {
     if (this.#options.quorumStore !== undefined) return this.#options.quorumStore
-    const { openControllerStore } = await import('../../controller/level-raft-store.ts')
+    const { openControllerStore } = await import('../../controller/quorum/level-raft-store.ts')
     return openControllerStore(this.#config.dataDir, this.#runtime.files, (error) => this.#waitForDiskSpace(error))
   }
 

@@ -14,7 +14,7 @@ const PROGRAM = ['cli/kept-code', 'cli/main']
 const COMMANDS = ['cli/main', 'cli/node/serve', 'cli/node/run-node']
 
 /** The modules that a node loads during start-up. */
-const START = ['broker/node/server', 'broker/config/config', 'broker/node/logging', 'runtime/node', 'controller/level-raft-store']
+const START = ['broker/node/server', 'broker/config/config', 'broker/node/logging', 'runtime/node', 'controller/quorum/level-raft-store']
 
 /** The CLI chunks that are loaded at start-up, whose compiled functions are cached. */
 const KEPT = /^(shared|command|node)-.{8}\.cjs$/

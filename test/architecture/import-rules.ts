@@ -147,7 +147,11 @@ const RESTRICTIONS: readonly Restriction[] = [
     unless: (entry) => entry.names.length > 0 && !entry.names.some((name) => name.startsWith('random')),
     why: 'random bytes come from random.bytes of the Runtime',
   },
-  { from: /^controller\/(?!level-raft-store\.ts)/, to: /^level$/, why: 'only controller/level-raft-store.ts may use LevelDB' },
+  {
+    from: /^controller\/(?!quorum\/level-raft-store\.ts)/,
+    to: /^level$/,
+    why: 'only controller/quorum/level-raft-store.ts may use LevelDB',
+  },
   {
     from: /^broker\/(?!archive\/store\/s3-)/,
     to: /^(@aws-sdk\/|@smithy\/|broker\/archive\/store\/s3-)/,

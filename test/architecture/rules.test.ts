@@ -72,7 +72,7 @@ describe('imports', () => {
     ],
     ['cli/node/serve.ts', "import type { X } from '../../broker/node/server.ts'\nconst x = await import('../../broker/node/server.ts')"],
     ['cli/node/log.ts', "const x = await import('../../log/tools/dump.ts')"],
-    ['controller/level-raft-store.ts', "import { Level } from 'level'"],
+    ['controller/quorum/level-raft-store.ts', "import { Level } from 'level'"],
     ['broker/partitions/partition.ts', "import { createHash } from 'node:crypto'"],
     ['broker/partitions/replication/leader-rules.ts', "import type { PartitionLog } from '../../../log/partition-log.ts'"],
     ['broker/node/server.ts', "import { nodeRuntime } from '../../runtime/node.ts'"],

@@ -1,8 +1,8 @@
 /** Conformance suite for `RaftStore`. Runs against the on-disk and the in-memory store. */
 import { describe, expect, it } from 'vitest'
-import { snapshotFromBytes } from '../../controller/quorum-codec.ts'
+import { snapshotFromBytes } from '../../controller/quorum/quorum-codec.ts'
 import type { Entry, HardState, Snapshot } from '../../controller/raft/messages.ts'
-import type { RaftState, RaftStore } from '../../controller/raft-store.ts'
+import type { RaftState, RaftStore } from '../../controller/quorum/raft-store.ts'
 import { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
 
 export function entryOf(index: number, term: number, text = `entry ${index}`): Entry {

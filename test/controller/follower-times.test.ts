@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { FollowerTimes } from '../../controller/follower-times.ts'
-import { describeObservers } from '../../controller/quorum-changes.ts'
+import { FollowerTimes } from '../../controller/quorum/follower-times.ts'
+import { describeObservers } from '../../controller/quorum/quorum-changes.ts'
 import { clusterOf, idOf } from './fixtures.ts'
 import { voter } from './quorum-fixtures.ts'
 

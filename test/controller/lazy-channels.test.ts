@@ -1,6 +1,6 @@
 /** A formerly standalone node cannot load its peer connection code, because an update has replaced the files. */
 import { expect, it } from 'vitest'
-import { GrpcQuorumTransport } from '../../controller/grpc-quorum-transport.ts'
+import { GrpcQuorumTransport } from '../../controller/quorum/grpc-quorum-transport.ts'
 import { LazyChannels } from '../../controller/lazy-channels.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import { makeMessage } from '../../controller/raft/messages.ts'

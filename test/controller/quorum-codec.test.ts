@@ -1,6 +1,6 @@
 /** Validation of snapshots received from other controllers. */
 import { expect, it } from 'vitest'
-import { decodeSnapshot } from '../../controller/quorum-codec.ts'
+import { decodeSnapshot } from '../../controller/quorum/quorum-codec.ts'
 import { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
 import { voter } from './quorum-fixtures.ts'
 

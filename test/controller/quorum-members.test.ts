@@ -1,6 +1,6 @@
 /** How the vote of a controller is bound to the id of its data directory. */
 import { describe, expect, it } from 'vitest'
-import { QuorumMembers } from '../../controller/quorum-members.ts'
+import { QuorumMembers } from '../../controller/quorum/quorum-members.ts'
 import { idOf } from './fixtures.ts'
 import { voter } from './quorum-fixtures.ts'
 

@@ -1,8 +1,8 @@
 /** Address selection for messages to other controllers. */
 import { expect, it } from 'vitest'
-import { QuorumMembers } from '../../controller/quorum-members.ts'
+import { QuorumMembers } from '../../controller/quorum/quorum-members.ts'
 import { makeMessage, type MessageType } from '../../controller/raft/messages.ts'
-import { MemberAddresses } from '../../controller/raft-driver.ts'
+import { MemberAddresses } from '../../controller/quorum/raft-driver.ts'
 import { idOf } from './fixtures.ts'
 import { senderOf, voter } from './quorum-fixtures.ts'
 

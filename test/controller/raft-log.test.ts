@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
-import { SNAPSHOT_EVERY, SNAPSHOT_EVERY_BYTES } from '../../controller/raft-snapshots.ts'
-import type { RaftLog } from '../../controller/raft-log.ts'
+import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
+import { SNAPSHOT_EVERY, SNAPSHOT_EVERY_BYTES } from '../../controller/quorum/raft-snapshots.ts'
+import type { RaftLog } from '../../controller/quorum/raft-log.ts'
 import { idOf } from './fixtures.ts'
 import { activeOf, batchOf, followNames, Hub, start, voter } from './quorum-fixtures.ts'
 

@@ -1,11 +1,11 @@
 /** Recovering a quorum from one surviving controller, and the return of the lost controllers. */
 import { expect, it, onTestFinished } from 'vitest'
 import { Controller } from '../../controller/controller.ts'
-import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
+import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import type { RaftLog } from '../../controller/raft-log.ts'
-import { AHEAD, recoverQuorum } from '../../controller/recover-quorum.ts'
-import { readQuorum, type StoredQuorum } from '../../controller/stored-quorum.ts'
+import type { RaftLog } from '../../controller/quorum/raft-log.ts'
+import { AHEAD, recoverQuorum } from '../../controller/quorum/recover-quorum.ts'
+import { readQuorum, type StoredQuorum } from '../../controller/quorum/stored-quorum.ts'
 import { partsOf, requestOf } from './fixtures.ts'
 import { activeOf, Hub, start, voter } from './quorum-fixtures.ts'
 

@@ -1,6 +1,6 @@
 /** When a Raft store counts as slow. */
 import { expect, it } from 'vitest'
-import { StoreLatency } from '../../controller/store-latency.ts'
+import { StoreLatency } from '../../controller/quorum/store-latency.ts'
 
 it.each([
   { title: 'ignores one slow write', writesMs: [5, 9000], expected: undefined },

@@ -3,7 +3,7 @@
  * expected state is written to a file, so that it appears in the trace in order with the store's system calls.
  */
 import { openSync, writeSync } from 'node:fs'
-import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
+import { openLevelRaftStore } from '../../controller/quorum/level-raft-store.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
 import { streamOf } from '../support/random.ts'
 import { QuorumAtWork } from './quorum-at-work.ts'

@@ -1,6 +1,6 @@
 /** A seeded workload on a controller's Raft store. It tracks the state that the store must return after a crash. */
 import type { Entry } from '../../controller/raft/messages.ts'
-import type { RaftState, RaftStore } from '../../controller/raft-store.ts'
+import type { RaftState, RaftStore } from '../../controller/quorum/raft-store.ts'
 import { between, type Chance, pick } from '../support/random.ts'
 import { entryOf, snapshotOf, stateOf, textsOf } from '../conformance/raft-store.ts'
 

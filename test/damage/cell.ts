@@ -1,7 +1,7 @@
 /** Runs one cell: installs the damaged directory, starts the nodes, and checks the recovery. */
 import type { RequestContext } from '../../broker/access/request-context.ts'
 import { nodeHealth } from '../../broker/monitoring/operations/health.ts'
-import { SNAPSHOT_EVERY } from '../../controller/raft-snapshots.ts'
+import { SNAPSHOT_EVERY } from '../../controller/quorum/raft-snapshots.ts'
 import { verifyDataDir } from '../../log/tools/verify.ts'
 import type { SimCluster } from '../sim/cluster.ts'
 import { Broken, must } from '../sim/oracles.ts'

@@ -1,7 +1,7 @@
 /** Prepares the states from which the cells start: a cluster that has used every feature, was restarted, wrote more and was stopped. */
 import type { Tidemark } from '../../client/index.ts'
-import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
-import type { RaftState } from '../../controller/raft-store.ts'
+import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
+import type { RaftState } from '../../controller/quorum/raft-store.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { startReceiver } from '../promises/webhook-receiver.ts'
 import { ARCHIVE_CONFIG, untilArchiving } from '../sim/archive-workload.ts'

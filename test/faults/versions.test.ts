@@ -2,7 +2,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
+import { openLevelRaftStore } from '../../controller/quorum/level-raft-store.ts'
 import type { Entry } from '../../controller/raft/messages.ts'
 import { readBatchSize } from '../../protocol/records/batch-header.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'

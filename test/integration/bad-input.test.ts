@@ -10,7 +10,7 @@ import { defaultNodeConfig, loadNodeConfig } from '../../broker/config/config.ts
 import { startNode } from '../../broker/node/server.ts'
 import { connect, type Tidemark, TidemarkError } from '../../client/index.ts'
 import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
-import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
+import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
 import { BatchBuilder } from '../../protocol/records/batch-builder.ts'
 import { decodeErrorDetail, ERROR_TRAILER } from '../../protocol/grpc/error-wire.ts'
 import { FetchRequest } from '../../protocol/gen/tidemark/v1/log.ts'

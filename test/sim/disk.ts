@@ -5,9 +5,9 @@
  * unsynced sector survives or not at random. The quorum store writes batches atomically, like LevelDB's log, so an in-flight batch survives
  * completely or not at all. A disk may be wiped, or replaced by an earlier image of itself.
  */
-import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
+import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
 import type { Snapshot } from '../../controller/raft/messages.ts'
-import type { RaftChange, RaftState, RaftStore } from '../../controller/raft-store.ts'
+import type { RaftChange, RaftState, RaftStore } from '../../controller/quorum/raft-store.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import type { SimProcess } from './process.ts'
 import type { Chance } from '../support/random.ts'

@@ -1,7 +1,7 @@
 /** The `Quorum` service, which receives Raft messages from the other controllers. */
 import type * as grpc from '@grpc/grpc-js'
-import { messageFromWire } from '../../../controller/quorum-codec.ts'
-import type { QuorumReceiver } from '../../../controller/quorum-transport.ts'
+import { messageFromWire } from '../../../controller/quorum/quorum-codec.ts'
+import type { QuorumReceiver } from '../../../controller/quorum/quorum-transport.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { QuorumMessage, QuorumServer } from '../../../protocol/gen/tidemark/v1/quorum.ts'
 import { grpcJs } from './grpc-js.ts'

@@ -1,9 +1,9 @@
 /** Clusters that start from older disks, or with a recovered quorum, and find a newer archive. */
 import { describe, expect, it } from 'vitest'
 import type { RestoreClusterOptions } from '../../../client/index.ts'
-import { MemoryRaftStore } from '../../../controller/memory-raft-store.ts'
-import { recoverQuorum } from '../../../controller/recover-quorum.ts'
-import { readQuorum } from '../../../controller/stored-quorum.ts'
+import { MemoryRaftStore } from '../../../controller/quorum/memory-raft-store.ts'
+import { recoverQuorum } from '../../../controller/quorum/recover-quorum.ts'
+import { readQuorum } from '../../../controller/quorum/stored-quorum.ts'
 import { readTree, writeTree } from '../../damage/tree.ts'
 import { numbers } from '../cluster-support.ts'
 import { type Deployment, eventually, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'

@@ -153,7 +153,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S20',
     what: 'messages from a controller with an older image of its store are accepted',
-    file: 'controller/raft-driver.ts',
+    file: 'controller/quorum/raft-driver.ts',
     find: '    if (isOlderDisk?.(from, sender) === true)\n',
     replace: '    if (isOlderDisk === undefined && from < 0)\n',
     tests: DISKS,
@@ -210,7 +210,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S27',
     what: "a controller sends responses to the address in its own log instead of the sender's address",
-    file: 'controller/raft-driver.ts',
+    file: 'controller/quorum/raft-driver.ts',
     find: 'RESPONSE_TYPES.has(type) || ',
     replace: '',
     tests: ['test/sim/scenarios/joining.test.ts'],
@@ -218,7 +218,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S28',
     what: 'a controller rejects a leader whose new disk is not yet in the local log',
-    file: 'controller/raft-driver.ts',
+    file: 'controller/quorum/raft-driver.ts',
     find: ' && !isLeading',
     replace: '',
     tests: ['test/sim/scenarios/joining.test.ts'],

@@ -124,7 +124,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M14',
     what: 'the Raft driver sends votes and acknowledgements before it persists them',
-    file: 'controller/raft-driver.ts',
+    file: 'controller/quorum/raft-driver.ts',
     find: '    await this.#persist(ready)\n    this.#send(ready.messagesAfterPersist)\n',
     replace: '    this.#send(ready.messagesAfterPersist)\n    await this.#persist(ready)\n',
   },
@@ -155,7 +155,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M18',
     what: 'a Raft leader that has lost its quorum does not step down',
-    file: 'controller/raft-driver.ts',
+    file: 'controller/quorum/raft-driver.ts',
     find: '      checkQuorum: true,\n',
     replace: '      checkQuorum: false,\n',
   },
@@ -178,7 +178,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M21',
     what: 'a controller that restarts with a different disk is accepted as the same member',
-    file: 'controller/quorum-members.ts',
+    file: 'controller/quorum/quorum-members.ts',
     find: "    return known === '' || known === directoryId\n",
     replace: "    return known === '' || known !== ''\n",
     tests: ['test/controller/quorum-members.test.ts'],
@@ -311,7 +311,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: 'M39',
     what: 'committed metadata is applied out of order',
-    file: 'controller/raft-driver.ts',
+    file: 'controller/quorum/raft-driver.ts',
     find: '    for (const entry of ready.committedEntries) isMembershipNew',
     replace: '    for (const entry of [...ready.committedEntries].reverse()) isMembershipNew',
   },

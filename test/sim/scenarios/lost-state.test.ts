@@ -1,7 +1,7 @@
 /** Controllers that have lost their Raft store or their identity file, or that meet a leader with a different history. */
 import { expect, it } from 'vitest'
-import { MemoryRaftStore } from '../../../controller/memory-raft-store.ts'
-import { SNAPSHOT_EVERY } from '../../../controller/raft-snapshots.ts'
+import { MemoryRaftStore } from '../../../controller/quorum/memory-raft-store.ts'
+import { SNAPSHOT_EVERY } from '../../../controller/quorum/raft-snapshots.ts'
 import type { SimNode } from '../node.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 

@@ -1,5 +1,5 @@
 /** The interface of a controller's durable Raft storage. A store has a single owner, which makes one call at a time. */
-import type { Entry, HardState, Snapshot } from './raft/messages.ts'
+import type { Entry, HardState, Snapshot } from '../raft/messages.ts'
 
 export interface RaftState {
   /** The current term, vote and commit index. All zero in a new store. */

@@ -5,8 +5,8 @@
  * so its messages are rejected until it is removed from the quorum and added again.
  */
 import { voterOf } from './quorum-codec.ts'
-import type { ConfChange } from './raft/messages.ts'
-import type { QuorumVoter } from './requests.ts'
+import type { ConfChange } from '../raft/messages.ts'
+import type { QuorumVoter } from '../requests.ts'
 
 export class QuorumMembers {
   readonly #members = new Map<number, QuorumVoter>()

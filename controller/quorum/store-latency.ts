@@ -1,5 +1,5 @@
 /** Notices when the writes to a controller's Raft store are slow. Each metadata change, including a failover, waits for such writes. */
-import type { Clock } from '../runtime/runtime.ts'
+import type { Clock } from '../../runtime/runtime.ts'
 
 const SLOW_WRITE_MS = 1000
 /** An unfinished write is reported from this age on. */

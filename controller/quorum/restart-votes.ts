@@ -5,10 +5,10 @@
  * voters that lag. If all of a bare majority have restarted and one of them has crashed, the candidate therefore needs one more pre-vote,
  * for which it waits up to `recovery_wait`. To the Raft core, the pre-votes that are held meanwhile are only delayed messages.
  */
-import type { Runtime } from '../runtime/runtime.ts'
+import type { Runtime } from '../../runtime/runtime.ts'
 import type { QuorumSender } from './quorum-transport.ts'
-import { type Message, NO_NODE } from './raft/messages.ts'
-import type { Status } from './raft/raw-node.ts'
+import { type Message, NO_NODE } from '../raft/messages.ts'
+import type { Status } from '../raft/raw-node.ts'
 
 export interface Restart {
   readonly wasCleanShutdown: boolean

@@ -1,12 +1,12 @@
 /** Takes the snapshots of a controller's Raft log, and compacts the log. A large snapshot takes several steps, between which the log continues. */
-import type { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
-import { isOutOfFiles, type Runtime } from '../runtime/runtime.ts'
-import { nextTurn } from '../runtime/turns.ts'
-import type { MetadataPublisher } from './metadata-publisher.ts'
+import type { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
+import { isOutOfFiles, type Runtime } from '../../runtime/runtime.ts'
+import { nextTurn } from '../../runtime/turns.ts'
+import type { MetadataPublisher } from '../metadata-publisher.ts'
 import { encodedMetadataOf, encodeSnapshot } from './quorum-codec.ts'
 import type { QuorumMembers } from './quorum-members.ts'
-import type { ConfState } from './raft/messages.ts'
-import type { MemoryStorage } from './raft/storage.ts'
+import type { ConfState } from '../raft/messages.ts'
+import type { MemoryStorage } from '../raft/storage.ts'
 import type { RaftStore } from './raft-store.ts'
 import { SnapshotEncoder } from './snapshot-encoder.ts'
 

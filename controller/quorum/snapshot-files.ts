@@ -1,9 +1,9 @@
 /** Stores metadata snapshots as `<index>-<term>.snapshot` files, each a CRC-32C followed by an encoded `QuorumSnapshot`. */
-import { crc32c } from '../protocol/records/crc32c.ts'
-import { readSmallFile, writeFileAtomic } from '../runtime/atomic-file.ts'
-import type { Files } from '../runtime/runtime.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
+import { readSmallFile, writeFileAtomic } from '../../runtime/atomic-file.ts'
+import type { Files } from '../../runtime/runtime.ts'
 import { snapshotFromBytes } from './quorum-codec.ts'
-import type { Snapshot } from './raft/messages.ts'
+import type { Snapshot } from '../raft/messages.ts'
 
 const NAME = /^([0-9]+)-[0-9]+\.snapshot$/
 

@@ -1,5 +1,5 @@
 /** An in-memory `RaftStore`. An in-memory node can be restarted on the same instance. */
-import type { Entry, HardState, Snapshot } from './raft/messages.ts'
+import type { Entry, HardState, Snapshot } from '../raft/messages.ts'
 import type { RaftChange, RaftState, RaftStore } from './raft-store.ts'
 
 const EMPTY_STATE: RaftState = {

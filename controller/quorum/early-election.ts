@@ -4,9 +4,9 @@
  * The remaining voters take turns in the order of their node ids, one heartbeat interval apart, which avoids split votes. A false alarm is
  * harmless: a campaign starts with a pre-vote, and voters that still receive the leader's heartbeats do not grant it.
  */
-import type { Timer, Timers } from '../runtime/runtime.ts'
-import { NO_NODE } from './raft/messages.ts'
-import type { Status } from './raft/raw-node.ts'
+import type { Timer, Timers } from '../../runtime/runtime.ts'
+import { NO_NODE } from '../raft/messages.ts'
+import type { Status } from '../raft/raw-node.ts'
 
 /** Number of turns per voter. After that only the election timeout starts campaigns, so that a slow election can finish. */
 const TURNS_MAX = 5

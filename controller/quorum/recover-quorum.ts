@@ -5,18 +5,18 @@
  * The lost controllers may have made progress without the survivor, and may return. Terms, epochs, versions and producer ids therefore skip
  * far ahead, so that no value is reused. The quorum also gets a new generation number, and rejects members of earlier generations.
  */
-import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
-import type { MetadataRecord, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
-import { nodesOfMachine } from './machines.ts'
-import { applyBatch } from './metadata/apply.ts'
-import { levelOf } from './metadata/feature-levels.ts'
-import { type MetadataImage, type PartitionMetadata, partitionRecord } from './metadata/image.ts'
-import { fenceNodes } from './metadata/node-states.ts'
-import { idAfterLoss } from './metadata/schema-ids.ts'
-import { imageToSnapshot } from './metadata/snapshot.ts'
+import { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
+import type { MetadataRecord, MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { nodesOfMachine } from '../machines.ts'
+import { applyBatch } from '../metadata/apply.ts'
+import { levelOf } from '../metadata/feature-levels.ts'
+import { type MetadataImage, type PartitionMetadata, partitionRecord } from '../metadata/image.ts'
+import { fenceNodes } from '../metadata/node-states.ts'
+import { idAfterLoss } from '../metadata/schema-ids.ts'
+import { imageToSnapshot } from '../metadata/snapshot.ts'
 import { snapshotFromBytes } from './quorum-codec.ts'
 import type { RaftState, RaftStore } from './raft-store.ts'
-import type { QuorumVoter } from './requests.ts'
+import type { QuorumVoter } from '../requests.ts'
 import { readQuorum, type StoredQuorum } from './stored-quorum.ts'
 
 /**

@@ -1,13 +1,13 @@
 /** Reconstructs the quorum membership and the metadata from a stopped controller's store. Pure. */
-import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
-import { applyBatch } from './metadata/apply.ts'
-import { EMPTY_IMAGE, type MetadataImage } from './metadata/image.ts'
-import { imageFromSnapshot } from './metadata/snapshot.ts'
+import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { applyBatch } from '../metadata/apply.ts'
+import { EMPTY_IMAGE, type MetadataImage } from '../metadata/image.ts'
+import { imageFromSnapshot } from '../metadata/snapshot.ts'
 import { decodeSnapshot } from './quorum-codec.ts'
 import { QuorumMembers } from './quorum-members.ts'
-import { changeMembers } from './raft/conf-change.ts'
+import { changeMembers } from '../raft/conf-change.ts'
 import type { RaftState } from './raft-store.ts'
-import type { QuorumVoter } from './requests.ts'
+import type { QuorumVoter } from '../requests.ts'
 
 export interface StoredQuorum {
   /** The index of the newest entry, committed or not. */

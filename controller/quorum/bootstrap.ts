@@ -10,12 +10,12 @@
  * Bootstrap needs all voters, not just a majority. Otherwise an absent voter could not distinguish a peer that had voted from one that
  * returned with an empty disk, and the two could elect a leader that lacks committed entries.
  */
-import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
-import type { Log } from '../runtime/runtime.ts'
+import { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
+import type { Log } from '../../runtime/runtime.ts'
 import { snapshotFromBytes } from './quorum-codec.ts'
-import { type Message, makeMessage } from './raft/messages.ts'
-import type { RawNode } from './raft/raw-node.ts'
-import type { QuorumVoter } from './requests.ts'
+import { type Message, makeMessage } from '../raft/messages.ts'
+import type { RawNode } from '../raft/raw-node.ts'
+import type { QuorumVoter } from '../requests.ts'
 
 /** The term of the first snapshot. No leader is ever elected in it. */
 const FIRST_TERM = 1

@@ -5,10 +5,10 @@
  * run looks like one that has crashed, and can elect a leader together with a voter that lags. The core would accept that leader's later
  * entries on top of a different history.
  */
-import { TidemarkError } from '../protocol/errors.ts'
-import type { Message } from './raft/messages.ts'
-import type { MemoryStorage } from './raft/storage.ts'
-import { isWellFormed } from './raft/well-formed.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Message } from '../raft/messages.ts'
+import type { MemoryStorage } from '../raft/storage.ts'
+import { isWellFormed } from '../raft/well-formed.ts'
 
 interface Position {
   readonly index: number

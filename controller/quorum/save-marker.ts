@@ -5,8 +5,8 @@
  * The content is a uint32 CRC-32C of the rest and a uint48 save number, overwritten in place. The number is a lower bound: versions that do
  * not know the file leave it behind, and a missing or corrupt file counts as 0.
  */
-import { crc32c } from '../protocol/records/crc32c.ts'
-import type { FileHandle, Files } from '../runtime/runtime.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
+import type { FileHandle, Files } from '../../runtime/runtime.ts'
 
 const MARKER_BYTES = 10
 

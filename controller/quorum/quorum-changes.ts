@@ -2,14 +2,14 @@
  * Describes the quorum and changes its membership, one member at a time. A new member is a learner (a non-voting member) until it has
  * caught up.
  */
-import { TidemarkError } from '../protocol/errors.ts'
-import type { Timers } from '../runtime/runtime.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Timers } from '../../runtime/runtime.ts'
 import type { FollowerTimes } from './follower-times.ts'
-import type { MetadataImage } from './metadata/image.ts'
+import type { MetadataImage } from '../metadata/image.ts'
 import type { QuorumMembers } from './quorum-members.ts'
-import type { ConfChange } from './raft/messages.ts'
-import type { Status } from './raft/raw-node.ts'
-import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumMember, QuorumObserver, QuorumVoter } from './requests.ts'
+import type { ConfChange } from '../raft/messages.ts'
+import type { Status } from '../raft/raw-node.ts'
+import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumMember, QuorumObserver, QuorumVoter } from '../requests.ts'
 
 /** How long one request waits for a learner to catch up. A retry continues waiting. */
 const CATCH_UP_MS = 8000

@@ -2,9 +2,9 @@
  * Encodes a metadata snapshot in steps, because that of a large cluster takes seconds. Protobuf decodes concatenated messages as one, so the
  * result equals the encoding of the whole snapshot.
  */
-import { type MetadataRecord, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
-import { chunksOf } from '../runtime/turns.ts'
-import type { LazySnapshot } from './metadata/snapshot.ts'
+import { type MetadataRecord, MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { chunksOf } from '../../runtime/turns.ts'
+import type { LazySnapshot } from '../metadata/snapshot.ts'
 
 export const RECORDS_PER_STEP = 2000
 
