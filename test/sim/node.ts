@@ -8,10 +8,10 @@ import { addNodeServices, addServices } from '../../broker/transport/grpc/servic
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import '../../controller/peer-channels.ts'
 import '../../broker/groups/coordinator.ts'
-import '../../broker/transport/grpc/groups-service.ts'
+import '../../broker/transport/grpc/services/groups-service.ts'
 import '../../broker/queues/queues.ts'
-import '../../broker/transport/grpc/queue-service.ts'
-import '../../broker/transport/grpc/queue-coordinator-service.ts'
+import '../../broker/transport/grpc/services/queue-service.ts'
+import '../../broker/transport/grpc/services/queue-coordinator-service.ts'
 import '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { type Api, APIS_BY_KEY } from '../../broker/transport/kafka/apis.ts'
 import { KafkaServer } from '../../broker/transport/kafka/kafka-server.ts'

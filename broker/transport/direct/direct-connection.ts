@@ -18,9 +18,9 @@ import { type Access, FULL_ACCESS, NODE_ACCESS } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { FrameReservations } from '../frame-reservations.ts'
-import { FetchStream } from '../grpc/fetch-calls.ts'
+import { FetchStream } from '../grpc/services/fetch-calls.ts'
 import { loadLazyService } from '../grpc/lazy-handlers.ts'
-import { ProduceStream } from '../grpc/produce-calls.ts'
+import { ProduceStream } from '../grpc/services/produce-calls.ts'
 import { decodeRequest, notFromNode } from '../grpc/requests.ts'
 import { peerOf } from '../port.ts'
 import type { ReceiveBudget } from '../receive-budget.ts'
@@ -151,7 +151,7 @@ export class DirectConnection {
   async #admitFollower({ nodeProof }: OpenStream): Promise<readonly [Access, Serve]> {
     const { guard } = this.#broker
     if (guard?.control.isEnforced === true && !guard.isNode(nodeProof)) throw notFromNode('ReplicaStream')
-    const { REPLICA_FETCH, serveFollower } = await import('../grpc/replica-calls.ts')
+    const { REPLICA_FETCH, serveFollower } = await import('../grpc/services/replica-calls.ts')
     this.#isFollower = true
     return [NODE_ACCESS, (broker) => serveFollower(broker, this.callOf(REPLICA_FETCH))]
   }

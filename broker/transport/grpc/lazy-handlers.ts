@@ -17,33 +17,35 @@ export interface LoadedService {
 type Loader<Handlers> = (broker: Broker) => Promise<Handlers>
 
 const UNARY_HANDLERS: Readonly<Record<LazyServiceName, Loader<LoadedService['implementation']>>> = {
-  Access: async (broker) => (await import('./access-service.ts')).createAccessService(broker),
-  Archive: async (broker) => (await import('./archive-services.ts')).createArchiveService(broker),
-  ArchiveReports: async (broker) => (await import('./archive-services.ts')).createArchiveReportsService(broker),
-  Backlogs: async (broker) => (await import('./backlogs-service.ts')).createBacklogsService(broker),
-  DeadLetters: async (broker) => (await loadWith(broker.lazyQueues, import('./dead-letters-service.ts'))).createDeadLettersService(broker),
-  Groups: async (broker) => (await loadWith(broker.lazyGroups, import('./groups-service.ts'))).createGroupsService(broker),
-  Jobs: async (broker) => (await loadWith(broker.lazyQueues, import('./jobs-service.ts'))).createJobsService(broker),
-  Push: async (broker) => (await loadWith(broker.lazyQueues, import('./webhook-service.ts'))).createWebhookService(broker),
+  Access: async (broker) => (await import('./services/access-service.ts')).createAccessService(broker),
+  Archive: async (broker) => (await import('./services/archive-services.ts')).createArchiveService(broker),
+  ArchiveReports: async (broker) => (await import('./services/archive-services.ts')).createArchiveReportsService(broker),
+  Backlogs: async (broker) => (await import('./services/backlogs-service.ts')).createBacklogsService(broker),
+  DeadLetters: async (broker) =>
+    (await loadWith(broker.lazyQueues, import('./services/dead-letters-service.ts'))).createDeadLettersService(broker),
+  Groups: async (broker) => (await loadWith(broker.lazyGroups, import('./services/groups-service.ts'))).createGroupsService(broker),
+  Jobs: async (broker) => (await loadWith(broker.lazyQueues, import('./services/jobs-service.ts'))).createJobsService(broker),
+  Push: async (broker) => (await loadWith(broker.lazyQueues, import('./services/webhook-service.ts'))).createWebhookService(broker),
   QueueCoordinator: async (broker) =>
-    (await loadWith(broker.lazyQueues, import('./queue-coordinator-service.ts'))).createQueueCoordinatorService(broker),
-  Queues: async (broker) => (await loadWith(broker.lazyQueues, import('./queue-service.ts'))).createQueuesService(broker),
-  Quotas: async (broker) => (await import('./quotas-service.ts')).createQuotasService(broker),
-  Redrive: async (broker) => (await import('./dead-letters-service.ts')).createRedriveService(broker),
+    (await loadWith(broker.lazyQueues, import('./services/queue-coordinator-service.ts'))).createQueueCoordinatorService(broker),
+  Queues: async (broker) => (await loadWith(broker.lazyQueues, import('./services/queue-service.ts'))).createQueuesService(broker),
+  Quotas: async (broker) => (await import('./services/quotas-service.ts')).createQuotasService(broker),
+  Redrive: async (broker) => (await import('./services/dead-letters-service.ts')).createRedriveService(broker),
   RouteCoordinator: async (broker) =>
-    (await loadWith(broker.lazyGroups, import('./route-services.ts'))).createRouteCoordinatorService(broker),
-  Routes: async (broker) => (await loadWith(broker.lazyGroups, import('./route-services.ts'))).createRoutesService(broker),
-  Schedules: async (broker) => (await loadWith(broker.lazySchedules, import('./schedules-service.ts'))).createSchedulesService(broker),
-  Schemas: async (broker) => (await import('./schemas-service.ts')).createSchemasService(broker),
-  TransactionAdmin: async (broker) => (await import('./transaction-admin-service.ts')).createTransactionAdminService(broker),
+    (await loadWith(broker.lazyGroups, import('./services/route-services.ts'))).createRouteCoordinatorService(broker),
+  Routes: async (broker) => (await loadWith(broker.lazyGroups, import('./services/route-services.ts'))).createRoutesService(broker),
+  Schedules: async (broker) =>
+    (await loadWith(broker.lazySchedules, import('./services/schedules-service.ts'))).createSchedulesService(broker),
+  Schemas: async (broker) => (await import('./services/schemas-service.ts')).createSchemasService(broker),
+  TransactionAdmin: async (broker) => (await import('./services/transaction-admin-service.ts')).createTransactionAdminService(broker),
   TransactionCoordinator: async (broker) =>
-    (await loadWith(broker.lazyTransactions, import('./transaction-services.ts'))).createTransactionCoordinatorService(broker),
+    (await loadWith(broker.lazyTransactions, import('./services/transaction-services.ts'))).createTransactionCoordinatorService(broker),
   Transactions: async (broker) =>
-    (await loadWith(broker.lazyTransactions, import('./transaction-services.ts'))).createTransactionsService(broker),
+    (await loadWith(broker.lazyTransactions, import('./services/transaction-services.ts'))).createTransactionsService(broker),
 }
 
 const STREAM_HANDLERS: Readonly<Partial<Record<LazyServiceName, Loader<LoadedService['streams']>>>> = {
-  Queues: async (broker) => (await loadWith(broker.lazyQueues, import('./queue-service.ts'))).createQueueStreams(broker),
+  Queues: async (broker) => (await loadWith(broker.lazyQueues, import('./services/queue-service.ts'))).createQueueStreams(broker),
 }
 
 export const LAZY_SERVICES = Object.keys(UNARY_HANDLERS) as readonly LazyServiceName[]

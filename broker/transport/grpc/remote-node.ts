@@ -22,7 +22,7 @@ import type { Hop, RemoteNode } from '../../records/remote-node.ts'
 import type { RemoteSchedules } from '../../schedules/schedules.ts'
 import type { RemoteTransactionAdmin } from '../../transactions/operations/admin.ts'
 import type { RemoteTransactions } from '../../transactions/remote-transactions.ts'
-import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './log-codec.ts'
+import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './services/log-codec.ts'
 import { type NodeCall, SERVICES } from './service-table.ts'
 
 type Send = <Request, Response>(method: MethodDefinition<Request, Response>, request: Request) => Promise<Response>
@@ -46,15 +46,15 @@ export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels:
     advancePoint: (request) => call('ArchiveReports', 'advancePoint', request),
     sealPartitions: (request) => call('ArchiveReports', 'sealPartitions', request),
     async reportArchive(request) {
-      const { decodeReport } = await import('./archive-codec.ts')
+      const { decodeReport } = await import('./services/archive-codec.ts')
       return decodeReport(await call('ArchiveReports', 'reportArchive', request))
     },
     async listSubscriptions(name) {
-      const { decodeWebhooks } = await import('./webhook-codec.ts')
+      const { decodeWebhooks } = await import('./services/webhook-codec.ts')
       return decodeWebhooks(await call('Push', 'listSubscriptions', { name }))
     },
     async fetchOffsets(request) {
-      const { decodeCommittedOffsets, encodeFetchOffsetsRequest } = await import('./groups-codec.ts')
+      const { decodeCommittedOffsets, encodeFetchOffsetsRequest } = await import('./services/groups-codec.ts')
       return decodeCommittedOffsets(await call('Groups', 'fetchOffsets', encodeFetchOffsetsRequest(request)))
     },
     listGroups: () => call('Groups', 'listGroups', { states: [] }),
@@ -93,11 +93,11 @@ function scheduleCalls(call: NodeCall): RemoteSchedules {
     cancelDelayedRecords: (request) => call('Schedules', 'cancelDelayedRecords', request),
     findDelayedJob: (request) => call('QueueCoordinator', 'findDelayedJob', request),
     async delayRecords(request) {
-      const { encodeDelayRequest } = await import('./schedules-codec.ts')
+      const { encodeDelayRequest } = await import('./services/schedules-codec.ts')
       return (await call('Schedules', 'delayRecords', encodeDelayRequest(request))).dueMs
     },
     async changeSchedule(change) {
-      const { decodeChanged, encodeCreation, encodeScheduleChange } = await import('./schedules-codec.ts')
+      const { decodeChanged, encodeCreation, encodeScheduleChange } = await import('./services/schedules-codec.ts')
       return decodeChanged(
         change.kind === 'create'
           ? await call('Schedules', 'createSchedule', encodeCreation(change))
@@ -105,7 +105,7 @@ function scheduleCalls(call: NodeCall): RemoteSchedules {
       )
     },
     async listSchedules() {
-      const { decodeSchedules } = await import('./schedules-codec.ts')
+      const { decodeSchedules } = await import('./services/schedules-codec.ts')
       return decodeSchedules(await call('Schedules', 'listSchedules', {}))
     },
   }
@@ -114,11 +114,11 @@ function scheduleCalls(call: NodeCall): RemoteSchedules {
 function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
   return {
     async decideJobs(topic, queueId, request) {
-      const { decodeDecided, encodeDecideRequest } = await import('./queue-coordinator-codec.ts')
+      const { decodeDecided, encodeDecideRequest } = await import('./services/queue-coordinator-codec.ts')
       return decodeDecided(await call('QueueCoordinator', 'decide', encodeDecideRequest(topic, queueId, request)))
     },
     async listQueues({ group = '', topicId = '', topicIds = [] }) {
-      const { decodeListing } = await import('./queue-coordinator-codec.ts')
+      const { decodeListing } = await import('./services/queue-coordinator-codec.ts')
       return decodeListing(await call('QueueCoordinator', 'list', { group, topicId, topicIds: [...topicIds] }))
     },
     resetQueue: async (topic, queueId, offset) => void (await call('QueueCoordinator', 'reset', { ...queueId, topic, offset })),
@@ -149,21 +149,21 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
 function jobCalls(call: NodeCall, nodeId: number): RemoteJobs & RemotePeek & RemoteJobStatus {
   return {
     async work(request) {
-      const { decodeWorkResponse, encodeWorkRequest } = await import('./queue-codec.ts')
+      const { decodeWorkResponse, encodeWorkRequest } = await import('./services/queue-codec.ts')
       return decodeWorkResponse(request, await call('Queues', 'work', encodeWorkRequest(request)))
     },
     async peekJobs(request) {
-      const { decodePeekedJobs } = await import('./queue-codec.ts')
+      const { decodePeekedJobs } = await import('./services/queue-codec.ts')
       return decodePeekedJobs(await call('Queues', 'peekJobs', request))
     },
     async describeJobs(request) {
-      const { decodeJobStatus } = await import('./jobs-codec.ts')
+      const { decodeJobStatus } = await import('./services/jobs-codec.ts')
       return (await call('Jobs', 'describeJobs', { ...request, offsets: [...request.offsets], byId: request.byId })).jobs.map(
         decodeJobStatus,
       )
     },
     async cancelJob(request) {
-      const { decodeJobStatus } = await import('./jobs-codec.ts')
+      const { decodeJobStatus } = await import('./services/jobs-codec.ts')
       const { job } = await call('Jobs', 'cancelJob', request)
       if (job === undefined) throw new TidemarkError('INTERNAL', `node ${nodeId} returned no result`)
       return decodeJobStatus(job)
@@ -181,7 +181,7 @@ function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals & 
     updateMoveTasks: (request) => call('Redrive', 'updateMoveTasks', request),
     moveMessages: (request) => call('Redrive', 'moveMessages', request),
     async deadLetterPage(request) {
-      const { decodePage, encodePageRequest } = await import('./dead-letters-codec.ts')
+      const { decodePage, encodePageRequest } = await import('./services/dead-letters-codec.ts')
       return decodePage(await call('DeadLetters', `${request.action}DeadLetters`, encodePageRequest(request)))
     },
     async inspectOriginals(request) {
@@ -200,7 +200,8 @@ function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals & 
 
 function transactionCalls(call: NodeCall): RemoteTransactions & RemoteTransactionAdmin {
   const transactions = async (): Promise<RemoteTransactions> => (await import('./remote-transactions.ts')).remoteTransactions(call)
-  const admin = async (): Promise<RemoteTransactionAdmin> => (await import('./transaction-admin-codec.ts')).remoteTransactionAdmin(call)
+  const admin = async (): Promise<RemoteTransactionAdmin> =>
+    (await import('./services/transaction-admin-codec.ts')).remoteTransactionAdmin(call)
   return {
     initTransactions: async (request) => (await transactions()).initTransactions(request),
     heartbeatTransaction: async (client) => (await transactions()).heartbeatTransaction(client),

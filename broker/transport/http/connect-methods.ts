@@ -12,10 +12,10 @@ import type { Broker } from '../../broker.ts'
 import type { JobResponse } from '../../queues/leader/job-request.ts'
 import { listOffsetsAtLeaders, type PeekRequest, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
 import { handlersFor, same } from '../grpc/calls.ts'
-import { handleUnaryFetch } from '../grpc/fetch-calls.ts'
-import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-codec.ts'
-import { handleProduce } from '../grpc/produce-calls.ts'
-import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/queue-codec.ts'
+import { handleUnaryFetch } from '../grpc/services/fetch-calls.ts'
+import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/services/log-codec.ts'
+import { handleProduce } from '../grpc/services/produce-calls.ts'
+import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/services/queue-codec.ts'
 
 /** Returns the handlers that replace the gRPC ones over HTTP, keyed by service and method, such as `Log/Produce`. */
 export function httpMethods(broker: Broker): Readonly<Record<string, unknown>> {

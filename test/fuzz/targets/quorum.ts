@@ -11,7 +11,7 @@
 import { EventEmitter } from 'node:events'
 import type * as grpc from '@grpc/grpc-js'
 import { decodeRequest } from '../../../broker/transport/grpc/requests.ts'
-import { createQuorumService } from '../../../broker/transport/grpc/quorum-service.ts'
+import { createQuorumService } from '../../../broker/transport/grpc/services/quorum-service.ts'
 import { MemoryRaftStore } from '../../../controller/quorum/memory-raft-store.ts'
 import { MetadataView } from '../../../controller/metadata-view.ts'
 import { changeOf, messageToWire, snapshotFromBytes } from '../../../controller/quorum/quorum-codec.ts'

@@ -1,5 +1,5 @@
 /** Fuzz target for gRPC server reflection requests, as sent by tools such as grpcurl. */
-import { Reflection } from '../../../broker/transport/grpc/reflection.ts'
+import { Reflection } from '../../../broker/transport/grpc/services/reflection.ts'
 import { DESCRIPTORS } from '../../../protocol/gen/descriptors.ts'
 import { messageOf, sampleMessage, sampleMessages, type Vocabulary } from '../messages.ts'
 import { isProtobufError, isTypedError, type Target } from '../target.ts'

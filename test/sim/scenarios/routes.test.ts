@@ -1,7 +1,7 @@
 /** Routes under failures. The target must equal the filtered source, in order per key. */
 import { expect, it } from 'vitest'
 import '../../../broker/routes/routes.ts'
-import '../../../broker/transport/grpc/route-services.ts'
+import '../../../broker/transport/grpc/services/route-services.ts'
 import type { Tidemark } from '../../../client/index.ts'
 import '../../../protocol/gen/tidemark/v1/route_coordinator.ts'
 import '../../../protocol/gen/tidemark/v1/routes.ts'
