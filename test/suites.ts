@@ -42,7 +42,7 @@ export const SLOW_UNIT = [
  * Tests that start real servers. Unless they are in `ISOLATED`, they share worker processes, which saves loading and compiling the server
  * for each file. They must not measure the process, and must restore whatever they replace in it.
  */
-export const INTEGRATION = ['test/{integration,faults,chaos,promises,fuzz}/**/*.test.ts']
+export const INTEGRATION = ['test/{integration,faults,chaos,compatibility,fuzz}/**/*.test.ts']
 
 /** The integration tests that need a process for each file. */
 export const ISOLATED = [
@@ -81,8 +81,8 @@ export const EXTENDED = [
   // Installation and deployment: `e2e/{bootstrap,package,compose}`. `deploy-tools` needs `.ci/install-kubernetes` and `systemd-analyze`.
   'test/e2e/{prepare,oldest-node,tracing,image,compose-secure}.test.ts',
   'test/e2e/deploy-{kubernetes,scaling,systemd,tools}.test.ts',
-  // Upgrades from and to unreleased versions: `promises/{rolling-upgrade,mixed-versions,archive-upgrade}`.
-  'test/promises/{upgrade-and-downgrade,transactions-upgrade}.test.ts',
+  // Upgrades from and to unreleased versions: `compatibility/{rolling-upgrade,mixed-versions,archive-upgrade}`.
+  'test/compatibility/{upgrade-and-downgrade,transactions-upgrade}.test.ts',
   'test/faults/versions.test.ts',
   // Killed processes: the chaos run, `applications-kill`, and the failover tests of each feature.
   'test/integration/{group-cluster,table-kills,routes/kills,queues/latest-kills,queues/processes}.test.ts',

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { usePlace } from '../faults/support.ts'
-import { outOfSync } from '../promises/stored-nodes.ts'
+import { outOfSync } from '../compatibility/stored-nodes.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
 import { runCli } from './support.ts'
 

@@ -58,7 +58,7 @@ it('has every kind of file of a node process and of the stored directories of re
   await node.stop('SIGTERM')
   const written = [...(await readTree(nodeFiles, directory)).keys()]
   expect(written).toContain('controller.saved')
-  const stored = globSync(join(import.meta.dirname, '../promises/*/*.tar.gz'))
+  const stored = globSync(join(import.meta.dirname, '../compatibility/*/*.tar.gz'))
     .flatMap((archive) => execFileSync('tar', ['-tzf', archive], { encoding: 'utf8' }).split('\n'))
     // With `--cores`, each folder in nodes/ is a data directory of its own. test/cli/cores.test.ts covers the loss of these folders.
     .map((path) => path.replace(/(?<=node-\d\/)nodes\/(?:\d+\/|$)/, ''))

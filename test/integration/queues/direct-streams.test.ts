@@ -8,7 +8,7 @@ import { CallStream, STREAMED_WAIT_MS_MAX } from '../../../client/transport/call
 import { DirectStream } from '../../../protocol/grpc/direct-client.ts'
 import { startTidemark } from '../../../testing/index.ts'
 import { usePlace } from '../../faults/support.ts'
-import { extractVersion } from '../../promises/history.ts'
+import { extractVersion } from '../../compatibility/history.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 
 /** Starts workers whose result is the job's number, after they have awaited `before`. */

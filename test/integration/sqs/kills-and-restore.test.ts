@@ -2,7 +2,7 @@
 import { pathToFileURL } from 'node:url'
 import { expect, it } from 'vitest'
 import { usePlace } from '../../faults/support.ts'
-import { outOfSync } from '../../promises/stored-nodes.ts'
+import { outOfSync } from '../../compatibility/stored-nodes.ts'
 import { FIFO, redriveTo, sqsAt, TestQueue } from '../../support/sqs.ts'
 import { times } from '../jobs/job-support.ts'
 import { type SecuredProcesses, startSecuredProcesses } from '../secured-processes.ts'

@@ -1,5 +1,5 @@
 /**
- * Makes a fixture with transactions from the current code: `node scripts/run.mjs test/promises/make-transactions.ts <directory>`.
+ * Makes a fixture with transactions from the current code: `node scripts/run.mjs test/compatibility/make-transactions.ts <directory>`.
  *
  * The node is restarted once, so that part of the state is in snapshots and the rest follows the checkpoint. It is then killed while two
  * transactions are open.

@@ -1,6 +1,6 @@
 /**
  * Makes a fixture with a group's partition count and a redriven job's original offset from the current code:
- * `node scripts/run.mjs test/promises/make-positions.ts <directory>`. `stored-positions.test.ts` describes its contents.
+ * `node scripts/run.mjs test/compatibility/make-positions.ts <directory>`. `stored-positions.test.ts` describes its contents.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { makeFixture } from './pack-fixture.ts'

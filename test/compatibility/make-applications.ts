@@ -1,5 +1,5 @@
 /**
- * Makes a fixture with the features of level 5 from the current code: `node scripts/run.mjs test/promises/make-applications.ts <directory>`.
+ * Makes a fixture with the features of level 5 from the current code: `node scripts/run.mjs test/compatibility/make-applications.ts <directory>`.
  * `stored-applications.test.ts` describes its contents.
  */
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -1,5 +1,5 @@
 /**
- * Makes a fixture with job options from the current code: `node scripts/run.mjs test/promises/make-jobs.ts <directory>`.
+ * Makes a fixture with job options from the current code: `node scripts/run.mjs test/compatibility/make-jobs.ts <directory>`.
  * `stored-jobs.test.ts` describes its contents.
  */
 import { RateLimited } from '../../client/index.ts'

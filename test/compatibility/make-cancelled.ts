@@ -1,6 +1,6 @@
 /**
  * Makes a fixture with a job that was cancelled by its offset before its queue had read it, from the current code:
- * `node scripts/run.mjs test/promises/make-cancelled.ts <directory>`.
+ * `node scripts/run.mjs test/compatibility/make-cancelled.ts <directory>`.
  */
 import { makeFixture } from './pack-fixture.ts'
 

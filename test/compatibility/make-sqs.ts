@@ -1,5 +1,5 @@
 /**
- * Makes a fixture with SQS queues from the current code: `node scripts/run.mjs test/promises/make-sqs.ts <directory>`.
+ * Makes a fixture with SQS queues from the current code: `node scripts/run.mjs test/compatibility/make-sqs.ts <directory>`.
  * `stored-sqs.test.ts` describes its contents.
  */
 import { FIFO, redriveTo, sqsAt, TestQueue } from '../support/sqs.ts'

@@ -1,5 +1,5 @@
 /**
- * Makes a fixture with the features of level 7 from the current code: `node scripts/run.mjs test/promises/make-restored.ts <directory>`.
+ * Makes a fixture with the features of level 7 from the current code: `node scripts/run.mjs test/compatibility/make-restored.ts <directory>`.
  * `stored-restored.test.ts` describes its contents.
  */
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -1,5 +1,5 @@
 /**
- * Makes a fixture with retried jobs from the current code: `node scripts/run.mjs test/promises/make-retries.ts <directory>`.
+ * Makes a fixture with retried jobs from the current code: `node scripts/run.mjs test/compatibility/make-retries.ts <directory>`.
  * `stored-retries.test.ts` describes its contents.
  */
 import { makeFixture } from './pack-fixture.ts'

@@ -1,5 +1,5 @@
 /**
- * Makes a fixture with the features of level 6 from the current code: `node scripts/run.mjs test/promises/make-archive.ts <directory>`.
+ * Makes a fixture with the features of level 6 from the current code: `node scripts/run.mjs test/compatibility/make-archive.ts <directory>`.
  * `stored-archive.test.ts` describes its contents.
  */
 import { mkdtempSync, rmSync } from 'node:fs'

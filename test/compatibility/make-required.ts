@@ -1,4 +1,4 @@
-/** Makes a fixture with a topic that requires a schema: `node scripts/run.mjs test/promises/make-required.ts <directory>`. */
+/** Makes a fixture with a topic that requires a schema: `node scripts/run.mjs test/compatibility/make-required.ts <directory>`. */
 import { topic } from '../../client/index.ts'
 import { avro } from '../../client/schemas/index.ts'
 import { makeFixture } from './pack-fixture.ts'

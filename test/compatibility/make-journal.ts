@@ -1,5 +1,5 @@
 /**
- * Makes a fixture with a journal from the current code: `node scripts/run.mjs test/promises/make-journal.ts <directory>`.
+ * Makes a fixture with a journal from the current code: `node scripts/run.mjs test/compatibility/make-journal.ts <directory>`.
  *
  * A topic is deleted and created again, so that the journal has barriers. The node is killed while its newest records are only journaled.
  */

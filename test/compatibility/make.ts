@@ -1,5 +1,5 @@
 /**
- * Makes the fixtures of a released format: `node scripts/run.mjs test/promises/make.ts <checkout of the release> <directory>`.
+ * Makes the fixtures of a released format: `node scripts/run.mjs test/compatibility/make.ts <checkout of the release> <directory>`.
  *
  * The nodes and the client are those of the checkout; only how they are started is today's. One node is killed, three are stopped in order: both ways
  * leave files behind that later versions have to open.
@@ -131,11 +131,11 @@ async function keepFeatures(name: string, nodeCount: number): Promise<void> {
 /** Stores the data formats after 1, each with the checkout's own script. */
 function keepFormats(): void {
   for (const [format, feature] of Object.entries({ 2: 'transactions', 3: 'journal', 4: 'applications', 5: 'archive', 6: 'restored' })) {
-    execFileSync(process.execPath, [`test/promises/make-${feature}.ts`, work], { cwd: checkout, stdio: 'inherit' })
+    execFileSync(process.execPath, [`test/compatibility/make-${feature}.ts`, work], { cwd: checkout, stdio: 'inherit' })
     copyFileSync(join(work, 'one-node.tar.gz'), join(target as string, `format-${format}.tar.gz`))
   }
   for (const feature of ['jobs', 'sqs', 'schemas', 'cores', 'positions', 'cancelled'])
-    execFileSync(process.execPath, [`test/promises/make-${feature}.ts`, target as string], { cwd: checkout, stdio: 'inherit' })
+    execFileSync(process.execPath, [`test/compatibility/make-${feature}.ts`, target as string], { cwd: checkout, stdio: 'inherit' })
 }
 
 const work = mkdtempSync(join(tmpdir(), 'tidemark-fixture-'))
