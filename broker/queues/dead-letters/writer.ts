@@ -2,7 +2,7 @@
  * Copies failed jobs to the dead-letter topic. The source and destination partitions may be led by any node.
  *
  * A job is marked as finished only after its copy is durable. A crash between these steps therefore results in a second copy, with the same
- * origin in its headers. `dead-letters/` lists, redrives and drops the copies.
+ * origin in its headers. `pages.ts` lists, redrives and drops the copies.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'

@@ -82,7 +82,7 @@ export interface Job {
   readonly rank?: number
   /** Set if the job has a key and was tracked with `ordering: 'latest'`. */
   readonly latest?: LatestKey | undefined
-  /** Set if the job's record has options: see `options/`. */
+  /** Set if the job's record has options: see `option-state.ts`. */
   readonly options?: StoredOptions | undefined
 }
 
