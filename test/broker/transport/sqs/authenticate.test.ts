@@ -38,7 +38,7 @@ async function setUp(settings: Partial<AuthSettings> = {}) {
   metadata.change(key.entry)
   const signed = (credentials: Credentials, options?: SignOptions) => sign(credentials, { atMs: metadata.time.now(), ...options })
   const accessOf = async (headers: Record<string, string>, peer = LOCAL) =>
-    (await authenticate({ request: { ...headOf(headers), headers }, peer } as Exchange, broker, readBody)).access
+    (await authenticate({ request: { ...headOf(headers), headers }, response: {}, peer } as Exchange, broker, readBody)).access
   /** The principal, or the type of the error. */
   const outcomeOf = (headers: Record<string, string>, peer?: string): Promise<string> =>
     accessOf(headers, peer).then(
