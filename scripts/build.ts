@@ -11,13 +11,11 @@ import { compiled, output } from './package/bundle.ts'
 import { buildCli } from './package/cli.ts'
 import { buildClientPackage } from './package/client-package.ts'
 import { buildLibrary } from './package/library.ts'
-import { removeUnusedConstructors } from './package/unused-constructors.ts'
 import { runTool } from './tools.ts'
 
 for (const directory of [output, compiled]) rmSync(directory, { recursive: true, force: true })
 const isCompiled = runTool('tsc', '-p', 'tsconfig.build.json', ...(process.argv.includes('--check') ? [] : ['--noCheck']))
 if (isCompiled) {
-  removeUnusedConstructors()
   buildClientPackage(await buildLibrary())
   await buildCli()
 }

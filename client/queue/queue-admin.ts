@@ -1,4 +1,5 @@
 /** Queue administration: describe, peek, retry, purge, reset and delete. */
+import { emptyMessage } from '../../protocol/grpc/empty-message.ts'
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
@@ -161,7 +162,7 @@ export class QueueAdmin {
   }
 
   async #retryNow({ topic, group }: QueueName, partition: number, attempts: Attempts): Promise<void> {
-    const request = WorkRequest.fromPartial({ topic, group, partition, worker: 'retry-now', retryNow: true })
+    const request: WorkRequest = { ...emptyMessage(WorkRequest), topic, group, partition, worker: 'retry-now', retryNow: true }
     await callLeader(this.#client, { topic, partition }, attempts, (connection, options) =>
       attempts.record(async () => {
         const { error } = await connection.call('work', request, options)

@@ -2,6 +2,7 @@
 import * as grpc from '@grpc/grpc-js'
 import type { Tidemark } from '../../client/index.ts'
 import { JobOutcome, QueuesService, WorkRequest, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { fromPartial } from '../../test/support/partial-messages.ts'
 import { type Case, measured, medianOf, ratioResult, timed, withCost, withNode } from './harness.ts'
 import { valuesOf } from './workload.ts'
 
@@ -60,7 +61,7 @@ async function workOff(client: grpc.Client, topic: string): Promise<void> {
     const ask = ({ jobs }: Pick<WorkResponse, 'jobs'>): void => {
       const settlements = jobs.map(({ offset, attempt }) => ({ offset, attempt, outcome: JobOutcome.DONE }))
       const wanted = { group: 'g', topic, worker: `w${at}`, maxJobs: AT_ONCE, maxWaitMs: 60_000 }
-      stream.write(WorkRequest.fromPartial({ ...wanted, settlements }))
+      stream.write(fromPartial(WorkRequest, { ...wanted, settlements }))
     }
     let heldCount = 0
     stream.on('data', (response: WorkResponse) => {

@@ -7,6 +7,7 @@ import { alterRoute, ROUTES_MAX, type StoredRoute } from '../../controller/metad
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import { alterPush } from '../../controller/metadata/webhooks.ts'
 import { StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 
 /** A route between the topics in its name, such as `a>b`. */
 function routeOf(name: string): StoredRoute {
@@ -57,7 +58,7 @@ it('finds a loop through the longest possible chain, and limits the number of ro
 })
 
 it('keeps a route and a webhook from sharing a name', () => {
-  const after = StoredSubscription.fromPartial({ name: 'a>b' })
+  const after = fromPartial(StoredSubscription, { name: 'a>b' })
   expect(() => alterPush(withRoutes(['a>b']), { name: 'a>b', before: undefined, after })).toThrow('a route has this name')
   expect(() => withRoutes(['a>b'], { ...EMPTY_IMAGE, pushes: new Map([['a>b', after]]) })).toThrow('a webhook has this name')
 })

@@ -2,6 +2,7 @@
 import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { FetchRequest } from '../../protocol/gen/tidemark/v1/log.ts'
 import { nodeClock } from '../../runtime/node.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 
 const STREAMS = 8
 const UNDER_WAY = 64
@@ -19,7 +20,7 @@ export function hammer(address: string, topic: string, recordCount: number): Ham
   const counts = { answers: 0, bytes: 0 }
   let offset = 0
   const request = (): FetchRequest =>
-    FetchRequest.fromPartial({ maxBytes: 1, partitions: [{ topic, maxBytes: 1, offset: offset++ % recordCount }] })
+    fromPartial(FetchRequest, { maxBytes: 1, partitions: [{ topic, maxBytes: 1, offset: offset++ % recordCount }] })
   for (let n = 0; n < STREAMS; n++) {
     const stream = transport.connection(address).openFetch({
       message({ partitions }) {

@@ -3,6 +3,7 @@ import http2 from 'node:http2'
 import { afterEach, expect, it } from 'vitest'
 import { FetchRequest } from '../../protocol/gen/tidemark/v1/log.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 import { metricOf } from './support.ts'
 
 const MIB = 1024 * 1024
@@ -38,7 +39,7 @@ async function takeNothing(address: string, { fetches, maxBytes }: { readonly fe
     te: 'trailers',
   })
   stream.on('error', () => {})
-  const ask = FetchRequest.encode(FetchRequest.fromPartial({ maxBytes, partitions: [{ topic: 't' }] })).finish()
+  const ask = FetchRequest.encode(fromPartial(FetchRequest, { maxBytes, partitions: [{ topic: 't' }] })).finish()
   for (let i = 0; i < fetches; i++) stream.write(framed(ask))
   await new Promise<void>((resolve) => session.ping(() => resolve()))
 }

@@ -23,6 +23,7 @@ import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { Dial, GrpcClient } from '../../protocol/grpc/grpc-dial.ts'
 import { idOf, nodeOf } from '../controller/fixtures.ts'
 import { TOPIC_ID, type TestWorld } from '../log/support.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 
 export const CALLS = [
   'registerNode',
@@ -65,27 +66,27 @@ export const BATCHES: readonly MetadataBatch[] = [
   { partition: { ...PARTITION, replicas: [1, 2], isr: [1, 2], leader: 1 } },
 ].map((record) => {
   const [[$case, value]] = Object.entries(record) as [[string, object]]
-  return MetadataBatch.fromPartial({ records: [{ record: { $case, value } as never }] })
+  return fromPartial(MetadataBatch, { records: [{ record: { $case, value } as never }] })
 })
 
 const FENCED = new TidemarkError('FENCED_NODE_EPOCH')
 
 /** The valid response to each method. */
 const VALID_RESPONSES: Readonly<Record<Call, (request: never) => object | TidemarkError>> = {
-  registerNode: () => RegisterNodeResponse.fromPartial({ clusterId: CLUSTER_ID, nodeEpoch: NODE_EPOCH }),
+  registerNode: () => fromPartial(RegisterNodeResponse, { clusterId: CLUSTER_ID, nodeEpoch: NODE_EPOCH }),
   heartbeat: ({ nodeEpoch }: NodeHeartbeatRequest) =>
-    nodeEpoch === NODE_EPOCH ? NodeHeartbeatResponse.fromPartial({ metadataVersion: BATCHES.length }) : FENCED,
+    nodeEpoch === NODE_EPOCH ? fromPartial(NodeHeartbeatResponse, { metadataVersion: BATCHES.length }) : FENCED,
   fetchMetadata({ fromOffset }: FetchMetadataRequest) {
     const voters = [{ nodeId: 2, directoryId: idOf(2002), ...CONTROLLER }]
-    return FetchMetadataResponse.fromPartial({ clusterId: CLUSTER_ID, controllerId: 2, batches: BATCHES.slice(fromOffset), voters })
+    return fromPartial(FetchMetadataResponse, { clusterId: CLUSTER_ID, controllerId: 2, batches: BATCHES.slice(fromOffset), voters })
   },
   alterPartitions: () =>
-    AlterPartitionsResponse.fromPartial({
+    fromPartial(AlterPartitionsResponse, {
       partitions: [{ ...PARTITION, state: { ...PARTITION, replicas: [1, 2], isr: [1], leader: 1, partitionEpoch: 1 } }],
     }),
-  distrustReplicas: () => DistrustReplicasResponse.fromPartial({ replicas: [PARTITION] }),
-  allocateProducerIds: () => AllocateProducerIdsResponse.fromPartial({ firstProducerId: 1000, nextProducerId: 2000 }),
-  readMetadataVersion: () => ReadMetadataVersionResponse.fromPartial({ metadataVersion: BATCHES.length }),
+  distrustReplicas: () => fromPartial(DistrustReplicasResponse, { replicas: [PARTITION] }),
+  allocateProducerIds: () => fromPartial(AllocateProducerIdsResponse, { firstProducerId: 1000, nextProducerId: 2000 }),
+  readMetadataVersion: () => fromPartial(ReadMetadataVersionResponse, { metadataVersion: BATCHES.length }),
 }
 
 type Answered = (error: grpc.ServiceError | null, response?: unknown) => void

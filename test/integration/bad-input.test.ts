@@ -18,6 +18,7 @@ import { encodeProduceRequest, type ProduceResponseMessage } from '../../protoco
 import { nodeClock, nodeRuntime, silentLog } from '../../runtime/node.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 import { NEVER_MS } from '../support/timeouts.ts'
 
 let node: TestTidemark
@@ -274,7 +275,7 @@ describe('E07 messages with oversized or false lengths', () => {
 
   it('garbage after a parked fetch ends the stream and releases the fetch', async () => {
     const fetchRequest = FetchRequest.encode(
-      FetchRequest.fromPartial({ correlationId: 1, maxWaitMs: 300_000, minBytes: 1, partitions: [{ topic: 't' }] }),
+      fromPartial(FetchRequest, { correlationId: 1, maxWaitMs: 300_000, minBytes: 1, partitions: [{ topic: 't' }] }),
     ).finish()
     const stream = openCall('Log/FetchStream')
     stream.write(framed(fetchRequest))

@@ -7,6 +7,7 @@ import { journalFiles } from '../../log/journal/journal-replay.ts'
 import { ReplicaFetchRequest } from '../../protocol/gen/tidemark/v1/replica.ts'
 import { TlsClient } from '../../runtime/tls-client.ts'
 import { configOf, contentOf, createWorld } from '../log/support.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 import { SECRET } from './auth/auth-support.ts'
 import { authority } from './tls-support.ts'
 import { Deployment, TOPOLOGIES } from './topologies.ts'
@@ -40,7 +41,7 @@ describe.each(TOPOLOGIES)('on $name', ({ deploy }) => {
 it('a direct replica stream is served only with the cluster secret and TLS, and falls back to gRPC otherwise', async () => {
   const { entry } = await Deployment.secured({ failover: true })
   const tls = new TlsClient({ ca: authority.cert })
-  const request = ReplicaFetchRequest.fromPartial({ correlationId: 7, clusterId: 'another', maxBytes: 1 })
+  const request = fromPartial(ReplicaFetchRequest, { correlationId: 7, clusterId: 'another', maxBytes: 1 })
   const outcomeOf = (proof: string | undefined, security: TlsClient | undefined): Promise<unknown> =>
     new Promise((resolve, reject) => {
       const received = (response: unknown): void => {

@@ -14,6 +14,7 @@ import { OpenStream } from '../../protocol/gen/tidemark/v1/log.ts'
 import { nodeClock, nodeRuntime } from '../../runtime/node.ts'
 import { heapKib, INSPECTED } from '../../scripts/bench/heap.ts'
 import { NodeProcess } from '../support/node-process.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 
 const MIB = 1024 * 1024
 const SETTINGS = {
@@ -65,7 +66,7 @@ it.each([
 })
 
 it('disconnects a stalled sender on a direct stream whose memory another request needs', async () => {
-  const opening = OpenStream.fromPartial({ method: 'ProduceStream' })
+  const opening = fromPartial(OpenStream, { method: 'ProduceStream' })
   const header = Buffer.alloc(5)
   header.writeUInt32BE(4 * MIB, 1)
   const stalled = net.connect(node.port, node.host)

@@ -11,6 +11,7 @@ import { nodeRuntime } from '../../runtime/node.ts'
 import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 
 const clients: grpc.Client[] = []
 afterEach(() => {
@@ -29,7 +30,7 @@ function plainClient(address: string, options: grpc.ChannelOptions = {}): Fetch 
   const { path, requestSerialize, responseDeserialize } = LogService.fetch
   return (request) =>
     new Promise((resolve, reject) => {
-      client.makeUnaryRequest(path, requestSerialize, responseDeserialize, FetchRequest.fromPartial(request), (error, response) => {
+      client.makeUnaryRequest(path, requestSerialize, responseDeserialize, fromPartial(FetchRequest, request), (error, response) => {
         if (error === null && response !== undefined) resolve(response)
         else reject(error ?? new Error('no answer'))
       })

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import http2 from 'node:http2'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { QueuesService, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 import type { TestNode } from './cluster-support.ts'
 import { post, via } from './http/http-support.ts'
 import { ALLOW_RECEIVERS, Receiver, subscribe } from './webhooks/push-support.ts'
@@ -151,7 +152,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const session = http2.connect(cluster.url('', leader))
     onTestFinished(() => session.destroy())
     const closed = [QueuesService.work, QueuesService.workStream].map(({ path }, at) => {
-      const request = WorkRequest.fromPartial({ topic: 'unread', group: `g${at}`, worker: 'w', maxJobs: 1, maxBytes: 1, maxWaitMs: 30_000 })
+      const request = fromPartial(WorkRequest, {
+        topic: 'unread',
+        group: `g${at}`,
+        worker: 'w',
+        maxJobs: 1,
+        maxBytes: 1,
+        maxWaitMs: 30_000,
+      })
       const message = WorkRequest.encode(request).finish()
       const call = session.request({ ':method': 'POST', ':path': path, 'content-type': 'application/grpc' })
       call.write(Buffer.concat([Buffer.from([0, 0, 0, 0, message.length]), message]))

@@ -9,6 +9,7 @@ import { beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vit
 import { DescribeTopicsRequest } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { DelayRecordsRequest, SchedulesService } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { startTidemark } from '../../testing/index.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 import { callGrpc, targetOf } from './grpc-support.ts'
 import { anonymous, call, post } from './http/http-support.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'
@@ -94,7 +95,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       return status
     }
     expect(await send(Buffer.alloc(5 * MIB))).toMatch(/^LIMIT_EXCEEDED/)
-    expect(await send(DescribeTopicsRequest.encode(DescribeTopicsRequest.fromPartial({ topics: [topic] })).finish())).toBe('OK')
+    expect(await send(DescribeTopicsRequest.encode(fromPartial(DescribeTopicsRequest, { topics: [topic] })).finish())).toBe('OK')
   })
 
   it('refuses a large request that needs no credentials before it has arrived', async () => {
@@ -104,7 +105,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('refuses delayed records beyond the budget, and accepts them afterwards', async () => {
-    const request = DelayRecordsRequest.fromPartial({
+    const request = fromPartial(DelayRecordsRequest, {
       topic,
       records: [{ record: { value: Buffer.alloc(300 * KIB) }, due: { $case: 'delayMs', value: 3_600_000 } }],
     })

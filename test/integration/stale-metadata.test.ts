@@ -9,6 +9,7 @@ import { LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH } from '../../broker/transport/ka
 import { OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH } from '../../broker/transport/kafka/schemas/groups.ts'
 import { FetchOffsetsRequest, GroupsService } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { fromPartial } from '../support/partial-messages.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { sayAll } from './auth/kafka-support.ts'
 import type { TestNode } from './cluster-support.ts'
@@ -106,7 +107,7 @@ describe.each(['created', 'grown'] as const)('a topic that was just %s', (change
     const topic = `fetch-${change}`
     using lag = await changeUnseen(change, topic)
     lag.endOnCatchUp()
-    const request = FetchOffsetsRequest.fromPartial({ group: GROUP, partitions: [{ topic, partition: 1 }] })
+    const request = fromPartial(FetchOffsetsRequest, { group: GROUP, partitions: [{ topic, partition: 1 }] })
     const { partitions } = await callGrpc(targetOf(cluster, coordinator), GroupsService.fetchOffsets, request)
     expect(partitions.map(({ error }) => error)).toEqual([undefined])
   })

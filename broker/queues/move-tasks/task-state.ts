@@ -4,6 +4,7 @@
  */
 import { asBuffer } from '../../../protocol/buffers.ts'
 import { type MoveTask, RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import { emptyMessage } from '../../../protocol/grpc/empty-message.ts'
 import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import { Draft } from '../state/draft.ts'
 import type { QueueRecord, QueueState } from '../state/queue-state.ts'
@@ -15,7 +16,7 @@ export const MOVE_RATE_MAX = 500
 
 const STEP_PREFIX = 'sqs-move-task '
 
-const EMPTY_JOURNAL = RedriveJournal.create()
+const EMPTY_JOURNAL = emptyMessage(RedriveJournal)
 
 /** Every round reads the journal, which rarely changes. */
 const journals = new WeakMap<Buffer, RedriveJournal>()

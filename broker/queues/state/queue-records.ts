@@ -10,6 +10,7 @@ import {
   QueueRecordKey,
   QueueRecordState,
 } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import { emptyMessage } from '../../../protocol/grpc/empty-message.ts'
 import { stacksOf } from './job-stacks.ts'
 import { addBlockOptions, decodeOptionRecord, encodeBlockOptions, encodeOptionRecord } from './option-records.ts'
 import { isOptionRecord } from './option-state.ts'
@@ -111,7 +112,7 @@ function progressOfValue({ nextOffset, scannedOffset = nextOffset, totals = NO_T
 }
 
 function valueOfBlock(block: Block): QueueBlockValue {
-  const value = QueueBlockValue.create()
+  const value = emptyMessage(QueueBlockValue)
   for (const [offset, job] of block.entries()) {
     if (!isUnfinished(job)) continue
     if (job.worker !== '' && !value.workers.includes(job.worker)) value.workers.push(job.worker)

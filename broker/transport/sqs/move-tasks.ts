@@ -2,6 +2,7 @@
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { MoveTask, type UpdateMoveTasksRequest } from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import { emptyMessage } from '../../../protocol/grpc/empty-message.ts'
 import { topicNameProblem } from '../../../protocol/names.ts'
 import { audited } from '../../access/audit/audited.ts'
 import { ownerOf } from '../../access/owner-access.ts'
@@ -26,7 +27,8 @@ export const startMessageMoveTask: Action = {
     const ranges = await retried(call, () =>
       Promise.all(partitions.map((_, partition) => logRangeOf(broker, { topic, topicId, partition }))),
     )
-    const start = MoveTask.create({
+    const start: MoveTask = {
+      ...emptyMessage(MoveTask),
       ...ownerOf(context),
       id: broker.runtime.random.bytes(12).toString('hex'),
       status: 'RUNNING',
@@ -35,7 +37,7 @@ export const startMessageMoveTask: Action = {
       startedMs: Math.floor(broker.time.now()),
       totalCount: counts.get(VISIBLE) ?? 0,
       endOffsets: ranges.map(({ stableOffset }) => stableOffset),
-    })
+    }
     await update(call, queue, { start })
     return { TaskHandle: handleOf(queue, start) }
   },

@@ -14,6 +14,7 @@ import { saltPassword, type ScramMechanism } from '../../../protocol/scram.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 
 const SETTINGS: AuthSettings = { ...defaultNodeConfig().auth, mode: 'required' }
 
@@ -38,7 +39,7 @@ export class GuardedMetadata {
   }
 
   register(nodeId: number, version: string): void {
-    const value = RegisterNodeRecord.fromPartial({ nodeId, version, nodeEpoch: this.view.image.version + 1 })
+    const value = fromPartial(RegisterNodeRecord, { nodeId, version, nodeEpoch: this.view.image.version + 1 })
     this.view.apply(this.view.image.version, { records: [{ record: { $case: 'registerNode', value } }] })
   }
 

@@ -7,6 +7,7 @@ import v8 from 'node:v8'
 import vm from 'node:vm'
 import { FetchRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { DescribeTopicsRequest } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { startTidemark, type TestTidemark } from '../../../testing/index.ts'
 import { must, type Target } from '../target.ts'
@@ -50,8 +51,8 @@ const PATHS = ['Cluster/DescribeTopics', 'Log/Fetch', 'Log/Produce', 'Log/FetchS
 
 const MESSAGES = [
   Buffer.alloc(0),
-  Buffer.from(DescribeTopicsRequest.encode(DescribeTopicsRequest.fromPartial({ topics: ['orders'] })).finish()),
-  Buffer.from(FetchRequest.encode(FetchRequest.fromPartial({ correlationId: 1, maxWaitMs: 10 })).finish()),
+  Buffer.from(DescribeTopicsRequest.encode(fromPartial(DescribeTopicsRequest, { topics: ['orders'] })).finish()),
+  Buffer.from(FetchRequest.encode(fromPartial(FetchRequest, { correlationId: 1, maxWaitMs: 10 })).finish()),
   Buffer.alloc(300, 0xff),
 ]
 

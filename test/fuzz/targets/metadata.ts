@@ -19,6 +19,7 @@ import { decodeRequest } from '../../../broker/transport/grpc/requests.ts'
 import { InvariantViolation } from '../../../runtime/invariant.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { DATA, overwrite } from '../../log/support.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { messageOf, sampleMessage, sampleMessages } from '../messages.ts'
 import { type Chance, pick } from '../../support/random.ts'
 import { isProtobufError, isTypedError, must, type Target } from '../target.ts'
@@ -61,7 +62,7 @@ const raftTargets: readonly Target[] = [
       const snapshot = wire.snapshot.length > 0 ? wire.snapshot : undefined
       const message = messageFromWire(wire, snapshot)
       if (!isWellFormed(message)) throw new TidemarkError('INVALID_REQUEST', 'dropped')
-      const bytes = QuorumMessage.encode(QuorumMessage.fromPartial(messageToWire(message))).finish()
+      const bytes = QuorumMessage.encode(fromPartial(QuorumMessage, messageToWire(message))).finish()
       must(isDeepStrictEqual(messageFromWire(QuorumMessage.decode(bytes), snapshot), message), 'the same message')
     },
   },

@@ -22,6 +22,7 @@ import { decodeErrorDetail, ERROR_TRAILER } from '../../../protocol/grpc/error-w
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { MetadataBatch } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { QuorumMessage, QuorumService, QuorumSnapshot } from '../../../protocol/gen/tidemark/v1/quorum.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { idOf } from '../../controller/fixtures.ts'
 import { voter } from '../../controller/quorum-fixtures.ts'
@@ -254,7 +255,7 @@ export function messageFrom(chance: Chance): Buffer {
     ...{ commit: small(), reject: chance() < 0.4, rejectHint: small(), context: pick(chance, ['', '', 'transfer', 'x']) },
   })
   const snapshot = type === 'snapshot' ? snapshotOf(1 + small(), small(), chance() < 0.7 ? VOTERS : VOTERS.slice(1)) : Buffer.alloc(0)
-  const wire = QuorumMessage.fromPartial({
+  const wire = fromPartial(QuorumMessage, {
     ...(messageToWire(message) as object),
     ...{
       clusterId: chance() < 0.95 ? CLUSTER_ID : idOf(9),

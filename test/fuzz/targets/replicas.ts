@@ -13,6 +13,7 @@ import { type ReplicaFetchRequest, ReplicaFetchResponse } from '../../../protoco
 import { decodeReplicaFetchResponse, type ReplicaFetchResponseMessage } from '../../../protocol/grpc/replica-codec.ts'
 import type { DataDir } from '../../../log/directory/data-dir.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { batchesOf } from '../../log/compaction-support.ts'
@@ -257,7 +258,7 @@ function answerOf(chance: Chance): Buffer {
   }))
   const error = chance() < 0.05 ? { code: 'FENCED_NODE_EPOCH' } : undefined
   return Buffer.from(
-    ReplicaFetchResponse.encode(ReplicaFetchResponse.fromPartial({ correlationId: 1, error, partitions: results })).finish(),
+    ReplicaFetchResponse.encode(fromPartial(ReplicaFetchResponse, { correlationId: 1, error, partitions: results })).finish(),
   )
 }
 

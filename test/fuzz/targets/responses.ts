@@ -18,6 +18,7 @@ import {
 } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { DescribeQueuesResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { batchOf, createWorld, type TestWorld } from '../../log/support.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { type Call, callOf, CLIENT_CALLS, codecOf, FieldCount, sample, samples } from '../calls.ts'
 import type { Vocabulary } from '../messages.ts'
 import { settles } from '../settles.ts'
@@ -174,21 +175,21 @@ const TOPIC = {
 
 /** Valid responses for the methods that are not under test: one node, and a topic with two partitions. */
 const VALID_RESPONSES: Readonly<Record<string, unknown>> = {
-  describeCluster: DescribeClusterResponse.fromPartial({ clusterId: 'c', controllerId: 1, metadataVersion: 1, nodes: [NODE] }),
-  describeTopics: DescribeTopicsResponse.fromPartial({ metadataVersion: 1, nodes: [NODE], topics: [TOPIC] }),
-  describeQuorum: DescribeQuorumResponse.fromPartial({ leaderId: 1, term: 1, committedIndex: 1 }),
-  initProducer: InitProducerResponse.fromPartial({ producerId: 1 }),
-  findCoordinators: FindCoordinatorsResponse.fromPartial({ coordinators: [{ group: 'g', ...NODE }] }),
-  heartbeat: HeartbeatResponse.fromPartial({
+  describeCluster: fromPartial(DescribeClusterResponse, { clusterId: 'c', controllerId: 1, metadataVersion: 1, nodes: [NODE] }),
+  describeTopics: fromPartial(DescribeTopicsResponse, { metadataVersion: 1, nodes: [NODE], topics: [TOPIC] }),
+  describeQuorum: fromPartial(DescribeQuorumResponse, { leaderId: 1, term: 1, committedIndex: 1 }),
+  initProducer: fromPartial(InitProducerResponse, { producerId: 1 }),
+  findCoordinators: fromPartial(FindCoordinatorsResponse, { coordinators: [{ group: 'g', ...NODE }] }),
+  heartbeat: fromPartial(HeartbeatResponse, {
     memberEpoch: 1,
     heartbeatIntervalMs: 1000,
     sessionTimeoutMs: 30_000,
     rebalanceTimeoutMs: 30_000,
     assignment: [{ topic: TOPIC.name, topicId: TOPIC.topicId, assignedEpoch: 1, partitions: [0, 1] }],
   }),
-  describeQueues: DescribeQueuesResponse.fromPartial({ queues: [QUEUE] }),
-  fetchOffsets: FetchOffsetsResponse.fromPartial({ partitions: PARTITIONS.map(({ partition }) => ({ partition, offset: 0 })) }),
-  commitOffsets: CommitOffsetsResponse.fromPartial({ partitions: PARTITIONS.map(({ partition }) => ({ partition })) }),
+  describeQueues: fromPartial(DescribeQueuesResponse, { queues: [QUEUE] }),
+  fetchOffsets: fromPartial(FetchOffsetsResponse, { partitions: PARTITIONS.map(({ partition }) => ({ partition, offset: 0 })) }),
+  commitOffsets: fromPartial(CommitOffsetsResponse, { partitions: PARTITIONS.map(({ partition }) => ({ partition })) }),
 }
 
 /** Creates a transport that responds to `method` with the fuzzed `message`, and calls `asked` each time that it does. */

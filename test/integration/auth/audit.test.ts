@@ -14,6 +14,7 @@ import {
 import { FetchRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
 import { logService } from '../../../protocol/grpc/log-codec.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { codeOf } from '../../client/support.ts'
 import { client as clientOf, clusterOf, startAll, type TestNode } from '../cluster-support.ts'
@@ -33,7 +34,7 @@ function plainClient({ address }: TestNode): PlainClient {
 
 /** Returns the audit records as text, without timestamps. Tries each client until one reaches the leader of the audit topic. */
 async function auditOf(clients: readonly PlainClient[], withHost = false): Promise<string[]> {
-  const request = FetchRequest.fromPartial({ maxBytes: 1 << 20, partitions: [{ topic: AUDIT_TOPIC }] })
+  const request = fromPartial(FetchRequest, { maxBytes: 1 << 20, partitions: [{ topic: AUDIT_TOPIC }] })
   for (const client of clients) {
     const { partitions } = await client.call(logService.fetch, request, AS_ADMIN)
     if (partitions[0]?.error !== undefined) continue
@@ -50,7 +51,7 @@ async function auditOf(clients: readonly PlainClient[], withHost = false): Promi
   return []
 }
 
-const creating = (name: string) => CreateTopicsRequest.fromPartial({ topics: [{ name, partitions: 1 }] })
+const creating = (name: string) => fromPartial(CreateTopicsRequest, { topics: [{ name, partitions: 1 }] })
 
 it('records authentications, denials and changes with their principals', async () => {
   const [node] = (await guardedNodes(1)) as [TestNode]
@@ -61,8 +62,8 @@ it('records authentications, denials and changes with their principals', async (
   const { topics } = await client.call(ClusterService.createTopics, creating('mine'), showing('tmk_of-the-app'))
   expect(topics[0]?.error?.code).toBe('TOPIC_AUTHORIZATION_FAILED')
   const wrong = { authorization: `Basic ${btoa('admin:wrong')}` }
-  expect(await codeOf(client.call(ClusterService.describeTopics, DescribeTopicsRequest.fromPartial({}), wrong))).toBe('UNAUTHENTICATED')
-  const configs = AlterConfigsRequest.fromPartial({
+  expect(await codeOf(client.call(ClusterService.describeTopics, fromPartial(DescribeTopicsRequest, {}), wrong))).toBe('UNAUTHENTICATED')
+  const configs = fromPartial(AlterConfigsRequest, {
     resources: [{ resource: { scope: ConfigScope.TOPIC, name: 'orders' }, set: { 'retention.ms': '1d' } }],
   })
   await client.call(ClusterService.alterConfigs, configs, AS_ADMIN)
@@ -83,7 +84,7 @@ it('records why authentication failed, in more detail than the client receives',
   await node.start()
   const client = plainClient(node)
   const ask = (authorization: string) =>
-    codeOf(client.call(ClusterService.describeTopics, DescribeTopicsRequest.fromPartial({}), { authorization }))
+    codeOf(client.call(ClusterService.describeTopics, fromPartial(DescribeTopicsRequest, {}), { authorization }))
   for (const shown of [`Basic ${btoa('a-password-in-the-wrong-place:x')}`, 'Bearer tmk_gone'])
     expect(await ask(shown)).toBe('UNAUTHENTICATED')
   const kafka = await RawClient.connect(node.port)

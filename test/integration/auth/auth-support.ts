@@ -9,6 +9,7 @@ import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../../protoc
 import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { AlterAccessRequest, ControllerService } from '../../../protocol/gen/tidemark/v1/controller.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { clusterOf, type TestNode } from '../cluster-support.ts'
 import { writeFile } from '../tls-support.ts'
 
@@ -87,7 +88,7 @@ export class PlainClient {
   /** Changes credentials and ACLs through the inter-node API, authenticated with the cluster secret. */
   async alterAccess(records: readonly AccessRecord[], removedUsers: readonly string[] = []): Promise<void> {
     const proof = new NodeSecret(SECRET).proof
-    const request = AlterAccessRequest.fromPartial({ records: [...records], removedUsers: [...removedUsers] })
+    const request = fromPartial(AlterAccessRequest, { records: [...records], removedUsers: [...removedUsers] })
     await this.call(ControllerService.alterAccess, request, { [NODE_PROOF_HEADER]: proof })
   }
 

@@ -12,6 +12,7 @@ import { FetchRequest, LogService } from '../../../protocol/gen/tidemark/v1/log.
 import { QuorumMessage, QuorumService } from '../../../protocol/gen/tidemark/v1/quorum.ts'
 import { ReplicaFetchRequest, ReplicaService } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import { silentLog } from '../../../runtime/node.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { startAll, type TestNode } from '../cluster-support.ts'
 import { writeFile } from '../tls-support.ts'
 import { AS_ADMIN, guardedNodes, PlainClient, rule, showing, tokenOf } from './auth-support.ts'
@@ -29,7 +30,7 @@ function clientOf({ address }: TestNode): PlainClient {
 }
 
 function createTopic(client: PlainClient, name: string, replicas: number): Promise<unknown> {
-  const request = CreateTopicsRequest.fromPartial({ topics: [{ name, partitions: 1, replicas }] })
+  const request = fromPartial(CreateTopicsRequest, { topics: [{ name, partitions: 1, replicas }] })
   return client.call(ClusterService.createTopics, request, AS_ADMIN)
 }
 
@@ -39,11 +40,11 @@ describe('three nodes that authenticate each other with a cluster secret', () =>
     await startAll(nodes)
     const [first, second, third] = nodes.map(clientOf) as [PlainClient, PlainClient, PlainClient]
     await createTopic(first, 'orders', 3)
-    const describe = DescribeTopicsRequest.fromPartial({ topics: ['orders'], current: true })
+    const describe = fromPartial(DescribeTopicsRequest, { topics: ['orders'], current: true })
     await expect(second.call(ClusterService.describeTopics, describe, showing('tmk_app'))).rejects.toMatchObject({
       code: 'UNAUTHENTICATED',
     })
-    const active = (await first.call(ClusterService.describeCluster, DescribeClusterRequest.fromPartial({}), AS_ADMIN)).controllerId
+    const active = (await first.call(ClusterService.describeCluster, fromPartial(DescribeClusterRequest, {}), AS_ADMIN)).controllerId
     await [first, second, third][active - 1]?.alterAccess([tokenOf('app', 'tmk_app'), rule('app', { resourceName: 'orders' })])
     for (const client of [first, second, third])
       await expect
@@ -60,18 +61,18 @@ describe('three nodes that authenticate each other with a cluster secret', () =>
     const client = clientOf(node)
     const refused = { code: 'CLUSTER_AUTHORIZATION_FAILED', message: expect.stringContaining('auth.cluster_secret_file') }
     const asNode = { ...AS_ADMIN, 'tidemark-node-proof': 'made up' }
-    await expect(client.call(ControllerService.registerNode, RegisterNodeRequest.fromPartial({ nodeId: 7 }), asNode)).rejects.toMatchObject(
-      refused,
-    )
-    await expect(client.call(ControllerService.fetchMetadata, FetchMetadataRequest.fromPartial({}), asNode)).rejects.toMatchObject(refused)
+    await expect(
+      client.call(ControllerService.registerNode, fromPartial(RegisterNodeRequest, { nodeId: 7 }), asNode),
+    ).rejects.toMatchObject(refused)
+    await expect(client.call(ControllerService.fetchMetadata, fromPartial(FetchMetadataRequest, {}), asNode)).rejects.toMatchObject(refused)
     const restore = { topics: [], records: [], nextProducerId: 0 }
     await expect(client.call(ControllerService.restoreMetadata, restore, asNode)).rejects.toMatchObject(refused)
     await expect(client.call(ControllerService.commitArchives, { nodeId: 1, commits: [] }, asNode)).rejects.toMatchObject(refused)
     await expect(client.call(ArchiveReportsService.reportArchive, { topics: [], metadataVersion: 0 }, asNode)).rejects.toMatchObject(
       refused,
     )
-    await expect(client.call(ReplicaService.fetch, ReplicaFetchRequest.fromPartial({}), asNode)).rejects.toMatchObject(refused)
-    await expect(client.call(QuorumService.send, QuorumMessage.fromPartial({}), asNode)).rejects.toMatchObject(refused)
+    await expect(client.call(ReplicaService.fetch, fromPartial(ReplicaFetchRequest, {}), asNode)).rejects.toMatchObject(refused)
+    await expect(client.call(QuorumService.send, fromPartial(QuorumMessage, {}), asNode)).rejects.toMatchObject(refused)
   })
 
   it('reject a node that restarts with a different secret, and that node logs the reason', async () => {
@@ -88,7 +89,7 @@ describe('three nodes that authenticate each other with a cluster secret', () =>
     const client = clientOf(first)
     await expect
       .poll(async () => {
-        const { nodes: known } = await client.call(ClusterService.describeCluster, DescribeClusterRequest.fromPartial({}), AS_ADMIN)
+        const { nodes: known } = await client.call(ClusterService.describeCluster, fromPartial(DescribeClusterRequest, {}), AS_ADMIN)
         return known.find(({ nodeId }) => nodeId === 3)?.alive
       })
       .toBe(false)
@@ -103,7 +104,7 @@ describe('a client', () => {
     await node.start()
     const client = clientOf(node)
     await client.alterAccess([tokenOf('app', 'tmk_app')])
-    const request = CreateTopicsRequest.fromPartial({ topics: [{ name: 'orders' }] })
+    const request = fromPartial(CreateTopicsRequest, { topics: [{ name: 'orders' }] })
     const headers = { ...showing('tmk_app'), [FORWARDED_HEADER]: '1' }
     const { topics } = await client.call(ClusterService.createTopics, request, headers)
     expect(topics[0]?.error).toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
@@ -116,7 +117,7 @@ describe('a client', () => {
     await createTopic(client, 'orders', 1)
     const right = rule('app', { resourceName: 'orders' })
     await client.alterAccess([tokenOf('app', 'tmk_app'), right])
-    const fetch = FetchRequest.fromPartial({ partitions: [{ topic: 'orders' }], maxWaitMs: NEVER_MS, minBytes: 1 })
+    const fetch = fromPartial(FetchRequest, { partitions: [{ topic: 'orders' }], maxWaitMs: NEVER_MS, minBytes: 1 })
     const waiting = client.call(LogService.fetch, fetch, showing('tmk_app'))
     await expect.poll(async () => /^tidemark_fetch_parked (\d+)/m.exec(await metrics(node))?.[1]).toBe('1')
     await client.alterAccess([{ ...right, removed: true }])

@@ -16,6 +16,8 @@ import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import * as schemas from '../../../protocol/gen/tidemark/v1/schemas.ts'
 import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
+import type { MessageType } from '../../../protocol/grpc/empty-message.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import type { Method } from './auth-support.ts'
 
 export interface Target {
@@ -55,8 +57,8 @@ export function grpcRequest(call: string, target: Target): [Method<object, unkno
     path.endsWith(`.${call}`),
   )
   const message = name.replace('Stream', '').replace(/^(RetryJob|RunJobNow)$/, 'RerunJob')
-  const type = CONTRACT[`${message}Request`] as { fromPartial(partial: object): object }
-  return [method as Method<object, unknown>, type.fromPartial(grpcFields(name, target))]
+  const type = CONTRACT[`${message}Request`] as MessageType<object>
+  return [method as Method<object, unknown>, fromPartial(type, grpcFields(name, target))]
 }
 
 /**

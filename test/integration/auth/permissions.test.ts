@@ -27,6 +27,8 @@ import * as schemas from '../../../protocol/gen/tidemark/v1/schemas.ts'
 import * as transactionAdmin from '../../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import * as transactions from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import { ApiDescriptors } from '../../../protocol/grpc/api-descriptors.ts'
+import type { MessageType } from '../../../protocol/grpc/empty-message.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { nodes, type TestNode } from '../cluster-support.ts'
 import { retried } from '../transactions/support.ts'
 import { AS_ADMIN, guardedNodes, type Method, PlainClient, rule, showing, tokenOf } from './auth-support.ts'
@@ -355,8 +357,8 @@ function completed(call: string, partial: object): object {
     transactionAdmin,
     transactions,
   ]
-  const type: { fromPartial(partial: object): object } = Object.assign({}, ...modules)[name]
-  return type.fromPartial(partial)
+  const type: MessageType<object> = Object.assign({}, ...modules)[name]
+  return fromPartial(type, partial)
 }
 
 function isRefused(response: object): boolean {

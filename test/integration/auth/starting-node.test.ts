@@ -2,13 +2,14 @@ import { expect, it, onTestFinished } from 'vitest'
 import { connect } from '../../../client/index.ts'
 import { ClusterService, DescribeClusterRequest } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { silentLog } from '../../../runtime/node.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { clients, startAll, type TestNode } from '../cluster-support.ts'
 import { writeFile } from '../tls-support.ts'
 import { ADMIN, guardedNodes, PlainClient, showing } from './auth-support.ts'
 
 function describeCluster({ address }: TestNode, headers: Record<string, string>): Promise<unknown> {
   const client = new PlainClient(address)
-  return client.call(ClusterService.describeCluster, DescribeClusterRequest.fromPartial({}), headers).finally(() => client.close())
+  return client.call(ClusterService.describeCluster, fromPartial(DescribeClusterRequest, {}), headers).finally(() => client.close())
 }
 
 it('a node that has not loaded users and ACLs yet returns a retriable error instead of rejecting valid clients', async () => {

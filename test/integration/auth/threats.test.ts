@@ -4,6 +4,7 @@ import http2 from 'node:http2'
 import { afterEach, expect, it } from 'vitest'
 import { DescribeClusterRequest, ClusterService, DescribeConfigsRequest } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { silentLog } from '../../../runtime/node.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { ADMIN, AS_ADMIN, guardedNodes, PlainClient, SECRET, showing, tokenOf } from './auth-support.ts'
 
@@ -50,7 +51,7 @@ it('S10 an unknown user and a wrong password get the same error', async () => {
   const { client } = await guardedNode()
   const answerTo = async (user: string, password: string): Promise<string> => {
     const authorization = `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`
-    const answer = client.call(ClusterService.describeCluster, DescribeClusterRequest.fromPartial({}), { authorization })
+    const answer = client.call(ClusterService.describeCluster, fromPartial(DescribeClusterRequest, {}), { authorization })
     return answer.then(
       () => 'let in',
       ({ code, message }: { code: string; message: string }) => `${code} ${message}`,
@@ -64,7 +65,7 @@ it('S17 no secret appears in the log, /metrics, /healthz, the described settings
   const { node, client, lines } = await guardedNode()
   const token = 'tmk_the-secret-of-a-program'
   await client.alterAccess([tokenOf('app', token)])
-  const describe = DescribeClusterRequest.fromPartial({})
+  const describe = fromPartial(DescribeClusterRequest, {})
   for (const headers of [
     AS_ADMIN,
     showing(token),
@@ -72,7 +73,7 @@ it('S17 no secret appears in the log, /metrics, /healthz, the described settings
     { authorization: `Basic ${btoa('admin:mistyped-password')}` },
   ])
     await client.call(ClusterService.describeCluster, describe, headers).catch(() => {})
-  const settings = DescribeConfigsRequest.fromPartial({ resources: [{ scope: 1 }] })
+  const settings = fromPartial(DescribeConfigsRequest, { resources: [{ scope: 1 }] })
   const described = JSON.stringify(await client.call(ClusterService.describeConfigs, settings, AS_ADMIN))
   const pages = await Promise.all(
     ['/metrics', '/healthz'].map(async (path) => (await fetch(`http://${node.address}${path}`, { headers: AS_ADMIN })).text()),

@@ -5,6 +5,7 @@ import { openConsole } from '../../../cli/console-files.ts'
 import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import { ControllerService, RegisterNodeRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { NO_CONTEXTS, runCli } from '../../cli/support.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { ADMIN, guardedNodes, PlainClient, SECRET } from '../auth/auth-support.ts'
 import { clientAs } from '../auth/client-support.ts'
 import type { TestNode } from '../cluster-support.ts'
@@ -16,7 +17,7 @@ async function registerOldNode({ address, port }: TestNode): Promise<void> {
   onTestFinished(() => client.close())
   const id = Buffer.alloc(16, 7).toString('base64url')
   const node = { nodeId: 2, incarnationId: id, directoryId: id, host: '127.0.0.1', port, version: '0.1.0', roles: ['broker'] }
-  await client.call(ControllerService.registerNode, RegisterNodeRequest.fromPartial(node), {
+  await client.call(ControllerService.registerNode, fromPartial(RegisterNodeRequest, node), {
     [NODE_PROOF_HEADER]: new NodeSecret(SECRET).proof,
   })
 }

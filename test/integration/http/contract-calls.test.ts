@@ -3,6 +3,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
 import { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
 import { DescribeTopicsRequest, DescribeTopicsResponse } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { ADMIN, AS_ADMIN } from '../auth/auth-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { anonymous, call } from './http-support.ts'
@@ -90,7 +91,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const response = await cluster.fetch('/tidemark.v1.Cluster/DescribeTopics', {
       method: 'POST',
       headers: { 'content-type': 'application/proto' },
-      body: DescribeTopicsRequest.encode(DescribeTopicsRequest.fromPartial({ topics: ['none'] })).finish() as Uint8Array<ArrayBuffer>,
+      body: DescribeTopicsRequest.encode(fromPartial(DescribeTopicsRequest, { topics: ['none'] })).finish() as Uint8Array<ArrayBuffer>,
     })
     expect(response.headers.get('content-type')).toBe('application/proto')
     const { topics } = DescribeTopicsResponse.decode(new Uint8Array(await response.arrayBuffer()))

@@ -2,6 +2,7 @@
 import type * as grpc from '@grpc/grpc-js'
 import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
 import { JobOutcome, QueuesService, type Settlement, WorkRequest, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { dial, type GrpcTarget } from '../grpc-support.ts'
 
 export interface PartialWorkRequest extends Partial<Omit<WorkRequest, 'settlements'>> {
@@ -35,7 +36,7 @@ export class StreamWorker {
     const correlationId = ++this.#lastId
     const answer = createDeferred<WorkResponse>()
     this.#waiting.set(correlationId, answer)
-    this.#stream.write(WorkRequest.fromPartial({ worker: this.name, ...request, correlationId }))
+    this.#stream.write(fromPartial(WorkRequest, { worker: this.name, ...request, correlationId }))
     return answer.promise
   }
 

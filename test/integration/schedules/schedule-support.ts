@@ -1,12 +1,8 @@
 /** Helpers that send delayed records through the gRPC API and read the delivered records. */
 import { expect } from 'vitest'
 import type { Message, Tidemark } from '../../../client/index.ts'
-import {
-  type DeepPartial,
-  type DelayRecordsResponse,
-  DelayRecordsRequest,
-  SchedulesService,
-} from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import { type DelayRecordsResponse, DelayRecordsRequest, SchedulesService } from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import { type DeepPartial, fromPartial } from '../../support/partial-messages.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { callGrpc, targetOf } from '../grpc-support.ts'
 import type { Deployment } from '../topologies.ts'
@@ -14,7 +10,7 @@ import type { Deployment } from '../topologies.ts'
 type Request = DeepPartial<DelayRecordsRequest>
 
 export function delayRecords(cluster: Deployment, request: Request): Promise<DelayRecordsResponse> {
-  return callGrpc(targetOf(cluster), SchedulesService.delayRecords, DelayRecordsRequest.fromPartial(request))
+  return callGrpc(targetOf(cluster), SchedulesService.delayRecords, fromPartial(DelayRecordsRequest, request))
 }
 
 /** Waits for the first `count` records of a topic. */

@@ -10,6 +10,7 @@ import {
   HeartbeatRequest,
   ResetOffsetsRequest,
 } from '../../../protocol/gen/tidemark/v1/groups.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES, type User } from '../topologies.ts'
 import { allowTransactions, CODE, KEY_TYPE, RawProducer, untilFinal } from './kafka-support.ts'
@@ -50,7 +51,7 @@ class RawGroup {
   }
 
   async join(): Promise<void> {
-    const request = HeartbeatRequest.fromPartial({ group: this.#group, memberId: 'member', topics: [this.#group] })
+    const request = fromPartial(HeartbeatRequest, { group: this.#group, memberId: 'member', topics: [this.#group] })
     const { assignment } = await retried(() => this.#call(GroupsService.heartbeat, request))
     this.#member = { memberId: 'member', assignedEpoch: assignment[0]?.assignedEpoch as number }
   }
@@ -59,7 +60,7 @@ class RawGroup {
     await retried(() =>
       this.#call(
         GroupsService.heartbeat,
-        HeartbeatRequest.fromPartial({ group: this.#group, memberId: 'member', intent: HeartbeatIntent.LEAVE }),
+        fromPartial(HeartbeatRequest, { group: this.#group, memberId: 'member', intent: HeartbeatIntent.LEAVE }),
       ),
     )
   }
@@ -70,7 +71,7 @@ class RawGroup {
     const [group, { memberId, assignedEpoch }] = [this.#group, this.#member]
     const partitions = offsets.map((offset, partition) => ({ topic: group, partition, offset, assignedEpoch }))
     const transaction = { producerId: tx.producerId, epoch, requireStable }
-    const request = CommitOffsetsRequest.fromPartial({ group, memberId, partitions, rewind, transaction })
+    const request = fromPartial(CommitOffsetsRequest, { group, memberId, partitions, rewind, transaction })
     if (isListed) tx.participants = [{ group, topic: '', topicId: '', partitions: [] }]
     return (await this.#call(GroupsService.commitOffsets, request, user)).partitions.map(({ error, offset }) => error?.code ?? offset)
   }
@@ -82,14 +83,14 @@ class RawGroup {
   /** The member's request for its start offset, in one attempt. */
   async startOffset(): Promise<number | undefined> {
     const { memberId, assignedEpoch } = this.#member
-    const request = FetchOffsetsRequest.fromPartial({ group: this.#group, memberId, partitions: [{ topic: this.#group, assignedEpoch }] })
+    const request = fromPartial(FetchOffsetsRequest, { group: this.#group, memberId, partitions: [{ topic: this.#group, assignedEpoch }] })
     return (await this.#call(GroupsService.fetchOffsets, request)).partitions[0]?.offset
   }
 
   /** Shifts the committed offsets by one record, in one attempt. */
   shiftOnce(dryRun: boolean) {
     const request = { group: this.#group, topics: [{ topic: this.#group }], target: { $case: 'shift', value: 1 } as const, dryRun }
-    return this.#call(GroupsService.resetOffsets, ResetOffsetsRequest.fromPartial(request))
+    return this.#call(GroupsService.resetOffsets, fromPartial(ResetOffsetsRequest, request))
   }
 
   async committed(): Promise<number[]> {

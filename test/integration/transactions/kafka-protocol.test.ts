@@ -16,6 +16,7 @@ import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import { ControllerService, RegisterNodeRequest } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { PARTICIPANTS_MAX } from '../../../protocol/transactions.ts'
 import { silentLog } from '../../../runtime/node.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { ADMIN, guardedNodes, PlainClient, SECRET } from '../auth/auth-support.ts'
 import { clientAs } from '../auth/client-support.ts'
 import { adminClient } from '../auth/kafka-support.ts'
@@ -319,7 +320,7 @@ it('refuses transactions with a readable error and hides protocol V2 until every
     roles: ['broker'],
   }
   const proof = { [NODE_PROOF_HEADER]: new NodeSecret(SECRET).proof }
-  await asNode.call(ControllerService.registerNode, RegisterNodeRequest.fromPartial(old), proof)
+  await asNode.call(ControllerService.registerNode, fromPartial(RegisterNodeRequest, old), proof)
   await expect.poll(levels).not.toHaveProperty(['transaction.version'])
   const errorMessage = expect.stringContaining('cannot use transactions (feature level 4) until every node is upgraded')
   expect(await find(2)).toMatchObject({ errorCode: CODE.idDenied, errorMessage })

@@ -4,6 +4,7 @@ import type { ReceivedJob, Tidemark, TransactionalJobHandler, WorkOptions } from
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { JobOrder, JobOutcome, QueuesService, WorkRequest, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { postJson, receive } from '../forwarding/support.ts'
 import { targetOf } from '../grpc-support.ts'
 import { done, type PartialWorkRequest, StreamWorker } from '../queues/worker-support.ts'
@@ -385,7 +386,7 @@ it('keeps a pending acknowledgement, and gives each job one result, while every 
     const replicaCounts = async () => (await cluster.admin.admin.describeTopic(QUEUE_STATE_TOPIC)).partitions.map(({ isr }) => isr.length)
     await expect.poll(async () => Math.min(...(await replicaCounts()))).toBe(3)
   }
-  const request = WorkRequest.fromPartial({ group, topic: 'pending', worker: 'b', maxJobs: 1 })
+  const request = fromPartial(WorkRequest, { group, topic: 'pending', worker: 'b', maxJobs: 1 })
   const node = await cluster.leaderOf('pending')
   expect(await retried(() => rawCall(cluster, QueuesService.work, request, { node }))).toMatchObject({ jobs: [] })
   await tx.commit()

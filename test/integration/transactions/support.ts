@@ -8,6 +8,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { LogService, ProduceRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { type EndTransactionResponse, type ParticipantSet, TransactionsService } from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import { TRANSACTION_HEARTBEAT_MS } from '../../../protocol/transactions.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { authority } from '../tls-support.ts'
 import type { Deployment, User } from '../topologies.ts'
@@ -98,7 +99,7 @@ export class RawTransaction {
       builder.append(bytes(key), bytes(value), Date.now())
     }
     const batch = builder.buildSync('none', { id: this.producerId, epoch, baseSequence, isTransactional: true })
-    const request = ProduceRequest.fromPartial({ partitions: [{ topic, partition, batch }] })
+    const request = fromPartial(ProduceRequest, { partitions: [{ topic, partition, batch }] })
     return retried(async () => {
       const node = await this.#cluster.leaderOf(topic, partition).catch(() => this.#cluster.entry)
       const [result] = (await rawCall(this.#cluster, LogService.produce, request, { node, user: this.#user })).partitions

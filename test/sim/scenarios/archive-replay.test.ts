@@ -3,6 +3,7 @@ import { expect, it } from 'vitest'
 import { PeerChannels } from '../../../controller/peer-channels.ts'
 import { readBatchSize, readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { FetchRequest, type FetchResponse, LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { streamOf } from '../../support/random.ts'
 import { ARCHIVE_CONFIG, TIERED, untilArchiving } from '../archive-workload.ts'
 import { simDial } from '../grpc-client.ts'
@@ -44,7 +45,7 @@ function consumerOf({ cluster, leader }: Scenario, partitions: readonly number[]
   /** Returns the number of records. */
   return async (): Promise<number> => {
     const shuffled = positions.map((position) => ({ position, rank: chance() })).sort((a, b) => a.rank - b.rank)
-    const request = FetchRequest.create({ maxBytes: FETCH_BYTES, partitions: shuffled.map(({ position }) => position) })
+    const request = fromPartial(FetchRequest, { maxBytes: FETCH_BYTES, partitions: shuffled.map(({ position }) => position) })
     const { response } = await cluster.run(
       channels.call({ host: leader.host, port: 9092 }, LogService.fetch as never, request, { timeoutMs: 10_000 }),
     )

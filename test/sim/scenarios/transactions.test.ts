@@ -9,6 +9,7 @@ import { FetchRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { EndTransactionResponse, ParticipantSet } from '../../../protocol/gen/tidemark/v1/transactions.ts'
 import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import type { FetchResponseMessage } from '../../../protocol/grpc/log-codec.ts'
+import { fromPartial } from '../../support/partial-messages.ts'
 import { SIM_CONFIG, type SimClient } from '../cluster.ts'
 import type { Hold } from '../network.ts'
 import { addressOf } from '../node.ts'
@@ -84,7 +85,7 @@ class Bank {
   async fetchedOffsets(): Promise<number[]> {
     const { promise, resolve, reject } = Promise.withResolvers<FetchResponseMessage>()
     const stream = this.#client.client.connection(addressOf(LEADER)).openFetch({ message: resolve, closed: reject })
-    stream.send(FetchRequest.fromPartial({ correlationId: 1, partitions: [{ topic: TOPIC }] }))
+    stream.send(fromPartial(FetchRequest, { correlationId: 1, partitions: [{ topic: TOPIC }] }))
     const response = await this.#scenario.cluster.run(promise).finally(() => stream.close())
     return (response.partitions[0]?.batches ?? []).flatMap(splitBatches).map((batch) => readBaseOffset(batch))
   }

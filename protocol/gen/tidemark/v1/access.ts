@@ -369,34 +369,6 @@ export const AuthenticateRequest: MessageFns<AuthenticateRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AuthenticateRequest>, I>>(base?: I): AuthenticateRequest {
-    return AuthenticateRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AuthenticateRequest>, I>>(object: I): AuthenticateRequest {
-    const message = createBaseAuthenticateRequest();
-    switch (object.step?.$case) {
-      case "scramStart": {
-        if (object.step?.value !== undefined && object.step?.value !== null) {
-          message.step = { $case: "scramStart", value: ScramStart.fromPartial(object.step.value) };
-        }
-        break;
-      }
-      case "scramProof": {
-        if (object.step?.value !== undefined && object.step?.value !== null) {
-          message.step = { $case: "scramProof", value: ScramProof.fromPartial(object.step.value) };
-        }
-        break;
-      }
-      case "password": {
-        if (object.step?.value !== undefined && object.step?.value !== null) {
-          message.step = { $case: "password", value: PlainPassword.fromPartial(object.step.value) };
-        }
-        break;
-      }
-    }
-    return message;
-  },
 };
 
 function createBaseScramStart(): ScramStart {
@@ -453,16 +425,6 @@ export const ScramStart: MessageFns<ScramStart> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ScramStart>, I>>(base?: I): ScramStart {
-    return ScramStart.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ScramStart>, I>>(object: I): ScramStart {
-    const message = createBaseScramStart();
-    message.mechanism = object.mechanism ?? "";
-    message.message = object.message ?? "";
-    return message;
   },
 };
 
@@ -521,16 +483,6 @@ export const ScramProof: MessageFns<ScramProof> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ScramProof>, I>>(base?: I): ScramProof {
-    return ScramProof.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ScramProof>, I>>(object: I): ScramProof {
-    const message = createBaseScramProof();
-    message.exchangeId = object.exchangeId ?? Buffer.alloc(0);
-    message.message = object.message ?? "";
-    return message;
-  },
 };
 
 function createBasePlainPassword(): PlainPassword {
@@ -587,16 +539,6 @@ export const PlainPassword: MessageFns<PlainPassword> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PlainPassword>, I>>(base?: I): PlainPassword {
-    return PlainPassword.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PlainPassword>, I>>(object: I): PlainPassword {
-    const message = createBasePlainPassword();
-    message.user = object.user ?? "";
-    message.password = object.password ?? "";
-    return message;
   },
 };
 
@@ -688,19 +630,6 @@ export const AuthenticateResponse: MessageFns<AuthenticateResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AuthenticateResponse>, I>>(base?: I): AuthenticateResponse {
-    return AuthenticateResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AuthenticateResponse>, I>>(object: I): AuthenticateResponse {
-    const message = createBaseAuthenticateResponse();
-    message.exchangeId = object.exchangeId ?? Buffer.alloc(0);
-    message.message = object.message ?? "";
-    message.token = object.token ?? "";
-    message.expiresMs = object.expiresMs ?? 0;
-    message.lastsMs = object.lastsMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseDescribeUsersRequest(): DescribeUsersRequest {
@@ -747,15 +676,6 @@ export const DescribeUsersRequest: MessageFns<DescribeUsersRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeUsersRequest>, I>>(base?: I): DescribeUsersRequest {
-    return DescribeUsersRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeUsersRequest>, I>>(object: I): DescribeUsersRequest {
-    const message = createBaseDescribeUsersRequest();
-    message.users = object.users?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseDescribeUsersResponse(): DescribeUsersResponse {
@@ -801,15 +721,6 @@ export const DescribeUsersResponse: MessageFns<DescribeUsersResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeUsersResponse>, I>>(base?: I): DescribeUsersResponse {
-    return DescribeUsersResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeUsersResponse>, I>>(object: I): DescribeUsersResponse {
-    const message = createBaseDescribeUsersResponse();
-    message.users = object.users?.map((e) => UserDescription.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -901,21 +812,6 @@ export const UserDescription: MessageFns<UserDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<UserDescription>, I>>(base?: I): UserDescription {
-    return UserDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UserDescription>, I>>(object: I): UserDescription {
-    const message = createBaseUserDescription();
-    message.user = object.user ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.passwords = object.passwords?.map((e) => PasswordDescription.fromPartial(e)) || [];
-    message.tokens = object.tokens?.map((e) => TokenDescription.fromPartial(e)) || [];
-    message.ruleCount = object.ruleCount ?? 0;
-    return message;
-  },
 };
 
 function createBasePasswordDescription(): PasswordDescription {
@@ -972,16 +868,6 @@ export const PasswordDescription: MessageFns<PasswordDescription> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PasswordDescription>, I>>(base?: I): PasswordDescription {
-    return PasswordDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PasswordDescription>, I>>(object: I): PasswordDescription {
-    const message = createBasePasswordDescription();
-    message.mechanism = object.mechanism ?? "";
-    message.iterations = object.iterations ?? 0;
-    return message;
   },
 };
 
@@ -1062,18 +948,6 @@ export const TokenDescription: MessageFns<TokenDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TokenDescription>, I>>(base?: I): TokenDescription {
-    return TokenDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TokenDescription>, I>>(object: I): TokenDescription {
-    const message = createBaseTokenDescription();
-    message.name = object.name ?? "";
-    message.createdMs = object.createdMs ?? 0;
-    message.expiresMs = object.expiresMs ?? 0;
-    message.isAccessKey = object.isAccessKey ?? false;
-    return message;
-  },
 };
 
 function createBaseAlterPasswordsRequest(): AlterPasswordsRequest {
@@ -1130,16 +1004,6 @@ export const AlterPasswordsRequest: MessageFns<AlterPasswordsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterPasswordsRequest>, I>>(base?: I): AlterPasswordsRequest {
-    return AlterPasswordsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterPasswordsRequest>, I>>(object: I): AlterPasswordsRequest {
-    const message = createBaseAlterPasswordsRequest();
-    message.set = object.set?.map((e) => SaltedPassword.fromPartial(e)) || [];
-    message.removed = object.removed?.map((e) => PasswordRemoval.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1231,19 +1095,6 @@ export const SaltedPassword: MessageFns<SaltedPassword> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<SaltedPassword>, I>>(base?: I): SaltedPassword {
-    return SaltedPassword.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<SaltedPassword>, I>>(object: I): SaltedPassword {
-    const message = createBaseSaltedPassword();
-    message.user = object.user ?? "";
-    message.mechanism = object.mechanism ?? "";
-    message.iterations = object.iterations ?? 0;
-    message.salt = object.salt ?? Buffer.alloc(0);
-    message.saltedPassword = object.saltedPassword ?? Buffer.alloc(0);
-    return message;
-  },
 };
 
 function createBasePasswordRemoval(): PasswordRemoval {
@@ -1301,16 +1152,6 @@ export const PasswordRemoval: MessageFns<PasswordRemoval> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PasswordRemoval>, I>>(base?: I): PasswordRemoval {
-    return PasswordRemoval.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PasswordRemoval>, I>>(object: I): PasswordRemoval {
-    const message = createBasePasswordRemoval();
-    message.user = object.user ?? "";
-    message.mechanism = object.mechanism ?? "";
-    return message;
-  },
 };
 
 function createBaseAlterPasswordsResponse(): AlterPasswordsResponse {
@@ -1356,15 +1197,6 @@ export const AlterPasswordsResponse: MessageFns<AlterPasswordsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterPasswordsResponse>, I>>(base?: I): AlterPasswordsResponse {
-    return AlterPasswordsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterPasswordsResponse>, I>>(object: I): AlterPasswordsResponse {
-    const message = createBaseAlterPasswordsResponse();
-    message.users = object.users?.map((e) => UserResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1423,18 +1255,6 @@ export const UserResult: MessageFns<UserResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<UserResult>, I>>(base?: I): UserResult {
-    return UserResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UserResult>, I>>(object: I): UserResult {
-    const message = createBaseUserResult();
-    message.user = object.user ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseRemoveUsersRequest(): RemoveUsersRequest {
@@ -1481,15 +1301,6 @@ export const RemoveUsersRequest: MessageFns<RemoveUsersRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RemoveUsersRequest>, I>>(base?: I): RemoveUsersRequest {
-    return RemoveUsersRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemoveUsersRequest>, I>>(object: I): RemoveUsersRequest {
-    const message = createBaseRemoveUsersRequest();
-    message.users = object.users?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseRemoveUsersResponse(): RemoveUsersResponse {
@@ -1535,15 +1346,6 @@ export const RemoveUsersResponse: MessageFns<RemoveUsersResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RemoveUsersResponse>, I>>(base?: I): RemoveUsersResponse {
-    return RemoveUsersResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemoveUsersResponse>, I>>(object: I): RemoveUsersResponse {
-    const message = createBaseRemoveUsersResponse();
-    message.users = object.users?.map((e) => UserResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1613,17 +1415,6 @@ export const CreateTokenRequest: MessageFns<CreateTokenRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CreateTokenRequest>, I>>(base?: I): CreateTokenRequest {
-    return CreateTokenRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateTokenRequest>, I>>(object: I): CreateTokenRequest {
-    const message = createBaseCreateTokenRequest();
-    message.user = object.user ?? "";
-    message.name = object.name ?? "";
-    message.expiresMs = object.expiresMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseCreateTokenResponse(): CreateTokenResponse {
@@ -1669,15 +1460,6 @@ export const CreateTokenResponse: MessageFns<CreateTokenResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateTokenResponse>, I>>(base?: I): CreateTokenResponse {
-    return CreateTokenResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateTokenResponse>, I>>(object: I): CreateTokenResponse {
-    const message = createBaseCreateTokenResponse();
-    message.token = object.token ?? "";
-    return message;
   },
 };
 
@@ -1747,17 +1529,6 @@ export const CreateAccessKeyRequest: MessageFns<CreateAccessKeyRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CreateAccessKeyRequest>, I>>(base?: I): CreateAccessKeyRequest {
-    return CreateAccessKeyRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateAccessKeyRequest>, I>>(object: I): CreateAccessKeyRequest {
-    const message = createBaseCreateAccessKeyRequest();
-    message.user = object.user ?? "";
-    message.name = object.name ?? "";
-    message.expiresMs = object.expiresMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseCreateAccessKeyResponse(): CreateAccessKeyResponse {
@@ -1814,16 +1585,6 @@ export const CreateAccessKeyResponse: MessageFns<CreateAccessKeyResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateAccessKeyResponse>, I>>(base?: I): CreateAccessKeyResponse {
-    return CreateAccessKeyResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateAccessKeyResponse>, I>>(object: I): CreateAccessKeyResponse {
-    const message = createBaseCreateAccessKeyResponse();
-    message.accessKeyId = object.accessKeyId ?? "";
-    message.secretAccessKey = object.secretAccessKey ?? "";
-    return message;
   },
 };
 
@@ -1882,16 +1643,6 @@ export const RemoveTokenRequest: MessageFns<RemoveTokenRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RemoveTokenRequest>, I>>(base?: I): RemoveTokenRequest {
-    return RemoveTokenRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemoveTokenRequest>, I>>(object: I): RemoveTokenRequest {
-    const message = createBaseRemoveTokenRequest();
-    message.user = object.user ?? "";
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseRemoveTokenResponse(): RemoveTokenResponse {
@@ -1926,14 +1677,6 @@ export const RemoveTokenResponse: MessageFns<RemoveTokenResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RemoveTokenResponse>, I>>(base?: I): RemoveTokenResponse {
-    return RemoveTokenResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemoveTokenResponse>, I>>(_: I): RemoveTokenResponse {
-    const message = createBaseRemoveTokenResponse();
-    return message;
   },
 };
 
@@ -2046,21 +1789,6 @@ export const AccessRule: MessageFns<AccessRule> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AccessRule>, I>>(base?: I): AccessRule {
-    return AccessRule.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AccessRule>, I>>(object: I): AccessRule {
-    const message = createBaseAccessRule();
-    message.principal = object.principal ?? "";
-    message.host = object.host ?? "";
-    message.operation = object.operation ?? "";
-    message.resourceType = object.resourceType ?? "";
-    message.resourceName = object.resourceName ?? "";
-    message.prefixed = object.prefixed ?? false;
-    message.denied = object.denied ?? false;
-    return message;
   },
 };
 
@@ -2194,22 +1922,6 @@ export const RuleFilter: MessageFns<RuleFilter> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RuleFilter>, I>>(base?: I): RuleFilter {
-    return RuleFilter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RuleFilter>, I>>(object: I): RuleFilter {
-    const message = createBaseRuleFilter();
-    message.principal = object.principal ?? undefined;
-    message.host = object.host ?? undefined;
-    message.operation = object.operation ?? undefined;
-    message.resourceType = object.resourceType ?? undefined;
-    message.resourceName = object.resourceName ?? undefined;
-    message.pattern = object.pattern ?? 0;
-    message.denied = object.denied ?? undefined;
-    message.includeSubjects = object.includeSubjects ?? undefined;
-    return message;
-  },
 };
 
 function createBaseListRulesRequest(): ListRulesRequest {
@@ -2255,17 +1967,6 @@ export const ListRulesRequest: MessageFns<ListRulesRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListRulesRequest>, I>>(base?: I): ListRulesRequest {
-    return ListRulesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListRulesRequest>, I>>(object: I): ListRulesRequest {
-    const message = createBaseListRulesRequest();
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? RuleFilter.fromPartial(object.filter)
-      : undefined;
-    return message;
   },
 };
 
@@ -2313,15 +2014,6 @@ export const ListRulesResponse: MessageFns<ListRulesResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListRulesResponse>, I>>(base?: I): ListRulesResponse {
-    return ListRulesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListRulesResponse>, I>>(object: I): ListRulesResponse {
-    const message = createBaseListRulesResponse();
-    message.rules = object.rules?.map((e) => AccessRule.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseAddRulesRequest(): AddRulesRequest {
@@ -2367,15 +2059,6 @@ export const AddRulesRequest: MessageFns<AddRulesRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AddRulesRequest>, I>>(base?: I): AddRulesRequest {
-    return AddRulesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AddRulesRequest>, I>>(object: I): AddRulesRequest {
-    const message = createBaseAddRulesRequest();
-    message.rules = object.rules?.map((e) => AccessRule.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2423,15 +2106,6 @@ export const AddRulesResponse: MessageFns<AddRulesResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AddRulesResponse>, I>>(base?: I): AddRulesResponse {
-    return AddRulesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AddRulesResponse>, I>>(object: I): AddRulesResponse {
-    const message = createBaseAddRulesResponse();
-    message.results = object.results?.map((e) => RuleResult.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseRuleResult(): RuleResult {
@@ -2477,17 +2151,6 @@ export const RuleResult: MessageFns<RuleResult> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RuleResult>, I>>(base?: I): RuleResult {
-    return RuleResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RuleResult>, I>>(object: I): RuleResult {
-    const message = createBaseRuleResult();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -2535,15 +2198,6 @@ export const RemoveRulesRequest: MessageFns<RemoveRulesRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RemoveRulesRequest>, I>>(base?: I): RemoveRulesRequest {
-    return RemoveRulesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemoveRulesRequest>, I>>(object: I): RemoveRulesRequest {
-    const message = createBaseRemoveRulesRequest();
-    message.filters = object.filters?.map((e) => RuleFilter.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseRemoveRulesResponse(): RemoveRulesResponse {
@@ -2589,15 +2243,6 @@ export const RemoveRulesResponse: MessageFns<RemoveRulesResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RemoveRulesResponse>, I>>(base?: I): RemoveRulesResponse {
-    return RemoveRulesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemoveRulesResponse>, I>>(object: I): RemoveRulesResponse {
-    const message = createBaseRemoveRulesResponse();
-    message.results = object.results?.map((e) => RemovedRules.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2655,18 +2300,6 @@ export const RemovedRules: MessageFns<RemovedRules> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RemovedRules>, I>>(base?: I): RemovedRules {
-    return RemovedRules.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemovedRules>, I>>(object: I): RemovedRules {
-    const message = createBaseRemovedRules();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.removed = object.removed?.map((e) => AccessRule.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2780,21 +2413,6 @@ export const CheckAccessRequest: MessageFns<CheckAccessRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CheckAccessRequest>, I>>(base?: I): CheckAccessRequest {
-    return CheckAccessRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CheckAccessRequest>, I>>(object: I): CheckAccessRequest {
-    const message = createBaseCheckAccessRequest();
-    message.principal = object.principal ?? "";
-    message.host = object.host ?? "";
-    message.operation = object.operation ?? "";
-    message.resourceType = object.resourceType ?? "";
-    message.resourceName = object.resourceName ?? "";
-    message.added = object.added?.map((e) => AccessRule.fromPartial(e)) || [];
-    message.removed = object.removed?.map((e) => AccessRule.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseCheckAccessResponse(): CheckAccessResponse {
@@ -2873,20 +2491,6 @@ export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CheckAccessResponse>, I>>(base?: I): CheckAccessResponse {
-    return CheckAccessResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CheckAccessResponse>, I>>(object: I): CheckAccessResponse {
-    const message = createBaseCheckAccessResponse();
-    message.allowed = object.allowed ?? false;
-    message.rule = (object.rule !== undefined && object.rule !== null)
-      ? AccessRule.fromPartial(object.rule)
-      : undefined;
-    message.admin = object.admin ?? false;
-    message.explanation = object.explanation ?? undefined;
-    return message;
   },
 };
 
@@ -3045,19 +2649,6 @@ export interface AccessServer extends UntypedServiceImplementation {
   checkAccess: handleUnaryCall<CheckAccessRequest, CheckAccessResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -3072,6 +2663,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -340,15 +340,6 @@ export const DescribeArchiveRequest: MessageFns<DescribeArchiveRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeArchiveRequest>, I>>(base?: I): DescribeArchiveRequest {
-    return DescribeArchiveRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeArchiveRequest>, I>>(object: I): DescribeArchiveRequest {
-    const message = createBaseDescribeArchiveRequest();
-    message.topics = object.topics?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseDescribeArchiveResponse(): DescribeArchiveResponse {
@@ -481,26 +472,6 @@ export const DescribeArchiveResponse: MessageFns<DescribeArchiveResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeArchiveResponse>, I>>(base?: I): DescribeArchiveResponse {
-    return DescribeArchiveResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeArchiveResponse>, I>>(object: I): DescribeArchiveResponse {
-    const message = createBaseDescribeArchiveResponse();
-    message.url = object.url ?? "";
-    message.clusterId = object.clusterId ?? "";
-    message.topics = object.topics?.map((e) => TopicArchiveStatus.fromPartial(e)) || [];
-    message.metadata = (object.metadata !== undefined && object.metadata !== null)
-      ? MetadataArchiveStatus.fromPartial(object.metadata)
-      : undefined;
-    message.nodeErrors = object.nodeErrors?.map((e) => NodeArchiveError.fromPartial(e)) || [];
-    message.enabled = object.enabled ?? false;
-    message.everyMs = object.everyMs ?? 0;
-    message.point = (object.point !== undefined && object.point !== null)
-      ? RestorePointStatus.fromPartial(object.point)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseRestorePointStatus(): RestorePointStatus {
@@ -613,23 +584,6 @@ export const RestorePointStatus: MessageFns<RestorePointStatus> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RestorePointStatus>, I>>(base?: I): RestorePointStatus {
-    return RestorePointStatus.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestorePointStatus>, I>>(object: I): RestorePointStatus {
-    const message = createBaseRestorePointStatus();
-    message.number = object.number ?? 0;
-    message.timeMs = object.timeMs ?? 0;
-    message.currentMs = object.currentMs ?? 0;
-    message.ageMs = object.ageMs ?? 0;
-    message.pending = object.pending ?? false;
-    message.behind = object.behind ?? false;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseCreateRestorePointRequest(): CreateRestorePointRequest {
@@ -664,14 +618,6 @@ export const CreateRestorePointRequest: MessageFns<CreateRestorePointRequest> = 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateRestorePointRequest>, I>>(base?: I): CreateRestorePointRequest {
-    return CreateRestorePointRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateRestorePointRequest>, I>>(_: I): CreateRestorePointRequest {
-    const message = createBaseCreateRestorePointRequest();
-    return message;
   },
 };
 
@@ -718,15 +664,6 @@ export const CreateRestorePointResponse: MessageFns<CreateRestorePointResponse> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateRestorePointResponse>, I>>(base?: I): CreateRestorePointResponse {
-    return CreateRestorePointResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateRestorePointResponse>, I>>(object: I): CreateRestorePointResponse {
-    const message = createBaseCreateRestorePointResponse();
-    message.timeMs = object.timeMs ?? 0;
-    return message;
   },
 };
 
@@ -795,17 +732,6 @@ export const TopicArchiveStatus: MessageFns<TopicArchiveStatus> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<TopicArchiveStatus>, I>>(base?: I): TopicArchiveStatus {
-    return TopicArchiveStatus.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TopicArchiveStatus>, I>>(object: I): TopicArchiveStatus {
-    const message = createBaseTopicArchiveStatus();
-    message.name = object.name ?? "";
-    message.enabled = object.enabled ?? false;
-    message.partitions = object.partitions?.map((e) => PartitionArchiveStatus.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -951,27 +877,6 @@ export const PartitionArchiveStatus: MessageFns<PartitionArchiveStatus> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionArchiveStatus>, I>>(base?: I): PartitionArchiveStatus {
-    return PartitionArchiveStatus.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionArchiveStatus>, I>>(object: I): PartitionArchiveStatus {
-    const message = createBasePartitionArchiveStatus();
-    message.partition = object.partition ?? 0;
-    message.startOffset = object.startOffset ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    message.localStartOffset = object.localStartOffset ?? 0;
-    message.sizeBytes = object.sizeBytes ?? 0;
-    message.borrowedBytes = object.borrowedBytes ?? 0;
-    message.progress = (object.progress !== undefined && object.progress !== null)
-      ? PartitionArchiveProgress.fromPartial(object.progress)
-      : undefined;
-    message.behind = object.behind ?? false;
-    message.gaps = (object.gaps !== undefined && object.gaps !== null)
-      ? OffsetGaps.fromPartial(object.gaps)
-      : undefined;
-    return message;
-  },
 };
 
 function createBasePartitionArchiveProgress(): PartitionArchiveProgress {
@@ -1073,22 +978,6 @@ export const PartitionArchiveProgress: MessageFns<PartitionArchiveProgress> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionArchiveProgress>, I>>(base?: I): PartitionArchiveProgress {
-    return PartitionArchiveProgress.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionArchiveProgress>, I>>(object: I): PartitionArchiveProgress {
-    const message = createBasePartitionArchiveProgress();
-    message.stableOffset = object.stableOffset ?? 0;
-    message.pendingBytes = object.pendingBytes ?? 0;
-    message.lagMs = object.lagMs ?? 0;
-    message.loading = object.loading ?? false;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.highWatermark = object.highWatermark ?? 0;
-    return message;
-  },
 };
 
 function createBaseMetadataArchiveStatus(): MetadataArchiveStatus {
@@ -1145,16 +1034,6 @@ export const MetadataArchiveStatus: MessageFns<MetadataArchiveStatus> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<MetadataArchiveStatus>, I>>(base?: I): MetadataArchiveStatus {
-    return MetadataArchiveStatus.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MetadataArchiveStatus>, I>>(object: I): MetadataArchiveStatus {
-    const message = createBaseMetadataArchiveStatus();
-    message.archivedMs = object.archivedMs ?? 0;
-    message.pending = object.pending ?? false;
-    return message;
   },
 };
 
@@ -1213,18 +1092,6 @@ export const NodeArchiveError: MessageFns<NodeArchiveError> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<NodeArchiveError>, I>>(base?: I): NodeArchiveError {
-    return NodeArchiveError.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<NodeArchiveError>, I>>(object: I): NodeArchiveError {
-    const message = createBaseNodeArchiveError();
-    message.nodeId = object.nodeId ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseArchiveSource(): ArchiveSource {
@@ -1282,16 +1149,6 @@ export const ArchiveSource: MessageFns<ArchiveSource> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ArchiveSource>, I>>(base?: I): ArchiveSource {
-    return ArchiveSource.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ArchiveSource>, I>>(object: I): ArchiveSource {
-    const message = createBaseArchiveSource();
-    message.url = object.url ?? "";
-    message.clusterId = object.clusterId ?? "";
-    return message;
-  },
 };
 
 function createBaseListArchiveRequest(): ListArchiveRequest {
@@ -1337,17 +1194,6 @@ export const ListArchiveRequest: MessageFns<ListArchiveRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListArchiveRequest>, I>>(base?: I): ListArchiveRequest {
-    return ListArchiveRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListArchiveRequest>, I>>(object: I): ListArchiveRequest {
-    const message = createBaseListArchiveRequest();
-    message.source = (object.source !== undefined && object.source !== null)
-      ? ArchiveSource.fromPartial(object.source)
-      : undefined;
-    return message;
   },
 };
 
@@ -1428,18 +1274,6 @@ export const ListArchiveResponse: MessageFns<ListArchiveResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListArchiveResponse>, I>>(base?: I): ListArchiveResponse {
-    return ListArchiveResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListArchiveResponse>, I>>(object: I): ListArchiveResponse {
-    const message = createBaseListArchiveResponse();
-    message.clusters = object.clusters?.map((e) => ArchivedClusterInfo.fromPartial(e)) || [];
-    message.clusterId = object.clusterId ?? "";
-    message.topics = object.topics?.map((e) => ArchivedTopicInfo.fromPartial(e)) || [];
-    message.points = object.points?.map((e) => RestorePointInfo.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseRestorePointInfo(): RestorePointInfo {
@@ -1497,16 +1331,6 @@ export const RestorePointInfo: MessageFns<RestorePointInfo> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RestorePointInfo>, I>>(base?: I): RestorePointInfo {
-    return RestorePointInfo.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestorePointInfo>, I>>(object: I): RestorePointInfo {
-    const message = createBaseRestorePointInfo();
-    message.timeMs = object.timeMs ?? 0;
-    message.requested = object.requested ?? false;
-    return message;
-  },
 };
 
 function createBaseArchivedClusterInfo(): ArchivedClusterInfo {
@@ -1563,16 +1387,6 @@ export const ArchivedClusterInfo: MessageFns<ArchivedClusterInfo> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ArchivedClusterInfo>, I>>(base?: I): ArchivedClusterInfo {
-    return ArchivedClusterInfo.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ArchivedClusterInfo>, I>>(object: I): ArchivedClusterInfo {
-    const message = createBaseArchivedClusterInfo();
-    message.clusterId = object.clusterId ?? "";
-    message.archivedMs = object.archivedMs ?? 0;
-    return message;
   },
 };
 
@@ -1653,18 +1467,6 @@ export const ArchivedTopicInfo: MessageFns<ArchivedTopicInfo> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ArchivedTopicInfo>, I>>(base?: I): ArchivedTopicInfo {
-    return ArchivedTopicInfo.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ArchivedTopicInfo>, I>>(object: I): ArchivedTopicInfo {
-    const message = createBaseArchivedTopicInfo();
-    message.name = object.name ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partitions = object.partitions ?? 0;
-    message.deleted = object.deleted ?? false;
-    return message;
-  },
 };
 
 function createBaseVerifyArchiveRequest(): VerifyArchiveRequest {
@@ -1732,17 +1534,6 @@ export const VerifyArchiveRequest: MessageFns<VerifyArchiveRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<VerifyArchiveRequest>, I>>(base?: I): VerifyArchiveRequest {
-    return VerifyArchiveRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<VerifyArchiveRequest>, I>>(object: I): VerifyArchiveRequest {
-    const message = createBaseVerifyArchiveRequest();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    return message;
   },
 };
 
@@ -1812,17 +1603,6 @@ export const VerifyArchiveResponse: MessageFns<VerifyArchiveResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<VerifyArchiveResponse>, I>>(base?: I): VerifyArchiveResponse {
-    return VerifyArchiveResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<VerifyArchiveResponse>, I>>(object: I): VerifyArchiveResponse {
-    const message = createBaseVerifyArchiveResponse();
-    message.nextOffset = object.nextOffset ?? undefined;
-    message.verifiedBytes = object.verifiedBytes ?? 0;
-    message.problems = object.problems?.map((e) => ArchiveProblem.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseArchiveProblem(): ArchiveProblem {
@@ -1890,17 +1670,6 @@ export const ArchiveProblem: MessageFns<ArchiveProblem> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ArchiveProblem>, I>>(base?: I): ArchiveProblem {
-    return ArchiveProblem.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ArchiveProblem>, I>>(object: I): ArchiveProblem {
-    const message = createBaseArchiveProblem();
-    message.startOffset = object.startOffset ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    message.message = object.message ?? "";
-    return message;
   },
 };
 
@@ -2049,33 +1818,6 @@ export const RestoreTopicRequest: MessageFns<RestoreTopicRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RestoreTopicRequest>, I>>(base?: I): RestoreTopicRequest {
-    return RestoreTopicRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoreTopicRequest>, I>>(object: I): RestoreTopicRequest {
-    const message = createBaseRestoreTopicRequest();
-    message.source = (object.source !== undefined && object.source !== null)
-      ? ArchiveSource.fromPartial(object.source)
-      : undefined;
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.target = object.target ?? "";
-    message.untilMs = object.untilMs ?? undefined;
-    message.includeDeleted = object.includeDeleted ?? false;
-    message.replicas = object.replicas ?? 0;
-    message.configs = (globalThis.Object.entries(object.configs ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.requestId = object.requestId ?? "";
-    return message;
-  },
 };
 
 function createBaseRestoreTopicRequest_ConfigsEntry(): RestoreTopicRequest_ConfigsEntry {
@@ -2132,20 +1874,6 @@ export const RestoreTopicRequest_ConfigsEntry: MessageFns<RestoreTopicRequest_Co
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RestoreTopicRequest_ConfigsEntry>, I>>(
-    base?: I,
-  ): RestoreTopicRequest_ConfigsEntry {
-    return RestoreTopicRequest_ConfigsEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoreTopicRequest_ConfigsEntry>, I>>(
-    object: I,
-  ): RestoreTopicRequest_ConfigsEntry {
-    const message = createBaseRestoreTopicRequest_ConfigsEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
   },
 };
 
@@ -2215,19 +1943,6 @@ export const RestoreTopicResponse: MessageFns<RestoreTopicResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RestoreTopicResponse>, I>>(base?: I): RestoreTopicResponse {
-    return RestoreTopicResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoreTopicResponse>, I>>(object: I): RestoreTopicResponse {
-    const message = createBaseRestoreTopicResponse();
-    message.topic = (object.topic !== undefined && object.topic !== null)
-      ? RestoredTopicInfo.fromPartial(object.topic)
-      : undefined;
-    message.warnings = object.warnings?.map((e) => e) || [];
-    message.momentMs = object.momentMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseRestoredTopicInfo(): RestoredTopicInfo {
@@ -2284,16 +1999,6 @@ export const RestoredTopicInfo: MessageFns<RestoredTopicInfo> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RestoredTopicInfo>, I>>(base?: I): RestoredTopicInfo {
-    return RestoredTopicInfo.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoredTopicInfo>, I>>(object: I): RestoredTopicInfo {
-    const message = createBaseRestoredTopicInfo();
-    message.name = object.name ?? "";
-    message.partitions = object.partitions?.map((e) => RestoredRange.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2396,22 +2101,6 @@ export const RestoredRange: MessageFns<RestoredRange> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RestoredRange>, I>>(base?: I): RestoredRange {
-    return RestoredRange.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoredRange>, I>>(object: I): RestoredRange {
-    const message = createBaseRestoredRange();
-    message.partition = object.partition ?? 0;
-    message.startOffset = object.startOffset ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    message.sizeBytes = object.sizeBytes ?? 0;
-    message.nextOffset = object.nextOffset ?? undefined;
-    message.gaps = (object.gaps !== undefined && object.gaps !== null)
-      ? OffsetGaps.fromPartial(object.gaps)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseRestoreClusterRequest(): RestoreClusterRequest {
@@ -2501,21 +2190,6 @@ export const RestoreClusterRequest: MessageFns<RestoreClusterRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RestoreClusterRequest>, I>>(base?: I): RestoreClusterRequest {
-    return RestoreClusterRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoreClusterRequest>, I>>(object: I): RestoreClusterRequest {
-    const message = createBaseRestoreClusterRequest();
-    message.source = (object.source !== undefined && object.source !== null)
-      ? ArchiveSource.fromPartial(object.source)
-      : undefined;
-    message.replicas = object.replicas ?? 0;
-    message.untilMs = object.untilMs ?? undefined;
-    message.latest = object.latest ?? false;
-    message.reuseOffsets = object.reuseOffsets ?? undefined;
-    return message;
   },
 };
 
@@ -2629,21 +2303,6 @@ export const RestoreClusterResponse: MessageFns<RestoreClusterResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RestoreClusterResponse>, I>>(base?: I): RestoreClusterResponse {
-    return RestoreClusterResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoreClusterResponse>, I>>(object: I): RestoreClusterResponse {
-    const message = createBaseRestoreClusterResponse();
-    message.clusterId = object.clusterId ?? "";
-    message.topics = object.topics?.map((e) => RestoredTopicInfo.fromPartial(e)) || [];
-    message.remainingTopics = object.remainingTopics ?? 0;
-    message.done = object.done ?? false;
-    message.warnings = object.warnings?.map((e) => e) || [];
-    message.pointMs = object.pointMs ?? 0;
-    message.laterOffsets = object.laterOffsets ?? 0;
-    return message;
-  },
 };
 
 /** Inspects the archive and restores from it. Any node accepts these calls. */
@@ -2734,19 +2393,6 @@ export interface ArchiveServer extends UntypedServiceImplementation {
   restoreCluster: handleUnaryCall<RestoreClusterRequest, RestoreClusterResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -2761,6 +2407,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -309,31 +309,6 @@ export const Manifest: MessageFns<Manifest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Manifest>, I>>(base?: I): Manifest {
-    return Manifest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Manifest>, I>>(object: I): Manifest {
-    const message = createBaseManifest();
-    message.topic = (object.topic !== undefined && object.topic !== null)
-      ? ManifestTopic.fromPartial(object.topic)
-      : undefined;
-    message.startOffset = object.startOffset ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    message.epochs = object.epochs?.map((e) => EpochStart.fromPartial(e)) || [];
-    message.hasTransactions = object.hasTransactions ?? false;
-    message.pages = object.pages?.map((e) => Extent.fromPartial(e)) || [];
-    message.objects = object.objects?.map((e) => Extent.fromPartial(e)) || [];
-    message.startMoves = object.startMoves?.map((e) => StartMove.fromPartial(e)) || [];
-    message.purgedOffset = object.purgedOffset ?? 0;
-    message.compactedOffset = object.compactedOffset ?? 0;
-    message.restoredMs = object.restoredMs ?? 0;
-    message.restoredOffset = object.restoredOffset ?? 0;
-    message.gaps = (object.gaps !== undefined && object.gaps !== null)
-      ? OffsetGaps.fromPartial(object.gaps)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseManifestTopic(): ManifestTopic {
@@ -438,28 +413,6 @@ export const ManifestTopic: MessageFns<ManifestTopic> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ManifestTopic>, I>>(base?: I): ManifestTopic {
-    return ManifestTopic.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ManifestTopic>, I>>(object: I): ManifestTopic {
-    const message = createBaseManifestTopic();
-    message.name = object.name ?? "";
-    message.partitions = object.partitions ?? 0;
-    message.replicas = object.replicas ?? 0;
-    message.configs = (globalThis.Object.entries(object.configs ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.hasGrown = object.hasGrown ?? undefined;
-    return message;
-  },
 };
 
 function createBaseManifestTopic_ConfigsEntry(): ManifestTopic_ConfigsEntry {
@@ -517,16 +470,6 @@ export const ManifestTopic_ConfigsEntry: MessageFns<ManifestTopic_ConfigsEntry> 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ManifestTopic_ConfigsEntry>, I>>(base?: I): ManifestTopic_ConfigsEntry {
-    return ManifestTopic_ConfigsEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ManifestTopic_ConfigsEntry>, I>>(object: I): ManifestTopic_ConfigsEntry {
-    const message = createBaseManifestTopic_ConfigsEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
-  },
 };
 
 function createBaseManifestPage(): ManifestPage {
@@ -572,15 +515,6 @@ export const ManifestPage: MessageFns<ManifestPage> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ManifestPage>, I>>(base?: I): ManifestPage {
-    return ManifestPage.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ManifestPage>, I>>(object: I): ManifestPage {
-    const message = createBaseManifestPage();
-    message.objects = object.objects?.map((e) => Extent.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -714,22 +648,6 @@ export const Extent: MessageFns<Extent> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Extent>, I>>(base?: I): Extent {
-    return Extent.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Extent>, I>>(object: I): Extent {
-    const message = createBaseExtent();
-    message.key = object.key ?? "";
-    message.url = object.url ?? "";
-    message.baseOffset = object.baseOffset ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    message.sizeBytes = object.sizeBytes ?? 0;
-    message.maxTimestamp = object.maxTimestamp ?? 0;
-    message.retainedFromMs = object.retainedFromMs ?? 0;
-    message.chunks = object.chunks?.map((e) => ObjectChunk.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseObjectChunk(): ObjectChunk {
@@ -831,20 +749,6 @@ export const ObjectChunk: MessageFns<ObjectChunk> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ObjectChunk>, I>>(base?: I): ObjectChunk {
-    return ObjectChunk.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ObjectChunk>, I>>(object: I): ObjectChunk {
-    const message = createBaseObjectChunk();
-    message.endOffset = object.endOffset ?? 0;
-    message.batchBytes = object.batchBytes ?? 0;
-    message.abortedBytes = object.abortedBytes ?? 0;
-    message.maxTimestamp = object.maxTimestamp ?? 0;
-    message.crc = object.crc ?? 0;
-    message.firstTimestamp = object.firstTimestamp ?? undefined;
-    return message;
-  },
 };
 
 function createBaseStartMove(): StartMove {
@@ -902,16 +806,6 @@ export const StartMove: MessageFns<StartMove> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<StartMove>, I>>(base?: I): StartMove {
-    return StartMove.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<StartMove>, I>>(object: I): StartMove {
-    const message = createBaseStartMove();
-    message.offset = object.offset ?? 0;
-    message.atMs = object.atMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseRestorePoint(): RestorePoint {
@@ -968,18 +862,6 @@ export const RestorePoint: MessageFns<RestorePoint> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RestorePoint>, I>>(base?: I): RestorePoint {
-    return RestorePoint.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestorePoint>, I>>(object: I): RestorePoint {
-    const message = createBaseRestorePoint();
-    message.metadata = (object.metadata !== undefined && object.metadata !== null)
-      ? MetadataSnapshot.fromPartial(object.metadata)
-      : undefined;
-    message.partitions = object.partitions?.map((e) => PointPartition.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1101,35 +983,7 @@ export const PointPartition: MessageFns<PointPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PointPartition>, I>>(base?: I): PointPartition {
-    return PointPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PointPartition>, I>>(object: I): PointPartition {
-    const message = createBasePointPartition();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.manifest = object.manifest ?? "";
-    message.stableOffset = object.stableOffset ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    message.startOffset = object.startOffset ?? undefined;
-    return message;
-  },
 };
-
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
 
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
@@ -1145,6 +999,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -177,16 +177,6 @@ export const ReportArchiveRequest: MessageFns<ReportArchiveRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReportArchiveRequest>, I>>(base?: I): ReportArchiveRequest {
-    return ReportArchiveRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReportArchiveRequest>, I>>(object: I): ReportArchiveRequest {
-    const message = createBaseReportArchiveRequest();
-    message.topics = object.topics?.map((e) => e) || [];
-    message.metadataVersion = object.metadataVersion ?? 0;
-    return message;
-  },
 };
 
 function createBaseReportArchiveResponse(): ReportArchiveResponse {
@@ -295,28 +285,6 @@ export const ReportArchiveResponse: MessageFns<ReportArchiveResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReportArchiveResponse>, I>>(base?: I): ReportArchiveResponse {
-    return ReportArchiveResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReportArchiveResponse>, I>>(object: I): ReportArchiveResponse {
-    const message = createBaseReportArchiveResponse();
-    message.partitions = object.partitions?.map((e) => PartitionArchiveReport.fromPartial(e)) || [];
-    message.metadata = (object.metadata !== undefined && object.metadata !== null)
-      ? MetadataArchiveStatus.fromPartial(object.metadata)
-      : undefined;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.everyMs = object.everyMs ?? undefined;
-    message.point = (object.point !== undefined && object.point !== null)
-      ? RestorePointStatus.fromPartial(object.point)
-      : undefined;
-    message.coverage = (object.coverage !== undefined && object.coverage !== null)
-      ? PointCoverage.fromPartial(object.coverage)
-      : undefined;
-    return message;
-  },
 };
 
 function createBasePartitionArchiveReport(): PartitionArchiveReport {
@@ -396,20 +364,6 @@ export const PartitionArchiveReport: MessageFns<PartitionArchiveReport> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionArchiveReport>, I>>(base?: I): PartitionArchiveReport {
-    return PartitionArchiveReport.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionArchiveReport>, I>>(object: I): PartitionArchiveReport {
-    const message = createBasePartitionArchiveReport();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.progress = (object.progress !== undefined && object.progress !== null)
-      ? PartitionArchiveProgress.fromPartial(object.progress)
-      : undefined;
-    message.logStartOffset = object.logStartOffset ?? undefined;
-    return message;
-  },
 };
 
 function createBasePointCoverage(): PointCoverage {
@@ -466,16 +420,6 @@ export const PointCoverage: MessageFns<PointCoverage> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PointCoverage>, I>>(base?: I): PointCoverage {
-    return PointCoverage.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PointCoverage>, I>>(object: I): PointCoverage {
-    const message = createBasePointCoverage();
-    message.changed = object.changed ?? false;
-    message.number = object.number ?? 0;
-    return message;
   },
 };
 
@@ -578,20 +522,6 @@ export const AdvancePointRequest: MessageFns<AdvancePointRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AdvancePointRequest>, I>>(base?: I): AdvancePointRequest {
-    return AdvancePointRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AdvancePointRequest>, I>>(object: I): AdvancePointRequest {
-    const message = createBaseAdvancePointRequest();
-    message.step = object.step ?? "";
-    message.number = object.number ?? 0;
-    message.holdMs = object.holdMs ?? 0;
-    message.requested = object.requested ?? false;
-    message.partitions = object.partitions?.map((e) => PointPartition.fromPartial(e)) || [];
-    message.allowsPartial = object.allowsPartial ?? false;
-    return message;
-  },
 };
 
 function createBaseAdvancePointResponse(): AdvancePointResponse {
@@ -693,22 +623,6 @@ export const AdvancePointResponse: MessageFns<AdvancePointResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AdvancePointResponse>, I>>(base?: I): AdvancePointResponse {
-    return AdvancePointResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AdvancePointResponse>, I>>(object: I): AdvancePointResponse {
-    const message = createBaseAdvancePointResponse();
-    message.coverage = (object.coverage !== undefined && object.coverage !== null)
-      ? PointCoverage.fromPartial(object.coverage)
-      : undefined;
-    message.lastNumber = object.lastNumber ?? 0;
-    message.expired = object.expired ?? false;
-    message.partitions = object.partitions?.map((e) => PointPartition.fromPartial(e)) || [];
-    message.timeMs = object.timeMs ?? 0;
-    message.omittedTopicIds = object.omittedTopicIds?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseSealPartitionsRequest(): SealPartitionsRequest {
@@ -780,16 +694,6 @@ export const SealPartitionsRequest: MessageFns<SealPartitionsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<SealPartitionsRequest>, I>>(base?: I): SealPartitionsRequest {
-    return SealPartitionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<SealPartitionsRequest>, I>>(object: I): SealPartitionsRequest {
-    const message = createBaseSealPartitionsRequest();
-    message.topicId = object.topicId ?? "";
-    message.partitions = object.partitions?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseSealPartitionsResponse(): SealPartitionsResponse {
@@ -835,15 +739,6 @@ export const SealPartitionsResponse: MessageFns<SealPartitionsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<SealPartitionsResponse>, I>>(base?: I): SealPartitionsResponse {
-    return SealPartitionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<SealPartitionsResponse>, I>>(object: I): SealPartitionsResponse {
-    const message = createBaseSealPartitionsResponse();
-    message.partitions = object.partitions?.map((e) => SealedPartition.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -924,18 +819,6 @@ export const SealedPartition: MessageFns<SealedPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<SealedPartition>, I>>(base?: I): SealedPartition {
-    return SealedPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<SealedPartition>, I>>(object: I): SealedPartition {
-    const message = createBaseSealedPartition();
-    message.partition = object.partition ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.complete = object.complete ?? false;
-    message.transactions = object.transactions?.map((e) => BlockingTransaction.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseBlockingTransaction(): BlockingTransaction {
@@ -993,16 +876,6 @@ export const BlockingTransaction: MessageFns<BlockingTransaction> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<BlockingTransaction>, I>>(base?: I): BlockingTransaction {
-    return BlockingTransaction.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<BlockingTransaction>, I>>(object: I): BlockingTransaction {
-    const message = createBaseBlockingTransaction();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    return message;
-  },
 };
 
 /** Inter-node service through which DescribeArchive collects what only each node knows, and through which restore points are taken. */
@@ -1053,19 +926,6 @@ export interface ArchiveReportsServer extends UntypedServiceImplementation {
   sealPartitions: handleUnaryCall<SealPartitionsRequest, SealPartitionsResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -1080,6 +940,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -86,15 +86,6 @@ export const DescribeBacklogRequest: MessageFns<DescribeBacklogRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeBacklogRequest>, I>>(base?: I): DescribeBacklogRequest {
-    return DescribeBacklogRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeBacklogRequest>, I>>(object: I): DescribeBacklogRequest {
-    const message = createBaseDescribeBacklogRequest();
-    message.topic = object.topic ?? "";
-    return message;
-  },
 };
 
 function createBaseDescribeBacklogResponse(): DescribeBacklogResponse {
@@ -140,15 +131,6 @@ export const DescribeBacklogResponse: MessageFns<DescribeBacklogResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeBacklogResponse>, I>>(base?: I): DescribeBacklogResponse {
-    return DescribeBacklogResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeBacklogResponse>, I>>(object: I): DescribeBacklogResponse {
-    const message = createBaseDescribeBacklogResponse();
-    message.partitions = object.partitions?.map((e) => PartitionBacklog.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -229,18 +211,6 @@ export const PartitionBacklog: MessageFns<PartitionBacklog> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionBacklog>, I>>(base?: I): PartitionBacklog {
-    return PartitionBacklog.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionBacklog>, I>>(object: I): PartitionBacklog {
-    const message = createBasePartitionBacklog();
-    message.partition = object.partition ?? 0;
-    message.limit = object.limit ?? 0;
-    message.records = object.records ?? 0;
-    message.groups = object.groups?.map((e) => GroupBacklog.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseGroupBacklog(): GroupBacklog {
@@ -320,18 +290,6 @@ export const GroupBacklog: MessageFns<GroupBacklog> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<GroupBacklog>, I>>(base?: I): GroupBacklog {
-    return GroupBacklog.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupBacklog>, I>>(object: I): GroupBacklog {
-    const message = createBaseGroupBacklog();
-    message.group = object.group ?? "";
-    message.records = object.records ?? 0;
-    message.drainRate = object.drainRate ?? 0;
-    message.expectedWaitMs = object.expectedWaitMs ?? undefined;
-    return message;
-  },
 };
 
 /** The backlogs of topics that have the setting backlog.max.records. */
@@ -356,19 +314,6 @@ export interface BacklogsServer extends UntypedServiceImplementation {
   describeBacklog: handleUnaryCall<DescribeBacklogRequest, DescribeBacklogResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -383,6 +328,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

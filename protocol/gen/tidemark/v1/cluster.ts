@@ -669,14 +669,6 @@ export const DescribeClusterRequest: MessageFns<DescribeClusterRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeClusterRequest>, I>>(base?: I): DescribeClusterRequest {
-    return DescribeClusterRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeClusterRequest>, I>>(_: I): DescribeClusterRequest {
-    const message = createBaseDescribeClusterRequest();
-    return message;
-  },
 };
 
 function createBaseDescribeClusterResponse(): DescribeClusterResponse {
@@ -766,19 +758,6 @@ export const DescribeClusterResponse: MessageFns<DescribeClusterResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeClusterResponse>, I>>(base?: I): DescribeClusterResponse {
-    return DescribeClusterResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeClusterResponse>, I>>(object: I): DescribeClusterResponse {
-    const message = createBaseDescribeClusterResponse();
-    message.clusterId = object.clusterId ?? "";
-    message.controllerId = object.controllerId ?? 0;
-    message.nodes = object.nodes?.map((e) => NodeDescription.fromPartial(e)) || [];
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.featureLevel = object.featureLevel ?? undefined;
-    return message;
   },
 };
 
@@ -996,29 +975,6 @@ export const NodeDescription: MessageFns<NodeDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<NodeDescription>, I>>(base?: I): NodeDescription {
-    return NodeDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<NodeDescription>, I>>(object: I): NodeDescription {
-    const message = createBaseNodeDescription();
-    message.nodeId = object.nodeId ?? 0;
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    message.rack = object.rack ?? "";
-    message.alive = object.alive ?? false;
-    message.version = object.version ?? "";
-    message.roles = object.roles?.map((e) => e) || [];
-    message.shuttingDown = object.shuttingDown ?? false;
-    message.draining = object.draining ?? false;
-    message.directoryId = object.directoryId ?? "";
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    message.diskMissingBytes = object.diskMissingBytes ?? undefined;
-    message.featureLevel = object.featureLevel ?? undefined;
-    message.firstNodeId = object.firstNodeId ?? undefined;
-    message.degraded = object.degraded ?? undefined;
-    return message;
-  },
 };
 
 function createBaseDescribeTopicsRequest(): DescribeTopicsRequest {
@@ -1151,22 +1107,6 @@ export const DescribeTopicsRequest: MessageFns<DescribeTopicsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeTopicsRequest>, I>>(base?: I): DescribeTopicsRequest {
-    return DescribeTopicsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeTopicsRequest>, I>>(object: I): DescribeTopicsRequest {
-    const message = createBaseDescribeTopicsRequest();
-    message.topics = object.topics?.map((e) => e) || [];
-    message.all = object.all ?? false;
-    message.afterVersion = object.afterVersion ?? 0;
-    message.maxWaitMs = object.maxWaitMs ?? 0;
-    message.create = object.create?.map((e) => e) || [];
-    message.current = object.current ?? false;
-    message.asOfVersion = object.asOfVersion ?? undefined;
-    message.forQueue = object.forQueue ?? undefined;
-    return message;
-  },
 };
 
 function createBaseDescribeTopicsResponse(): DescribeTopicsResponse {
@@ -1234,17 +1174,6 @@ export const DescribeTopicsResponse: MessageFns<DescribeTopicsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeTopicsResponse>, I>>(base?: I): DescribeTopicsResponse {
-    return DescribeTopicsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeTopicsResponse>, I>>(object: I): DescribeTopicsResponse {
-    const message = createBaseDescribeTopicsResponse();
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.topics = object.topics?.map((e) => TopicDescription.fromPartial(e)) || [];
-    message.nodes = object.nodes?.map((e) => NodeDescription.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1393,33 +1322,6 @@ export const TopicDescription: MessageFns<TopicDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TopicDescription>, I>>(base?: I): TopicDescription {
-    return TopicDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TopicDescription>, I>>(object: I): TopicDescription {
-    const message = createBaseTopicDescription();
-    message.name = object.name ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.internal = object.internal ?? false;
-    message.partitions = object.partitions?.map((e) => PartitionDescription.fromPartial(e)) || [];
-    message.partitioner = object.partitioner ?? "";
-    message.replicas = object.replicas ?? 0;
-    message.maxMessageBytes = object.maxMessageBytes ?? 0;
-    message.configs = (globalThis.Object.entries(object.configs ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    return message;
-  },
 };
 
 function createBaseTopicDescription_ConfigsEntry(): TopicDescription_ConfigsEntry {
@@ -1476,18 +1378,6 @@ export const TopicDescription_ConfigsEntry: MessageFns<TopicDescription_ConfigsE
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<TopicDescription_ConfigsEntry>, I>>(base?: I): TopicDescription_ConfigsEntry {
-    return TopicDescription_ConfigsEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TopicDescription_ConfigsEntry>, I>>(
-    object: I,
-  ): TopicDescription_ConfigsEntry {
-    const message = createBaseTopicDescription_ConfigsEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
   },
 };
 
@@ -1703,23 +1593,6 @@ export const PartitionDescription: MessageFns<PartitionDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionDescription>, I>>(base?: I): PartitionDescription {
-    return PartitionDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionDescription>, I>>(object: I): PartitionDescription {
-    const message = createBasePartitionDescription();
-    message.partition = object.partition ?? 0;
-    message.leader = object.leader ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.replicas = object.replicas?.map((e) => e) || [];
-    message.isr = object.isr?.map((e) => e) || [];
-    message.partitionEpoch = object.partitionEpoch ?? 0;
-    message.eligible = object.eligible?.map((e) => e) || [];
-    message.adding = object.adding?.map((e) => e) || [];
-    message.removing = object.removing?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseCreateTopicsRequest(): CreateTopicsRequest {
@@ -1799,20 +1672,6 @@ export const CreateTopicsRequest: MessageFns<CreateTopicsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CreateTopicsRequest>, I>>(base?: I): CreateTopicsRequest {
-    return CreateTopicsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateTopicsRequest>, I>>(object: I): CreateTopicsRequest {
-    const message = createBaseCreateTopicsRequest();
-    message.topics = object.topics?.map((e) => CreateTopic.fromPartial(e)) || [];
-    message.validateOnly = object.validateOnly ?? false;
-    message.asOfVersion = object.asOfVersion ?? undefined;
-    message.owner = (object.owner !== undefined && object.owner !== null)
-      ? SettingsOwner.fromPartial(object.owner)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseSettingsOwner(): SettingsOwner {
@@ -1869,16 +1728,6 @@ export const SettingsOwner: MessageFns<SettingsOwner> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<SettingsOwner>, I>>(base?: I): SettingsOwner {
-    return SettingsOwner.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<SettingsOwner>, I>>(object: I): SettingsOwner {
-    const message = createBaseSettingsOwner();
-    message.owner = object.owner ?? "";
-    message.ownerHost = object.ownerHost ?? "";
-    return message;
   },
 };
 
@@ -1973,27 +1822,6 @@ export const CreateTopic: MessageFns<CreateTopic> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CreateTopic>, I>>(base?: I): CreateTopic {
-    return CreateTopic.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateTopic>, I>>(object: I): CreateTopic {
-    const message = createBaseCreateTopic();
-    message.name = object.name ?? "";
-    message.partitions = object.partitions ?? 0;
-    message.replicas = object.replicas ?? 0;
-    message.configs = (globalThis.Object.entries(object.configs ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.places = object.places?.map((e) => ReplicaPlaces.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseCreateTopic_ConfigsEntry(): CreateTopic_ConfigsEntry {
@@ -2050,16 +1878,6 @@ export const CreateTopic_ConfigsEntry: MessageFns<CreateTopic_ConfigsEntry> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateTopic_ConfigsEntry>, I>>(base?: I): CreateTopic_ConfigsEntry {
-    return CreateTopic_ConfigsEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateTopic_ConfigsEntry>, I>>(object: I): CreateTopic_ConfigsEntry {
-    const message = createBaseCreateTopic_ConfigsEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
   },
 };
 
@@ -2121,15 +1939,6 @@ export const ReplicaPlaces: MessageFns<ReplicaPlaces> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReplicaPlaces>, I>>(base?: I): ReplicaPlaces {
-    return ReplicaPlaces.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReplicaPlaces>, I>>(object: I): ReplicaPlaces {
-    const message = createBaseReplicaPlaces();
-    message.nodeIds = object.nodeIds?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseCreateTopicsResponse(): CreateTopicsResponse {
@@ -2175,15 +1984,6 @@ export const CreateTopicsResponse: MessageFns<CreateTopicsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateTopicsResponse>, I>>(base?: I): CreateTopicsResponse {
-    return CreateTopicsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateTopicsResponse>, I>>(object: I): CreateTopicsResponse {
-    const message = createBaseCreateTopicsResponse();
-    message.topics = object.topics?.map((e) => CreateTopicResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2275,21 +2075,6 @@ export const CreateTopicResult: MessageFns<CreateTopicResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CreateTopicResult>, I>>(base?: I): CreateTopicResult {
-    return CreateTopicResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateTopicResult>, I>>(object: I): CreateTopicResult {
-    const message = createBaseCreateTopicResult();
-    message.name = object.name ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partitions = object.partitions ?? 0;
-    message.replicas = object.replicas ?? 0;
-    return message;
-  },
 };
 
 function createBaseDeleteTopicsRequest(): DeleteTopicsRequest {
@@ -2358,19 +2143,6 @@ export const DeleteTopicsRequest: MessageFns<DeleteTopicsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeleteTopicsRequest>, I>>(base?: I): DeleteTopicsRequest {
-    return DeleteTopicsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteTopicsRequest>, I>>(object: I): DeleteTopicsRequest {
-    const message = createBaseDeleteTopicsRequest();
-    message.names = object.names?.map((e) => e) || [];
-    message.asOfVersion = object.asOfVersion ?? 0;
-    message.finalUploads = (object.finalUploads !== undefined && object.finalUploads !== null)
-      ? FinalUploads.fromPartial(object.finalUploads)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseFinalUploads(): FinalUploads {
@@ -2427,16 +2199,6 @@ export const FinalUploads: MessageFns<FinalUploads> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FinalUploads>, I>>(base?: I): FinalUploads {
-    return FinalUploads.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FinalUploads>, I>>(object: I): FinalUploads {
-    const message = createBaseFinalUploads();
-    message.untilMs = object.untilMs ?? 0;
-    message.topics = object.topics?.map((e) => FinalUpload.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2509,16 +2271,6 @@ export const FinalUpload: MessageFns<FinalUpload> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FinalUpload>, I>>(base?: I): FinalUpload {
-    return FinalUpload.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FinalUpload>, I>>(object: I): FinalUpload {
-    const message = createBaseFinalUpload();
-    message.topicId = object.topicId ?? "";
-    message.leaderEpochs = object.leaderEpochs?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseDeleteTopicsResponse(): DeleteTopicsResponse {
@@ -2564,15 +2316,6 @@ export const DeleteTopicsResponse: MessageFns<DeleteTopicsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeleteTopicsResponse>, I>>(base?: I): DeleteTopicsResponse {
-    return DeleteTopicsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteTopicsResponse>, I>>(object: I): DeleteTopicsResponse {
-    const message = createBaseDeleteTopicsResponse();
-    message.topics = object.topics?.map((e) => TopicResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2642,19 +2385,6 @@ export const TopicResult: MessageFns<TopicResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TopicResult>, I>>(base?: I): TopicResult {
-    return TopicResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TopicResult>, I>>(object: I): TopicResult {
-    const message = createBaseTopicResult();
-    message.name = object.name ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.warning = object.warning ?? undefined;
-    return message;
-  },
 };
 
 function createBaseGrowTopicsRequest(): GrowTopicsRequest {
@@ -2722,17 +2452,6 @@ export const GrowTopicsRequest: MessageFns<GrowTopicsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<GrowTopicsRequest>, I>>(base?: I): GrowTopicsRequest {
-    return GrowTopicsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GrowTopicsRequest>, I>>(object: I): GrowTopicsRequest {
-    const message = createBaseGrowTopicsRequest();
-    message.topics = object.topics?.map((e) => GrowTopic.fromPartial(e)) || [];
-    message.validateOnly = object.validateOnly ?? false;
-    message.asOfVersion = object.asOfVersion ?? 0;
-    return message;
   },
 };
 
@@ -2802,17 +2521,6 @@ export const GrowTopic: MessageFns<GrowTopic> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<GrowTopic>, I>>(base?: I): GrowTopic {
-    return GrowTopic.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GrowTopic>, I>>(object: I): GrowTopic {
-    const message = createBaseGrowTopic();
-    message.name = object.name ?? "";
-    message.partitions = object.partitions ?? 0;
-    message.places = object.places?.map((e) => ReplicaPlaces.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseGrowTopicsResponse(): GrowTopicsResponse {
@@ -2859,15 +2567,6 @@ export const GrowTopicsResponse: MessageFns<GrowTopicsResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<GrowTopicsResponse>, I>>(base?: I): GrowTopicsResponse {
-    return GrowTopicsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GrowTopicsResponse>, I>>(object: I): GrowTopicsResponse {
-    const message = createBaseGrowTopicsResponse();
-    message.topics = object.topics?.map((e) => TopicResult.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseDescribeConfigsRequest(): DescribeConfigsRequest {
@@ -2913,15 +2612,6 @@ export const DescribeConfigsRequest: MessageFns<DescribeConfigsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeConfigsRequest>, I>>(base?: I): DescribeConfigsRequest {
-    return DescribeConfigsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeConfigsRequest>, I>>(object: I): DescribeConfigsRequest {
-    const message = createBaseDescribeConfigsRequest();
-    message.resources = object.resources?.map((e) => ConfigResource.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2980,16 +2670,6 @@ export const ConfigResource: MessageFns<ConfigResource> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ConfigResource>, I>>(base?: I): ConfigResource {
-    return ConfigResource.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ConfigResource>, I>>(object: I): ConfigResource {
-    const message = createBaseConfigResource();
-    message.scope = object.scope ?? 0;
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseDescribeConfigsResponse(): DescribeConfigsResponse {
@@ -3035,15 +2715,6 @@ export const DescribeConfigsResponse: MessageFns<DescribeConfigsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeConfigsResponse>, I>>(base?: I): DescribeConfigsResponse {
-    return DescribeConfigsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeConfigsResponse>, I>>(object: I): DescribeConfigsResponse {
-    const message = createBaseDescribeConfigsResponse();
-    message.resources = object.resources?.map((e) => ConfigDescription.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -3112,21 +2783,6 @@ export const ConfigDescription: MessageFns<ConfigDescription> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ConfigDescription>, I>>(base?: I): ConfigDescription {
-    return ConfigDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ConfigDescription>, I>>(object: I): ConfigDescription {
-    const message = createBaseConfigDescription();
-    message.resource = (object.resource !== undefined && object.resource !== null)
-      ? ConfigResource.fromPartial(object.resource)
-      : undefined;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.entries = object.entries?.map((e) => ConfigEntry.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -3229,20 +2885,6 @@ export const ConfigEntry: MessageFns<ConfigEntry> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ConfigEntry>, I>>(base?: I): ConfigEntry {
-    return ConfigEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ConfigEntry>, I>>(object: I): ConfigEntry {
-    const message = createBaseConfigEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    message.defaultValue = object.defaultValue ?? "";
-    message.source = object.source ?? "";
-    message.text = object.text ?? "";
-    message.type = object.type ?? "";
-    return message;
-  },
 };
 
 function createBaseAlterConfigsRequest(): AlterConfigsRequest {
@@ -3322,20 +2964,6 @@ export const AlterConfigsRequest: MessageFns<AlterConfigsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterConfigsRequest>, I>>(base?: I): AlterConfigsRequest {
-    return AlterConfigsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterConfigsRequest>, I>>(object: I): AlterConfigsRequest {
-    const message = createBaseAlterConfigsRequest();
-    message.resources = object.resources?.map((e) => AlterConfig.fromPartial(e)) || [];
-    message.validateOnly = object.validateOnly ?? false;
-    message.asOfVersion = object.asOfVersion ?? 0;
-    message.owner = (object.owner !== undefined && object.owner !== null)
-      ? SettingsOwner.fromPartial(object.owner)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseAlterConfig(): AlterConfig {
@@ -3407,27 +3035,6 @@ export const AlterConfig: MessageFns<AlterConfig> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterConfig>, I>>(base?: I): AlterConfig {
-    return AlterConfig.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterConfig>, I>>(object: I): AlterConfig {
-    const message = createBaseAlterConfig();
-    message.resource = (object.resource !== undefined && object.resource !== null)
-      ? ConfigResource.fromPartial(object.resource)
-      : undefined;
-    message.set = (globalThis.Object.entries(object.set ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.reset = object.reset?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseAlterConfig_SetEntry(): AlterConfig_SetEntry {
@@ -3485,16 +3092,6 @@ export const AlterConfig_SetEntry: MessageFns<AlterConfig_SetEntry> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterConfig_SetEntry>, I>>(base?: I): AlterConfig_SetEntry {
-    return AlterConfig_SetEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterConfig_SetEntry>, I>>(object: I): AlterConfig_SetEntry {
-    const message = createBaseAlterConfig_SetEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
-  },
 };
 
 function createBaseAlterConfigsResponse(): AlterConfigsResponse {
@@ -3540,15 +3137,6 @@ export const AlterConfigsResponse: MessageFns<AlterConfigsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterConfigsResponse>, I>>(base?: I): AlterConfigsResponse {
-    return AlterConfigsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterConfigsResponse>, I>>(object: I): AlterConfigsResponse {
-    const message = createBaseAlterConfigsResponse();
-    message.resources = object.resources?.map((e) => AlterConfigResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -3607,20 +3195,6 @@ export const AlterConfigResult: MessageFns<AlterConfigResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterConfigResult>, I>>(base?: I): AlterConfigResult {
-    return AlterConfigResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterConfigResult>, I>>(object: I): AlterConfigResult {
-    const message = createBaseAlterConfigResult();
-    message.resource = (object.resource !== undefined && object.resource !== null)
-      ? ConfigResource.fromPartial(object.resource)
-      : undefined;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseInitProducerRequest(): InitProducerRequest {
@@ -3655,14 +3229,6 @@ export const InitProducerRequest: MessageFns<InitProducerRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<InitProducerRequest>, I>>(base?: I): InitProducerRequest {
-    return InitProducerRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<InitProducerRequest>, I>>(_: I): InitProducerRequest {
-    const message = createBaseInitProducerRequest();
-    return message;
   },
 };
 
@@ -3720,16 +3286,6 @@ export const InitProducerResponse: MessageFns<InitProducerResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<InitProducerResponse>, I>>(base?: I): InitProducerResponse {
-    return InitProducerResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<InitProducerResponse>, I>>(object: I): InitProducerResponse {
-    const message = createBaseInitProducerResponse();
-    message.producerId = object.producerId ?? 0;
-    message.producerEpoch = object.producerEpoch ?? 0;
-    return message;
   },
 };
 
@@ -3802,16 +3358,6 @@ export const TopicPartitions: MessageFns<TopicPartitions> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TopicPartitions>, I>>(base?: I): TopicPartitions {
-    return TopicPartitions.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TopicPartitions>, I>>(object: I): TopicPartitions {
-    const message = createBaseTopicPartitions();
-    message.topic = object.topic ?? "";
-    message.partitions = object.partitions?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseElectLeadersRequest(): ElectLeadersRequest {
@@ -3880,17 +3426,6 @@ export const ElectLeadersRequest: MessageFns<ElectLeadersRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ElectLeadersRequest>, I>>(base?: I): ElectLeadersRequest {
-    return ElectLeadersRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ElectLeadersRequest>, I>>(object: I): ElectLeadersRequest {
-    const message = createBaseElectLeadersRequest();
-    message.type = object.type ?? 0;
-    message.topics = object.topics?.map((e) => TopicPartitions.fromPartial(e)) || [];
-    message.asOfVersion = object.asOfVersion ?? undefined;
-    return message;
-  },
 };
 
 function createBaseElectLeadersResponse(): ElectLeadersResponse {
@@ -3936,15 +3471,6 @@ export const ElectLeadersResponse: MessageFns<ElectLeadersResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ElectLeadersResponse>, I>>(base?: I): ElectLeadersResponse {
-    return ElectLeadersResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ElectLeadersResponse>, I>>(object: I): ElectLeadersResponse {
-    const message = createBaseElectLeadersResponse();
-    message.partitions = object.partitions?.map((e) => ElectLeaderResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -4025,20 +3551,6 @@ export const ElectLeaderResult: MessageFns<ElectLeaderResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ElectLeaderResult>, I>>(base?: I): ElectLeaderResult {
-    return ElectLeaderResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ElectLeaderResult>, I>>(object: I): ElectLeaderResult {
-    const message = createBaseElectLeaderResult();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.leader = object.leader ?? 0;
-    return message;
-  },
 };
 
 function createBaseReassignRequest(): ReassignRequest {
@@ -4095,16 +3607,6 @@ export const ReassignRequest: MessageFns<ReassignRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ReassignRequest>, I>>(base?: I): ReassignRequest {
-    return ReassignRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReassignRequest>, I>>(object: I): ReassignRequest {
-    const message = createBaseReassignRequest();
-    message.partitions = object.partitions?.map((e) => ReassignPartition.fromPartial(e)) || [];
-    message.asOfVersion = object.asOfVersion ?? undefined;
-    return message;
   },
 };
 
@@ -4199,18 +3701,6 @@ export const ReassignPartition: MessageFns<ReassignPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReassignPartition>, I>>(base?: I): ReassignPartition {
-    return ReassignPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReassignPartition>, I>>(object: I): ReassignPartition {
-    const message = createBaseReassignPartition();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.replicas = object.replicas?.map((e) => e) || [];
-    message.throttleBytesPerSecond = object.throttleBytesPerSecond ?? undefined;
-    return message;
-  },
 };
 
 function createBaseReassignResponse(): ReassignResponse {
@@ -4256,15 +3746,6 @@ export const ReassignResponse: MessageFns<ReassignResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ReassignResponse>, I>>(base?: I): ReassignResponse {
-    return ReassignResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReassignResponse>, I>>(object: I): ReassignResponse {
-    const message = createBaseReassignResponse();
-    message.partitions = object.partitions?.map((e) => ReassignResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -4334,19 +3815,6 @@ export const ReassignResult: MessageFns<ReassignResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReassignResult>, I>>(base?: I): ReassignResult {
-    return ReassignResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReassignResult>, I>>(object: I): ReassignResult {
-    const message = createBaseReassignResult();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseListReassignmentsRequest(): ListReassignmentsRequest {
@@ -4381,14 +3849,6 @@ export const ListReassignmentsRequest: MessageFns<ListReassignmentsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListReassignmentsRequest>, I>>(base?: I): ListReassignmentsRequest {
-    return ListReassignmentsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListReassignmentsRequest>, I>>(_: I): ListReassignmentsRequest {
-    const message = createBaseListReassignmentsRequest();
-    return message;
   },
 };
 
@@ -4435,15 +3895,6 @@ export const ListReassignmentsResponse: MessageFns<ListReassignmentsResponse> = 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListReassignmentsResponse>, I>>(base?: I): ListReassignmentsResponse {
-    return ListReassignmentsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListReassignmentsResponse>, I>>(object: I): ListReassignmentsResponse {
-    const message = createBaseListReassignmentsResponse();
-    message.partitions = object.partitions?.map((e) => Reassignment.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -4621,21 +4072,6 @@ export const Reassignment: MessageFns<Reassignment> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Reassignment>, I>>(base?: I): Reassignment {
-    return Reassignment.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Reassignment>, I>>(object: I): Reassignment {
-    const message = createBaseReassignment();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.replicas = object.replicas?.map((e) => e) || [];
-    message.adding = object.adding?.map((e) => e) || [];
-    message.removing = object.removing?.map((e) => e) || [];
-    message.isr = object.isr?.map((e) => e) || [];
-    message.throttleBytesPerSecond = object.throttleBytesPerSecond ?? undefined;
-    return message;
-  },
 };
 
 function createBaseAlterNodesRequest(): AlterNodesRequest {
@@ -4692,16 +4128,6 @@ export const AlterNodesRequest: MessageFns<AlterNodesRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterNodesRequest>, I>>(base?: I): AlterNodesRequest {
-    return AlterNodesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterNodesRequest>, I>>(object: I): AlterNodesRequest {
-    const message = createBaseAlterNodesRequest();
-    message.nodes = object.nodes?.map((e) => AlterNode.fromPartial(e)) || [];
-    message.asOfVersion = object.asOfVersion ?? undefined;
-    return message;
   },
 };
 
@@ -4771,17 +4197,6 @@ export const AlterNode: MessageFns<AlterNode> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterNode>, I>>(base?: I): AlterNode {
-    return AlterNode.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterNode>, I>>(object: I): AlterNode {
-    const message = createBaseAlterNode();
-    message.nodeId = object.nodeId ?? 0;
-    message.action = object.action ?? 0;
-    message.throttleBytesPerSecond = object.throttleBytesPerSecond ?? undefined;
-    return message;
-  },
 };
 
 function createBaseAlterNodesResponse(): AlterNodesResponse {
@@ -4827,15 +4242,6 @@ export const AlterNodesResponse: MessageFns<AlterNodesResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterNodesResponse>, I>>(base?: I): AlterNodesResponse {
-    return AlterNodesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterNodesResponse>, I>>(object: I): AlterNodesResponse {
-    const message = createBaseAlterNodesResponse();
-    message.nodes = object.nodes?.map((e) => AlterNodeResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -4894,18 +4300,6 @@ export const AlterNodeResult: MessageFns<AlterNodeResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterNodeResult>, I>>(base?: I): AlterNodeResult {
-    return AlterNodeResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterNodeResult>, I>>(object: I): AlterNodeResult {
-    const message = createBaseAlterNodeResult();
-    message.nodeId = object.nodeId ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseDescribeQuorumRequest(): DescribeQuorumRequest {
@@ -4940,14 +4334,6 @@ export const DescribeQuorumRequest: MessageFns<DescribeQuorumRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeQuorumRequest>, I>>(base?: I): DescribeQuorumRequest {
-    return DescribeQuorumRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeQuorumRequest>, I>>(_: I): DescribeQuorumRequest {
-    const message = createBaseDescribeQuorumRequest();
-    return message;
   },
 };
 
@@ -5039,19 +4425,6 @@ export const DescribeQuorumResponse: MessageFns<DescribeQuorumResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeQuorumResponse>, I>>(base?: I): DescribeQuorumResponse {
-    return DescribeQuorumResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeQuorumResponse>, I>>(object: I): DescribeQuorumResponse {
-    const message = createBaseDescribeQuorumResponse();
-    message.leaderId = object.leaderId ?? 0;
-    message.term = object.term ?? 0;
-    message.committedIndex = object.committedIndex ?? 0;
-    message.members = object.members?.map((e) => QuorumMember.fromPartial(e)) || [];
-    message.observers = object.observers?.map((e) => QuorumObserver.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseQuorumObserver(): QuorumObserver {
@@ -5141,19 +4514,6 @@ export const QuorumObserver: MessageFns<QuorumObserver> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QuorumObserver>, I>>(base?: I): QuorumObserver {
-    return QuorumObserver.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuorumObserver>, I>>(object: I): QuorumObserver {
-    const message = createBaseQuorumObserver();
-    message.nodeId = object.nodeId ?? 0;
-    message.directoryId = object.directoryId ?? "";
-    message.lag = object.lag ?? 0;
-    message.contactAgeMs = object.contactAgeMs ?? undefined;
-    message.caughtUpAgeMs = object.caughtUpAgeMs ?? undefined;
-    return message;
   },
 };
 
@@ -5299,23 +4659,6 @@ export const QuorumMember: MessageFns<QuorumMember> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QuorumMember>, I>>(base?: I): QuorumMember {
-    return QuorumMember.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuorumMember>, I>>(object: I): QuorumMember {
-    const message = createBaseQuorumMember();
-    message.nodeId = object.nodeId ?? 0;
-    message.directoryId = object.directoryId ?? "";
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    message.voter = object.voter ?? false;
-    message.matchIndex = object.matchIndex ?? 0;
-    message.alive = object.alive ?? false;
-    message.contactAgeMs = object.contactAgeMs ?? undefined;
-    message.caughtUpAgeMs = object.caughtUpAgeMs ?? undefined;
-    return message;
-  },
 };
 
 function createBaseAlterQuorumRequest(): AlterQuorumRequest {
@@ -5417,20 +4760,6 @@ export const AlterQuorumRequest: MessageFns<AlterQuorumRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterQuorumRequest>, I>>(base?: I): AlterQuorumRequest {
-    return AlterQuorumRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterQuorumRequest>, I>>(object: I): AlterQuorumRequest {
-    const message = createBaseAlterQuorumRequest();
-    message.action = object.action ?? 0;
-    message.nodeId = object.nodeId ?? 0;
-    message.directoryId = object.directoryId ?? "";
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    message.asOfIndex = object.asOfIndex ?? undefined;
-    return message;
-  },
 };
 
 function createBaseAlterQuorumResponse(): AlterQuorumResponse {
@@ -5476,17 +4805,6 @@ export const AlterQuorumResponse: MessageFns<AlterQuorumResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterQuorumResponse>, I>>(base?: I): AlterQuorumResponse {
-    return AlterQuorumResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterQuorumResponse>, I>>(object: I): AlterQuorumResponse {
-    const message = createBaseAlterQuorumResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -5681,19 +4999,6 @@ export interface ClusterServer extends UntypedServiceImplementation {
   alterQuorum: handleUnaryCall<AlterQuorumRequest, AlterQuorumResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -5708,6 +5013,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -545,18 +545,6 @@ export const ProbeNodeRequest: MessageFns<ProbeNodeRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ProbeNodeRequest>, I>>(base?: I): ProbeNodeRequest {
-    return ProbeNodeRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ProbeNodeRequest>, I>>(object: I): ProbeNodeRequest {
-    const message = createBaseProbeNodeRequest();
-    message.clusterId = object.clusterId ?? "";
-    message.nodeId = object.nodeId ?? 0;
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    message.pingTimeoutMs = object.pingTimeoutMs ?? undefined;
-    return message;
-  },
 };
 
 function createBaseProbeNodeResponse(): ProbeNodeResponse {
@@ -625,17 +613,6 @@ export const ProbeNodeResponse: MessageFns<ProbeNodeResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ProbeNodeResponse>, I>>(base?: I): ProbeNodeResponse {
-    return ProbeNodeResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ProbeNodeResponse>, I>>(object: I): ProbeNodeResponse {
-    const message = createBaseProbeNodeResponse();
-    message.refused = object.refused ?? false;
-    message.unreachable = object.unreachable ?? false;
-    message.reached = object.reached ?? undefined;
-    return message;
-  },
 };
 
 function createBaseRaiseFeatureLevelRequest(): RaiseFeatureLevelRequest {
@@ -682,15 +659,6 @@ export const RaiseFeatureLevelRequest: MessageFns<RaiseFeatureLevelRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RaiseFeatureLevelRequest>, I>>(base?: I): RaiseFeatureLevelRequest {
-    return RaiseFeatureLevelRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RaiseFeatureLevelRequest>, I>>(object: I): RaiseFeatureLevelRequest {
-    const message = createBaseRaiseFeatureLevelRequest();
-    message.level = object.level ?? 0;
-    return message;
-  },
 };
 
 function createBaseRaiseFeatureLevelResponse(): RaiseFeatureLevelResponse {
@@ -725,14 +693,6 @@ export const RaiseFeatureLevelResponse: MessageFns<RaiseFeatureLevelResponse> = 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RaiseFeatureLevelResponse>, I>>(base?: I): RaiseFeatureLevelResponse {
-    return RaiseFeatureLevelResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RaiseFeatureLevelResponse>, I>>(_: I): RaiseFeatureLevelResponse {
-    const message = createBaseRaiseFeatureLevelResponse();
-    return message;
   },
 };
 
@@ -780,15 +740,6 @@ export const AllocateSchemaIdRequest: MessageFns<AllocateSchemaIdRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AllocateSchemaIdRequest>, I>>(base?: I): AllocateSchemaIdRequest {
-    return AllocateSchemaIdRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AllocateSchemaIdRequest>, I>>(object: I): AllocateSchemaIdRequest {
-    const message = createBaseAllocateSchemaIdRequest();
-    message.atLeast = object.atLeast ?? 0;
-    return message;
-  },
 };
 
 function createBaseAllocateSchemaIdResponse(): AllocateSchemaIdResponse {
@@ -835,15 +786,6 @@ export const AllocateSchemaIdResponse: MessageFns<AllocateSchemaIdResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AllocateSchemaIdResponse>, I>>(base?: I): AllocateSchemaIdResponse {
-    return AllocateSchemaIdResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AllocateSchemaIdResponse>, I>>(object: I): AllocateSchemaIdResponse {
-    const message = createBaseAllocateSchemaIdResponse();
-    message.id = object.id ?? 0;
-    return message;
-  },
 };
 
 function createBaseReadMetadataVersionRequest(): ReadMetadataVersionRequest {
@@ -878,14 +820,6 @@ export const ReadMetadataVersionRequest: MessageFns<ReadMetadataVersionRequest> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ReadMetadataVersionRequest>, I>>(base?: I): ReadMetadataVersionRequest {
-    return ReadMetadataVersionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReadMetadataVersionRequest>, I>>(_: I): ReadMetadataVersionRequest {
-    const message = createBaseReadMetadataVersionRequest();
-    return message;
   },
 };
 
@@ -932,15 +866,6 @@ export const ReadMetadataVersionResponse: MessageFns<ReadMetadataVersionResponse
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ReadMetadataVersionResponse>, I>>(base?: I): ReadMetadataVersionResponse {
-    return ReadMetadataVersionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReadMetadataVersionResponse>, I>>(object: I): ReadMetadataVersionResponse {
-    const message = createBaseReadMetadataVersionResponse();
-    message.metadataVersion = object.metadataVersion ?? 0;
-    return message;
   },
 };
 
@@ -1158,29 +1083,6 @@ export const RegisterNodeRequest: MessageFns<RegisterNodeRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RegisterNodeRequest>, I>>(base?: I): RegisterNodeRequest {
-    return RegisterNodeRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RegisterNodeRequest>, I>>(object: I): RegisterNodeRequest {
-    const message = createBaseRegisterNodeRequest();
-    message.clusterId = object.clusterId ?? "";
-    message.nodeId = object.nodeId ?? 0;
-    message.incarnationId = object.incarnationId ?? "";
-    message.directoryId = object.directoryId ?? "";
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    message.rack = object.rack ?? "";
-    message.version = object.version ?? "";
-    message.roles = object.roles?.map((e) => e) || [];
-    message.cleanShutdownEpoch = object.cleanShutdownEpoch ?? 0;
-    message.alternatives = object.alternatives?.map((e) => e) || [];
-    message.starts = object.starts ?? 0;
-    message.imageOf = object.imageOf ?? "";
-    message.firstNodeId = object.firstNodeId ?? undefined;
-    message.machineNodeCount = object.machineNodeCount ?? undefined;
-    return message;
-  },
 };
 
 function createBaseRegisterNodeResponse(): RegisterNodeResponse {
@@ -1248,19 +1150,6 @@ export const RegisterNodeResponse: MessageFns<RegisterNodeResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RegisterNodeResponse>, I>>(base?: I): RegisterNodeResponse {
-    return RegisterNodeResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RegisterNodeResponse>, I>>(object: I): RegisterNodeResponse {
-    const message = createBaseRegisterNodeResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.clusterId = object.clusterId ?? "";
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    return message;
   },
 };
 
@@ -1430,25 +1319,6 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<NodeHeartbeatRequest>, I>>(base?: I): NodeHeartbeatRequest {
-    return NodeHeartbeatRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<NodeHeartbeatRequest>, I>>(object: I): NodeHeartbeatRequest {
-    const message = createBaseNodeHeartbeatRequest();
-    message.clusterId = object.clusterId ?? "";
-    message.nodeId = object.nodeId ?? 0;
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.wantFence = object.wantFence ?? false;
-    message.wantShutdown = object.wantShutdown ?? false;
-    message.diskMissingBytes = object.diskMissingBytes ?? undefined;
-    message.clockMs = object.clockMs ?? undefined;
-    message.logs = object.logs?.map((e) => LogReport.fromPartial(e)) || [];
-    message.syncMs = object.syncMs ?? undefined;
-    message.unreachable = object.unreachable?.map((e) => ReplicaState.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseLogReport(): LogReport {
@@ -1550,20 +1420,6 @@ export const LogReport: MessageFns<LogReport> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<LogReport>, I>>(base?: I): LogReport {
-    return LogReport.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<LogReport>, I>>(object: I): LogReport {
-    const message = createBaseLogReport();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.isDamaged = object.isDamaged ?? false;
-    message.wasInSync = object.wasInSync ?? false;
-    message.log = (object.log !== undefined && object.log !== null) ? ReportedLog.fromPartial(object.log) : undefined;
-    return message;
-  },
 };
 
 function createBaseReportedLog(): ReportedLog {
@@ -1632,17 +1488,6 @@ export const ReportedLog: MessageFns<ReportedLog> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReportedLog>, I>>(base?: I): ReportedLog {
-    return ReportedLog.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReportedLog>, I>>(object: I): ReportedLog {
-    const message = createBaseReportedLog();
-    message.startOffset = object.startOffset ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    message.epochs = object.epochs?.map((e) => ReportedEpoch.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseReportedEpoch(): ReportedEpoch {
@@ -1699,16 +1544,6 @@ export const ReportedEpoch: MessageFns<ReportedEpoch> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ReportedEpoch>, I>>(base?: I): ReportedEpoch {
-    return ReportedEpoch.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReportedEpoch>, I>>(object: I): ReportedEpoch {
-    const message = createBaseReportedEpoch();
-    message.epoch = object.epoch ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    return message;
   },
 };
 
@@ -1800,23 +1635,6 @@ export const NodeHeartbeatResponse: MessageFns<NodeHeartbeatResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<NodeHeartbeatResponse>, I>>(base?: I): NodeHeartbeatResponse {
-    return NodeHeartbeatResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<NodeHeartbeatResponse>, I>>(object: I): NodeHeartbeatResponse {
-    const message = createBaseNodeHeartbeatResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.fenced = object.fenced ?? false;
-    message.mayShutDown = object.mayShutDown ?? false;
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.time = (object.time !== undefined && object.time !== null)
-      ? ClusterTime.fromPartial(object.time)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseClusterTime(): ClusterTime {
@@ -1884,17 +1702,6 @@ export const ClusterTime: MessageFns<ClusterTime> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ClusterTime>, I>>(base?: I): ClusterTime {
-    return ClusterTime.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClusterTime>, I>>(object: I): ClusterTime {
-    const message = createBaseClusterTime();
-    message.atLeastMs = object.atLeastMs ?? 0;
-    message.atMostMs = object.atMostMs ?? 0;
-    message.clockCount = object.clockCount ?? 0;
-    return message;
   },
 };
 
@@ -1974,18 +1781,6 @@ export const AlterPartitionsRequest: MessageFns<AlterPartitionsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterPartitionsRequest>, I>>(base?: I): AlterPartitionsRequest {
-    return AlterPartitionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterPartitionsRequest>, I>>(object: I): AlterPartitionsRequest {
-    const message = createBaseAlterPartitionsRequest();
-    message.clusterId = object.clusterId ?? "";
-    message.nodeId = object.nodeId ?? 0;
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    message.partitions = object.partitions?.map((e) => AlterPartition.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2077,19 +1872,6 @@ export const AlterPartition: MessageFns<AlterPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterPartition>, I>>(base?: I): AlterPartition {
-    return AlterPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterPartition>, I>>(object: I): AlterPartition {
-    const message = createBaseAlterPartition();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.partitionEpoch = object.partitionEpoch ?? 0;
-    message.isr = object.isr?.map((e) => ReplicaState.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseReplicaState(): ReplicaState {
@@ -2147,16 +1929,6 @@ export const ReplicaState: MessageFns<ReplicaState> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReplicaState>, I>>(base?: I): ReplicaState {
-    return ReplicaState.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReplicaState>, I>>(object: I): ReplicaState {
-    const message = createBaseReplicaState();
-    message.nodeId = object.nodeId ?? 0;
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    return message;
-  },
 };
 
 function createBaseAlterPartitionsResponse(): AlterPartitionsResponse {
@@ -2213,18 +1985,6 @@ export const AlterPartitionsResponse: MessageFns<AlterPartitionsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterPartitionsResponse>, I>>(base?: I): AlterPartitionsResponse {
-    return AlterPartitionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterPartitionsResponse>, I>>(object: I): AlterPartitionsResponse {
-    const message = createBaseAlterPartitionsResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.partitions = object.partitions?.map((e) => AlterPartitionResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2305,22 +2065,6 @@ export const AlterPartitionResult: MessageFns<AlterPartitionResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterPartitionResult>, I>>(base?: I): AlterPartitionResult {
-    return AlterPartitionResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterPartitionResult>, I>>(object: I): AlterPartitionResult {
-    const message = createBaseAlterPartitionResult();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.state = (object.state !== undefined && object.state !== null)
-      ? PartitionRecord.fromPartial(object.state)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseDistrustReplicasRequest(): DistrustReplicasRequest {
@@ -2399,18 +2143,6 @@ export const DistrustReplicasRequest: MessageFns<DistrustReplicasRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DistrustReplicasRequest>, I>>(base?: I): DistrustReplicasRequest {
-    return DistrustReplicasRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DistrustReplicasRequest>, I>>(object: I): DistrustReplicasRequest {
-    const message = createBaseDistrustReplicasRequest();
-    message.clusterId = object.clusterId ?? "";
-    message.nodeId = object.nodeId ?? 0;
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    message.replicas = object.replicas?.map((e) => DistrustedReplica.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2491,18 +2223,6 @@ export const DistrustedReplica: MessageFns<DistrustedReplica> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DistrustedReplica>, I>>(base?: I): DistrustedReplica {
-    return DistrustedReplica.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DistrustedReplica>, I>>(object: I): DistrustedReplica {
-    const message = createBaseDistrustedReplica();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.replicaId = object.replicaId ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    return message;
-  },
 };
 
 function createBaseDistrustReplicasResponse(): DistrustReplicasResponse {
@@ -2559,18 +2279,6 @@ export const DistrustReplicasResponse: MessageFns<DistrustReplicasResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DistrustReplicasResponse>, I>>(base?: I): DistrustReplicasResponse {
-    return DistrustReplicasResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DistrustReplicasResponse>, I>>(object: I): DistrustReplicasResponse {
-    const message = createBaseDistrustReplicasResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.replicas = object.replicas?.map((e) => DistrustReplicaResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2640,19 +2348,6 @@ export const DistrustReplicaResult: MessageFns<DistrustReplicaResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DistrustReplicaResult>, I>>(base?: I): DistrustReplicaResult {
-    return DistrustReplicaResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DistrustReplicaResult>, I>>(object: I): DistrustReplicaResult {
-    const message = createBaseDistrustReplicaResult();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseAllocateProducerIdsRequest(): AllocateProducerIdsRequest {
@@ -2720,17 +2415,6 @@ export const AllocateProducerIdsRequest: MessageFns<AllocateProducerIdsRequest> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AllocateProducerIdsRequest>, I>>(base?: I): AllocateProducerIdsRequest {
-    return AllocateProducerIdsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AllocateProducerIdsRequest>, I>>(object: I): AllocateProducerIdsRequest {
-    const message = createBaseAllocateProducerIdsRequest();
-    message.clusterId = object.clusterId ?? "";
-    message.nodeId = object.nodeId ?? 0;
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    return message;
   },
 };
 
@@ -2800,19 +2484,6 @@ export const AllocateProducerIdsResponse: MessageFns<AllocateProducerIdsResponse
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AllocateProducerIdsResponse>, I>>(base?: I): AllocateProducerIdsResponse {
-    return AllocateProducerIdsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AllocateProducerIdsResponse>, I>>(object: I): AllocateProducerIdsResponse {
-    const message = createBaseAllocateProducerIdsResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.firstProducerId = object.firstProducerId ?? 0;
-    message.nextProducerId = object.nextProducerId ?? 0;
-    return message;
-  },
 };
 
 function createBaseAlterAccessRequest(): AlterAccessRequest {
@@ -2870,16 +2541,6 @@ export const AlterAccessRequest: MessageFns<AlterAccessRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterAccessRequest>, I>>(base?: I): AlterAccessRequest {
-    return AlterAccessRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterAccessRequest>, I>>(object: I): AlterAccessRequest {
-    const message = createBaseAlterAccessRequest();
-    message.records = object.records?.map((e) => AccessRecord.fromPartial(e)) || [];
-    message.removedUsers = object.removedUsers?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseAlterAccessResponse(): AlterAccessResponse {
@@ -2925,17 +2586,6 @@ export const AlterAccessResponse: MessageFns<AlterAccessResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterAccessResponse>, I>>(base?: I): AlterAccessResponse {
-    return AlterAccessResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterAccessResponse>, I>>(object: I): AlterAccessResponse {
-    const message = createBaseAlterAccessResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -3005,21 +2655,6 @@ export const AlterPushRequest: MessageFns<AlterPushRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterPushRequest>, I>>(base?: I): AlterPushRequest {
-    return AlterPushRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterPushRequest>, I>>(object: I): AlterPushRequest {
-    const message = createBaseAlterPushRequest();
-    message.name = object.name ?? "";
-    message.before = (object.before !== undefined && object.before !== null)
-      ? StoredSubscription.fromPartial(object.before)
-      : undefined;
-    message.after = (object.after !== undefined && object.after !== null)
-      ? StoredSubscription.fromPartial(object.after)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseAlterPushResponse(): AlterPushResponse {
@@ -3065,17 +2700,6 @@ export const AlterPushResponse: MessageFns<AlterPushResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterPushResponse>, I>>(base?: I): AlterPushResponse {
-    return AlterPushResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterPushResponse>, I>>(object: I): AlterPushResponse {
-    const message = createBaseAlterPushResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -3145,21 +2769,6 @@ export const AlterRouteRequest: MessageFns<AlterRouteRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterRouteRequest>, I>>(base?: I): AlterRouteRequest {
-    return AlterRouteRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterRouteRequest>, I>>(object: I): AlterRouteRequest {
-    const message = createBaseAlterRouteRequest();
-    message.name = object.name ?? "";
-    message.before = (object.before !== undefined && object.before !== null)
-      ? StoredRoute.fromPartial(object.before)
-      : undefined;
-    message.after = (object.after !== undefined && object.after !== null)
-      ? StoredRoute.fromPartial(object.after)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseAlterRouteResponse(): AlterRouteResponse {
@@ -3194,14 +2803,6 @@ export const AlterRouteResponse: MessageFns<AlterRouteResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterRouteResponse>, I>>(base?: I): AlterRouteResponse {
-    return AlterRouteResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterRouteResponse>, I>>(_: I): AlterRouteResponse {
-    const message = createBaseAlterRouteResponse();
-    return message;
   },
 };
 
@@ -3259,16 +2860,6 @@ export const CommitArchivesRequest: MessageFns<CommitArchivesRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CommitArchivesRequest>, I>>(base?: I): CommitArchivesRequest {
-    return CommitArchivesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommitArchivesRequest>, I>>(object: I): CommitArchivesRequest {
-    const message = createBaseCommitArchivesRequest();
-    message.nodeId = object.nodeId ?? 0;
-    message.commits = object.commits?.map((e) => ArchiveCommit.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -3378,22 +2969,6 @@ export const ArchiveCommit: MessageFns<ArchiveCommit> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ArchiveCommit>, I>>(base?: I): ArchiveCommit {
-    return ArchiveCommit.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ArchiveCommit>, I>>(object: I): ArchiveCommit {
-    const message = createBaseArchiveCommit();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.state = (object.state !== undefined && object.state !== null)
-      ? ArchiveState.fromPartial(object.state)
-      : undefined;
-    message.replacedManifest = object.replacedManifest ?? undefined;
-    message.nextLeaderEpoch = object.nextLeaderEpoch ?? undefined;
-    return message;
-  },
 };
 
 function createBaseCommitArchivesResponse(): CommitArchivesResponse {
@@ -3440,15 +3015,6 @@ export const CommitArchivesResponse: MessageFns<CommitArchivesResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CommitArchivesResponse>, I>>(base?: I): CommitArchivesResponse {
-    return CommitArchivesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommitArchivesResponse>, I>>(object: I): CommitArchivesResponse {
-    const message = createBaseCommitArchivesResponse();
-    message.results = object.results?.map((e) => ArchiveCommitResult.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseArchiveCommitResult(): ArchiveCommitResult {
@@ -3494,17 +3060,6 @@ export const ArchiveCommitResult: MessageFns<ArchiveCommitResult> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ArchiveCommitResult>, I>>(base?: I): ArchiveCommitResult {
-    return ArchiveCommitResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ArchiveCommitResult>, I>>(object: I): ArchiveCommitResult {
-    const message = createBaseArchiveCommitResult();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -3573,17 +3128,6 @@ export const RestoreMetadataRequest: MessageFns<RestoreMetadataRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RestoreMetadataRequest>, I>>(base?: I): RestoreMetadataRequest {
-    return RestoreMetadataRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoreMetadataRequest>, I>>(object: I): RestoreMetadataRequest {
-    const message = createBaseRestoreMetadataRequest();
-    message.topics = object.topics?.map((e) => RestoredTopic.fromPartial(e)) || [];
-    message.records = object.records?.map((e) => MetadataRecord.fromPartial(e)) || [];
-    message.nextProducerId = object.nextProducerId ?? 0;
-    return message;
   },
 };
 
@@ -3720,32 +3264,6 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RestoredTopic>, I>>(base?: I): RestoredTopic {
-    return RestoredTopic.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoredTopic>, I>>(object: I): RestoredTopic {
-    const message = createBaseRestoredTopic();
-    message.name = object.name ?? "";
-    message.topicId = object.topicId ?? "";
-    message.replicas = object.replicas ?? 0;
-    message.configs = (globalThis.Object.entries(object.configs ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.partitions = object.partitions?.map((e) => RestoredPartition.fromPartial(e)) || [];
-    message.restoreId = object.restoreId ?? undefined;
-    message.hasGrown = object.hasGrown ?? undefined;
-    message.deadLetters = (object.deadLetters !== undefined && object.deadLetters !== null)
-      ? DeadLetterState.fromPartial(object.deadLetters)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseRestoredTopic_ConfigsEntry(): RestoredTopic_ConfigsEntry {
@@ -3802,16 +3320,6 @@ export const RestoredTopic_ConfigsEntry: MessageFns<RestoredTopic_ConfigsEntry> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RestoredTopic_ConfigsEntry>, I>>(base?: I): RestoredTopic_ConfigsEntry {
-    return RestoredTopic_ConfigsEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoredTopic_ConfigsEntry>, I>>(object: I): RestoredTopic_ConfigsEntry {
-    const message = createBaseRestoredTopic_ConfigsEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
   },
 };
 
@@ -3870,18 +3378,6 @@ export const RestoredPartition: MessageFns<RestoredPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RestoredPartition>, I>>(base?: I): RestoredPartition {
-    return RestoredPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoredPartition>, I>>(object: I): RestoredPartition {
-    const message = createBaseRestoredPartition();
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.archive = (object.archive !== undefined && object.archive !== null)
-      ? ArchiveState.fromPartial(object.archive)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseRestoreMetadataResponse(): RestoreMetadataResponse {
@@ -3916,14 +3412,6 @@ export const RestoreMetadataResponse: MessageFns<RestoreMetadataResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RestoreMetadataResponse>, I>>(base?: I): RestoreMetadataResponse {
-    return RestoreMetadataResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestoreMetadataResponse>, I>>(_: I): RestoreMetadataResponse {
-    const message = createBaseRestoreMetadataResponse();
-    return message;
   },
 };
 
@@ -4003,18 +3491,6 @@ export const FetchMetadataRequest: MessageFns<FetchMetadataRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FetchMetadataRequest>, I>>(base?: I): FetchMetadataRequest {
-    return FetchMetadataRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FetchMetadataRequest>, I>>(object: I): FetchMetadataRequest {
-    const message = createBaseFetchMetadataRequest();
-    message.clusterId = object.clusterId ?? "";
-    message.nodeId = object.nodeId ?? 0;
-    message.fromOffset = object.fromOffset ?? 0;
-    message.maxWaitMs = object.maxWaitMs ?? 0;
-    return message;
   },
 };
 
@@ -4117,24 +3593,6 @@ export const FetchMetadataResponse: MessageFns<FetchMetadataResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FetchMetadataResponse>, I>>(base?: I): FetchMetadataResponse {
-    return FetchMetadataResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FetchMetadataResponse>, I>>(object: I): FetchMetadataResponse {
-    const message = createBaseFetchMetadataResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.clusterId = object.clusterId ?? "";
-    message.controllerId = object.controllerId ?? 0;
-    message.snapshot = (object.snapshot !== undefined && object.snapshot !== null)
-      ? MetadataSnapshot.fromPartial(object.snapshot)
-      : undefined;
-    message.batches = object.batches?.map((e) => MetadataBatch.fromPartial(e)) || [];
-    message.voters = object.voters?.map((e) => VoterDescription.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseVoterDescription(): VoterDescription {
@@ -4213,18 +3671,6 @@ export const VoterDescription: MessageFns<VoterDescription> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<VoterDescription>, I>>(base?: I): VoterDescription {
-    return VoterDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<VoterDescription>, I>>(object: I): VoterDescription {
-    const message = createBaseVoterDescription();
-    message.nodeId = object.nodeId ?? 0;
-    message.directoryId = object.directoryId ?? "";
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    return message;
   },
 };
 
@@ -4444,19 +3890,6 @@ export interface ControllerServer extends UntypedServiceImplementation {
   probeNode: handleUnaryCall<ProbeNodeRequest, ProbeNodeResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -4471,6 +3904,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

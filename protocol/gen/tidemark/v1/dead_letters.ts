@@ -222,18 +222,6 @@ export const DeadLetterFilter: MessageFns<DeadLetterFilter> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeadLetterFilter>, I>>(base?: I): DeadLetterFilter {
-    return DeadLetterFilter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeadLetterFilter>, I>>(object: I): DeadLetterFilter {
-    const message = createBaseDeadLetterFilter();
-    message.reasonContains = object.reasonContains ?? "";
-    message.reason = object.reason ?? undefined;
-    message.key = object.key ?? undefined;
-    message.sinceMs = object.sinceMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseListDeadLettersRequest(): ListDeadLettersRequest {
@@ -346,23 +334,6 @@ export const ListDeadLettersRequest: MessageFns<ListDeadLettersRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListDeadLettersRequest>, I>>(base?: I): ListDeadLettersRequest {
-    return ListDeadLettersRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListDeadLettersRequest>, I>>(object: I): ListDeadLettersRequest {
-    const message = createBaseListDeadLettersRequest();
-    message.topic = object.topic ?? "";
-    message.group = object.group ?? "";
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? DeadLetterFilter.fromPartial(object.filter)
-      : undefined;
-    message.pageToken = object.pageToken ?? "";
-    message.pageSize = object.pageSize ?? 0;
-    message.countOnly = object.countOnly ?? false;
-    message.keysOnly = object.keysOnly ?? false;
-    return message;
-  },
 };
 
 function createBaseListDeadLettersResponse(): ListDeadLettersResponse {
@@ -441,18 +412,6 @@ export const ListDeadLettersResponse: MessageFns<ListDeadLettersResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListDeadLettersResponse>, I>>(base?: I): ListDeadLettersResponse {
-    return ListDeadLettersResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListDeadLettersResponse>, I>>(object: I): ListDeadLettersResponse {
-    const message = createBaseListDeadLettersResponse();
-    message.letters = object.letters?.map((e) => DeadLetter.fromPartial(e)) || [];
-    message.count = object.count ?? 0;
-    message.reasons = object.reasons?.map((e) => DeadLetterReasonCount.fromPartial(e)) || [];
-    message.nextPageToken = object.nextPageToken ?? "";
-    return message;
   },
 };
 
@@ -586,24 +545,6 @@ export const RedriveDeadLettersRequest: MessageFns<RedriveDeadLettersRequest> = 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RedriveDeadLettersRequest>, I>>(base?: I): RedriveDeadLettersRequest {
-    return RedriveDeadLettersRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RedriveDeadLettersRequest>, I>>(object: I): RedriveDeadLettersRequest {
-    const message = createBaseRedriveDeadLettersRequest();
-    message.topic = object.topic ?? "";
-    message.group = object.group ?? "";
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? DeadLetterFilter.fromPartial(object.filter)
-      : undefined;
-    message.pageToken = object.pageToken ?? "";
-    message.pageSize = object.pageSize ?? 0;
-    message.dryRun = object.dryRun ?? false;
-    message.includeLetters = object.includeLetters ?? false;
-    message.requestId = object.requestId ?? "";
-    return message;
-  },
 };
 
 function createBaseRedriveDeadLettersResponse(): RedriveDeadLettersResponse {
@@ -693,19 +634,6 @@ export const RedriveDeadLettersResponse: MessageFns<RedriveDeadLettersResponse> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RedriveDeadLettersResponse>, I>>(base?: I): RedriveDeadLettersResponse {
-    return RedriveDeadLettersResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RedriveDeadLettersResponse>, I>>(object: I): RedriveDeadLettersResponse {
-    const message = createBaseRedriveDeadLettersResponse();
-    message.letters = object.letters?.map((e) => DeadLetter.fromPartial(e)) || [];
-    message.count = object.count ?? 0;
-    message.skipped = object.skipped?.map((e) => SkippedDeadLetter.fromPartial(e)) || [];
-    message.nextPageToken = object.nextPageToken ?? "";
-    message.samePageToken = object.samePageToken ?? "";
-    return message;
   },
 };
 
@@ -839,24 +767,6 @@ export const DropDeadLettersRequest: MessageFns<DropDeadLettersRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DropDeadLettersRequest>, I>>(base?: I): DropDeadLettersRequest {
-    return DropDeadLettersRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DropDeadLettersRequest>, I>>(object: I): DropDeadLettersRequest {
-    const message = createBaseDropDeadLettersRequest();
-    message.topic = object.topic ?? "";
-    message.group = object.group ?? "";
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? DeadLetterFilter.fromPartial(object.filter)
-      : undefined;
-    message.pageToken = object.pageToken ?? "";
-    message.pageSize = object.pageSize ?? 0;
-    message.dryRun = object.dryRun ?? false;
-    message.includeLetters = object.includeLetters ?? false;
-    message.requestId = object.requestId ?? "";
-    return message;
-  },
 };
 
 function createBaseDropDeadLettersResponse(): DropDeadLettersResponse {
@@ -946,19 +856,6 @@ export const DropDeadLettersResponse: MessageFns<DropDeadLettersResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DropDeadLettersResponse>, I>>(base?: I): DropDeadLettersResponse {
-    return DropDeadLettersResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DropDeadLettersResponse>, I>>(object: I): DropDeadLettersResponse {
-    const message = createBaseDropDeadLettersResponse();
-    message.letters = object.letters?.map((e) => DeadLetter.fromPartial(e)) || [];
-    message.count = object.count ?? 0;
-    message.skipped = object.skipped?.map((e) => SkippedDeadLetter.fromPartial(e)) || [];
-    message.nextPageToken = object.nextPageToken ?? "";
-    message.samePageToken = object.samePageToken ?? "";
-    return message;
   },
 };
 
@@ -1104,25 +1001,6 @@ export const DeadLetter: MessageFns<DeadLetter> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeadLetter>, I>>(base?: I): DeadLetter {
-    return DeadLetter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeadLetter>, I>>(object: I): DeadLetter {
-    const message = createBaseDeadLetter();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.record = (object.record !== undefined && object.record !== null)
-      ? Record.fromPartial(object.record)
-      : undefined;
-    message.originPartition = object.originPartition ?? 0;
-    message.originOffset = object.originOffset ?? 0;
-    message.attempts = object.attempts ?? 0;
-    message.reason = object.reason ?? "";
-    message.redriven = object.redriven ?? 0;
-    return message;
-  },
 };
 
 function createBaseDeadLetterReasonCount(): DeadLetterReasonCount {
@@ -1179,16 +1057,6 @@ export const DeadLetterReasonCount: MessageFns<DeadLetterReasonCount> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeadLetterReasonCount>, I>>(base?: I): DeadLetterReasonCount {
-    return DeadLetterReasonCount.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeadLetterReasonCount>, I>>(object: I): DeadLetterReasonCount {
-    const message = createBaseDeadLetterReasonCount();
-    message.reason = object.reason ?? "";
-    message.count = object.count ?? 0;
-    return message;
   },
 };
 
@@ -1258,17 +1126,6 @@ export const SkippedDeadLetter: MessageFns<SkippedDeadLetter> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<SkippedDeadLetter>, I>>(base?: I): SkippedDeadLetter {
-    return SkippedDeadLetter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<SkippedDeadLetter>, I>>(object: I): SkippedDeadLetter {
-    const message = createBaseSkippedDeadLetter();
-    message.originPartition = object.originPartition ?? 0;
-    message.originOffset = object.originOffset ?? 0;
-    message.reason = object.reason ?? "";
-    return message;
-  },
 };
 
 /**
@@ -1327,19 +1184,6 @@ export interface DeadLettersServer extends UntypedServiceImplementation {
   dropDeadLetters: handleUnaryCall<DropDeadLettersRequest, DropDeadLettersResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -1354,6 +1198,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

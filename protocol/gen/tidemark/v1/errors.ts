@@ -125,21 +125,6 @@ export const ErrorDetail: MessageFns<ErrorDetail> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ErrorDetail>, I>>(base?: I): ErrorDetail {
-    return ErrorDetail.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ErrorDetail>, I>>(object: I): ErrorDetail {
-    const message = createBaseErrorDetail();
-    message.code = object.code ?? "";
-    message.message = object.message ?? "";
-    message.retriable = object.retriable ?? false;
-    message.retryAfterMs = object.retryAfterMs ?? 0;
-    message.leader = (object.leader !== undefined && object.leader !== null)
-      ? LeaderHint.fromPartial(object.leader)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseLeaderHint(): LeaderHint {
@@ -219,36 +204,9 @@ export const LeaderHint: MessageFns<LeaderHint> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<LeaderHint>, I>>(base?: I): LeaderHint {
-    return LeaderHint.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<LeaderHint>, I>>(object: I): LeaderHint {
-    const message = createBaseLeaderHint();
-    message.nodeId = object.nodeId ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    return message;
-  },
 };
-
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
 
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

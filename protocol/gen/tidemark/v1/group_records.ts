@@ -272,41 +272,6 @@ export const GroupRecordKey: MessageFns<GroupRecordKey> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<GroupRecordKey>, I>>(base?: I): GroupRecordKey {
-    return GroupRecordKey.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupRecordKey>, I>>(object: I): GroupRecordKey {
-    const message = createBaseGroupRecordKey();
-    message.group = object.group ?? "";
-    switch (object.subject?.$case) {
-      case "whole": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "whole", value: object.subject.value };
-        }
-        break;
-      }
-      case "memberId": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "memberId", value: object.subject.value };
-        }
-        break;
-      }
-      case "offset": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "offset", value: OffsetKey.fromPartial(object.subject.value) };
-        }
-        break;
-      }
-      case "producerId": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "producerId", value: object.subject.value };
-        }
-        break;
-      }
-    }
-    return message;
-  },
 };
 
 function createBaseOffsetKey(): OffsetKey {
@@ -363,16 +328,6 @@ export const OffsetKey: MessageFns<OffsetKey> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<OffsetKey>, I>>(base?: I): OffsetKey {
-    return OffsetKey.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<OffsetKey>, I>>(object: I): OffsetKey {
-    const message = createBaseOffsetKey();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    return message;
   },
 };
 
@@ -464,21 +419,6 @@ export const GroupRecordValue: MessageFns<GroupRecordValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<GroupRecordValue>, I>>(base?: I): GroupRecordValue {
-    return GroupRecordValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupRecordValue>, I>>(object: I): GroupRecordValue {
-    const message = createBaseGroupRecordValue();
-    message.epoch = object.epoch ?? 0;
-    message.emptySinceMs = object.emptySinceMs ?? 0;
-    message.classic = (object.classic !== undefined && object.classic !== null)
-      ? ClassicGeneration.fromPartial(object.classic)
-      : undefined;
-    message.hadConsumerProtocol = object.hadConsumerProtocol ?? undefined;
-    message.former = object.former?.map((e) => FormerSubscription.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseFormerSubscription(): FormerSubscription {
@@ -558,18 +498,6 @@ export const FormerSubscription: MessageFns<FormerSubscription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FormerSubscription>, I>>(base?: I): FormerSubscription {
-    return FormerSubscription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FormerSubscription>, I>>(object: I): FormerSubscription {
-    const message = createBaseFormerSubscription();
-    message.name = object.name ?? "";
-    message.isPattern = object.isPattern ?? false;
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.sinceMs = object.sinceMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseClassicGeneration(): ClassicGeneration {
@@ -648,18 +576,6 @@ export const ClassicGeneration: MessageFns<ClassicGeneration> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ClassicGeneration>, I>>(base?: I): ClassicGeneration {
-    return ClassicGeneration.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClassicGeneration>, I>>(object: I): ClassicGeneration {
-    const message = createBaseClassicGeneration();
-    message.protocolType = object.protocolType ?? "";
-    message.protocol = object.protocol ?? "";
-    message.leaderId = object.leaderId ?? "";
-    message.members = object.members?.map((e) => ClassicMember.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -792,22 +708,6 @@ export const ClassicMember: MessageFns<ClassicMember> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ClassicMember>, I>>(base?: I): ClassicMember {
-    return ClassicMember.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClassicMember>, I>>(object: I): ClassicMember {
-    const message = createBaseClassicMember();
-    message.memberId = object.memberId ?? "";
-    message.instanceId = object.instanceId ?? "";
-    message.clientId = object.clientId ?? "";
-    message.peer = object.peer ?? "";
-    message.sessionTimeoutMs = object.sessionTimeoutMs ?? 0;
-    message.rebalanceTimeoutMs = object.rebalanceTimeoutMs ?? 0;
-    message.metadata = object.metadata ?? Buffer.alloc(0);
-    message.assignment = object.assignment ?? Buffer.alloc(0);
-    return message;
   },
 };
 
@@ -1025,29 +925,6 @@ export const MemberRecordValue: MessageFns<MemberRecordValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<MemberRecordValue>, I>>(base?: I): MemberRecordValue {
-    return MemberRecordValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MemberRecordValue>, I>>(object: I): MemberRecordValue {
-    const message = createBaseMemberRecordValue();
-    message.epoch = object.epoch ?? 0;
-    message.instanceId = object.instanceId ?? "";
-    message.clientId = object.clientId ?? "";
-    message.topics = object.topics?.map((e) => e) || [];
-    message.topicPattern = object.topicPattern ?? "";
-    message.assignor = object.assignor ?? "";
-    message.sessionTimeoutMs = object.sessionTimeoutMs ?? 0;
-    message.rebalanceTimeoutMs = object.rebalanceTimeoutMs ?? 0;
-    message.target = object.target?.map((e) => HeldPartitions.fromPartial(e)) || [];
-    message.held = object.held?.map((e) => HeldPartitions.fromPartial(e)) || [];
-    message.away = object.away ?? false;
-    message.kafka = object.kafka ?? false;
-    message.rackId = object.rackId ?? "";
-    message.principal = object.principal ?? undefined;
-    message.host = object.host ?? undefined;
-    return message;
-  },
 };
 
 function createBaseHeldPartitions(): HeldPartitions {
@@ -1140,18 +1017,6 @@ export const HeldPartitions: MessageFns<HeldPartitions> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<HeldPartitions>, I>>(base?: I): HeldPartitions {
-    return HeldPartitions.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<HeldPartitions>, I>>(object: I): HeldPartitions {
-    const message = createBaseHeldPartitions();
-    message.topicId = object.topicId ?? "";
-    message.assignedEpoch = object.assignedEpoch ?? 0;
-    message.revokedEpoch = object.revokedEpoch ?? 0;
-    message.partitions = object.partitions?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -1285,22 +1150,6 @@ export const OffsetRecordValue: MessageFns<OffsetRecordValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<OffsetRecordValue>, I>>(base?: I): OffsetRecordValue {
-    return OffsetRecordValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<OffsetRecordValue>, I>>(object: I): OffsetRecordValue {
-    const message = createBaseOffsetRecordValue();
-    message.offset = object.offset ?? 0;
-    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
-    message.metadata = object.metadata ?? "";
-    message.commitTimeMs = object.commitTimeMs ?? 0;
-    message.progressTimeMs = object.progressTimeMs ?? 0;
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.topic = object.topic ?? "";
-    message.partitionCount = object.partitionCount ?? undefined;
-    return message;
-  },
 };
 
 function createBasePendingOffsetsValue(): PendingOffsetsValue {
@@ -1390,19 +1239,6 @@ export const PendingOffsetsValue: MessageFns<PendingOffsetsValue> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PendingOffsetsValue>, I>>(base?: I): PendingOffsetsValue {
-    return PendingOffsetsValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PendingOffsetsValue>, I>>(object: I): PendingOffsetsValue {
-    const message = createBasePendingOffsetsValue();
-    message.epoch = object.epoch ?? 0;
-    message.number = object.number ?? undefined;
-    message.memberId = object.memberId ?? "";
-    message.offsets = object.offsets?.map((e) => PendingOffsetEntry.fromPartial(e)) || [];
-    message.principal = object.principal ?? undefined;
-    return message;
   },
 };
 
@@ -1548,37 +1384,7 @@ export const PendingOffsetEntry: MessageFns<PendingOffsetEntry> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PendingOffsetEntry>, I>>(base?: I): PendingOffsetEntry {
-    return PendingOffsetEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PendingOffsetEntry>, I>>(object: I): PendingOffsetEntry {
-    const message = createBasePendingOffsetEntry();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
-    message.metadata = object.metadata ?? "";
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.topic = object.topic ?? "";
-    message.assignedEpoch = object.assignedEpoch ?? 0;
-    message.order = object.order ?? 0;
-    return message;
-  },
 };
-
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
 
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
@@ -1594,6 +1400,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

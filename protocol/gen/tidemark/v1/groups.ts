@@ -666,15 +666,6 @@ export const FindCoordinatorsRequest: MessageFns<FindCoordinatorsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FindCoordinatorsRequest>, I>>(base?: I): FindCoordinatorsRequest {
-    return FindCoordinatorsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FindCoordinatorsRequest>, I>>(object: I): FindCoordinatorsRequest {
-    const message = createBaseFindCoordinatorsRequest();
-    message.groups = object.groups?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseFindCoordinatorsResponse(): FindCoordinatorsResponse {
@@ -720,15 +711,6 @@ export const FindCoordinatorsResponse: MessageFns<FindCoordinatorsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FindCoordinatorsResponse>, I>>(base?: I): FindCoordinatorsResponse {
-    return FindCoordinatorsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FindCoordinatorsResponse>, I>>(object: I): FindCoordinatorsResponse {
-    const message = createBaseFindCoordinatorsResponse();
-    message.coordinators = object.coordinators?.map((e) => GroupCoordinator.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -830,22 +812,6 @@ export const GroupCoordinator: MessageFns<GroupCoordinator> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<GroupCoordinator>, I>>(base?: I): GroupCoordinator {
-    return GroupCoordinator.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupCoordinator>, I>>(object: I): GroupCoordinator {
-    const message = createBaseGroupCoordinator();
-    message.group = object.group ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.partition = object.partition ?? 0;
-    message.nodeId = object.nodeId ?? 0;
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    return message;
   },
 };
 
@@ -1063,29 +1029,6 @@ export const HeartbeatRequest: MessageFns<HeartbeatRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<HeartbeatRequest>, I>>(base?: I): HeartbeatRequest {
-    return HeartbeatRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<HeartbeatRequest>, I>>(object: I): HeartbeatRequest {
-    const message = createBaseHeartbeatRequest();
-    message.group = object.group ?? "";
-    message.memberId = object.memberId ?? "";
-    message.memberEpoch = object.memberEpoch ?? 0;
-    message.intent = object.intent ?? 0;
-    message.instanceId = object.instanceId ?? "";
-    message.clientId = object.clientId ?? "";
-    message.topics = object.topics?.map((e) => e) || [];
-    message.topicPattern = object.topicPattern ?? "";
-    message.assignor = object.assignor ?? "";
-    message.sessionTimeoutMs = object.sessionTimeoutMs ?? 0;
-    message.rebalanceTimeoutMs = object.rebalanceTimeoutMs ?? 0;
-    message.owned = object.owned?.map((e) => OwnedPartitions.fromPartial(e)) || [];
-    message.maxWaitMs = object.maxWaitMs ?? 0;
-    message.paused = object.paused ?? undefined;
-    message.filterHash = object.filterHash ?? undefined;
-    return message;
-  },
 };
 
 function createBaseOwnedPartitions(): OwnedPartitions {
@@ -1156,16 +1099,6 @@ export const OwnedPartitions: MessageFns<OwnedPartitions> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<OwnedPartitions>, I>>(base?: I): OwnedPartitions {
-    return OwnedPartitions.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<OwnedPartitions>, I>>(object: I): OwnedPartitions {
-    const message = createBaseOwnedPartitions();
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partitions = object.partitions?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -1323,24 +1256,6 @@ export const HeartbeatResponse: MessageFns<HeartbeatResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<HeartbeatResponse>, I>>(base?: I): HeartbeatResponse {
-    return HeartbeatResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<HeartbeatResponse>, I>>(object: I): HeartbeatResponse {
-    const message = createBaseHeartbeatResponse();
-    message.memberEpoch = object.memberEpoch ?? 0;
-    message.heartbeatIntervalMs = object.heartbeatIntervalMs ?? 0;
-    message.sessionTimeoutMs = object.sessionTimeoutMs ?? 0;
-    message.assignment = object.assignment?.map((e) => AssignedPartitions.fromPartial(e)) || [];
-    message.idle = object.idle ?? false;
-    message.pendingPartitions = object.pendingPartitions ?? 0;
-    message.unknownTopics = object.unknownTopics?.map((e) => e) || [];
-    message.rebalanceTimeoutMs = object.rebalanceTimeoutMs ?? 0;
-    message.paused = object.paused ?? false;
-    message.filterMismatch = object.filterMismatch ?? undefined;
-    return message;
-  },
 };
 
 function createBaseAssignedPartitions(): AssignedPartitions {
@@ -1433,18 +1348,6 @@ export const AssignedPartitions: MessageFns<AssignedPartitions> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AssignedPartitions>, I>>(base?: I): AssignedPartitions {
-    return AssignedPartitions.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AssignedPartitions>, I>>(object: I): AssignedPartitions {
-    const message = createBaseAssignedPartitions();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.assignedEpoch = object.assignedEpoch ?? 0;
-    message.partitions = object.partitions?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -1547,22 +1450,6 @@ export const CommitOffsetsRequest: MessageFns<CommitOffsetsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CommitOffsetsRequest>, I>>(base?: I): CommitOffsetsRequest {
-    return CommitOffsetsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommitOffsetsRequest>, I>>(object: I): CommitOffsetsRequest {
-    const message = createBaseCommitOffsetsRequest();
-    message.group = object.group ?? "";
-    message.memberId = object.memberId ?? "";
-    message.instanceId = object.instanceId ?? "";
-    message.partitions = object.partitions?.map((e) => CommitPartition.fromPartial(e)) || [];
-    message.rewind = object.rewind ?? false;
-    message.transaction = (object.transaction !== undefined && object.transaction !== null)
-      ? OffsetTransaction.fromPartial(object.transaction)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseOffsetTransaction(): OffsetTransaction {
@@ -1630,17 +1517,6 @@ export const OffsetTransaction: MessageFns<OffsetTransaction> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<OffsetTransaction>, I>>(base?: I): OffsetTransaction {
-    return OffsetTransaction.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<OffsetTransaction>, I>>(object: I): OffsetTransaction {
-    const message = createBaseOffsetTransaction();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.requireStable = object.requireStable ?? false;
-    return message;
   },
 };
 
@@ -1762,21 +1638,6 @@ export const CommitPartition: MessageFns<CommitPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CommitPartition>, I>>(base?: I): CommitPartition {
-    return CommitPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommitPartition>, I>>(object: I): CommitPartition {
-    const message = createBaseCommitPartition();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partition = object.partition ?? 0;
-    message.assignedEpoch = object.assignedEpoch ?? 0;
-    message.offset = object.offset ?? 0;
-    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
-    message.metadata = object.metadata ?? "";
-    return message;
-  },
 };
 
 function createBaseCommitOffsetsResponse(): CommitOffsetsResponse {
@@ -1822,15 +1683,6 @@ export const CommitOffsetsResponse: MessageFns<CommitOffsetsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CommitOffsetsResponse>, I>>(base?: I): CommitOffsetsResponse {
-    return CommitOffsetsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommitOffsetsResponse>, I>>(object: I): CommitOffsetsResponse {
-    const message = createBaseCommitOffsetsResponse();
-    message.partitions = object.partitions?.map((e) => CommitPartitionResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1911,20 +1763,6 @@ export const CommitPartitionResult: MessageFns<CommitPartitionResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CommitPartitionResult>, I>>(base?: I): CommitPartitionResult {
-    return CommitPartitionResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommitPartitionResult>, I>>(object: I): CommitPartitionResult {
-    const message = createBaseCommitPartitionResult();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.offset = object.offset ?? 0;
-    return message;
-  },
 };
 
 function createBaseFetchOffsetsRequest(): FetchOffsetsRequest {
@@ -1992,17 +1830,6 @@ export const FetchOffsetsRequest: MessageFns<FetchOffsetsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FetchOffsetsRequest>, I>>(base?: I): FetchOffsetsRequest {
-    return FetchOffsetsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FetchOffsetsRequest>, I>>(object: I): FetchOffsetsRequest {
-    const message = createBaseFetchOffsetsRequest();
-    message.group = object.group ?? "";
-    message.partitions = object.partitions?.map((e) => PartitionOfGroup.fromPartial(e)) || [];
-    message.memberId = object.memberId ?? "";
-    return message;
   },
 };
 
@@ -2083,18 +1910,6 @@ export const PartitionOfGroup: MessageFns<PartitionOfGroup> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionOfGroup>, I>>(base?: I): PartitionOfGroup {
-    return PartitionOfGroup.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionOfGroup>, I>>(object: I): PartitionOfGroup {
-    const message = createBasePartitionOfGroup();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partition = object.partition ?? 0;
-    message.assignedEpoch = object.assignedEpoch ?? 0;
-    return message;
-  },
 };
 
 function createBaseFetchOffsetsResponse(): FetchOffsetsResponse {
@@ -2151,16 +1966,6 @@ export const FetchOffsetsResponse: MessageFns<FetchOffsetsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FetchOffsetsResponse>, I>>(base?: I): FetchOffsetsResponse {
-    return FetchOffsetsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FetchOffsetsResponse>, I>>(object: I): FetchOffsetsResponse {
-    const message = createBaseFetchOffsetsResponse();
-    message.partitions = object.partitions?.map((e) => CommittedOffset.fromPartial(e)) || [];
-    message.version = object.version ?? undefined;
-    return message;
   },
 };
 
@@ -2294,24 +2099,6 @@ export const CommittedOffset: MessageFns<CommittedOffset> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CommittedOffset>, I>>(base?: I): CommittedOffset {
-    return CommittedOffset.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommittedOffset>, I>>(object: I): CommittedOffset {
-    const message = createBaseCommittedOffset();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.offset = object.offset ?? undefined;
-    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
-    message.metadata = object.metadata ?? "";
-    message.commitTimeMs = object.commitTimeMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseListGroupsRequest(): ListGroupsRequest {
@@ -2371,15 +2158,6 @@ export const ListGroupsRequest: MessageFns<ListGroupsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListGroupsRequest>, I>>(base?: I): ListGroupsRequest {
-    return ListGroupsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListGroupsRequest>, I>>(object: I): ListGroupsRequest {
-    const message = createBaseListGroupsRequest();
-    message.states = object.states?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -2451,16 +2229,6 @@ export const ListGroupsResponse: MessageFns<ListGroupsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListGroupsResponse>, I>>(base?: I): ListGroupsResponse {
-    return ListGroupsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListGroupsResponse>, I>>(object: I): ListGroupsResponse {
-    const message = createBaseListGroupsResponse();
-    message.groups = object.groups?.map((e) => GroupSummary.fromPartial(e)) || [];
-    message.loadingPartitions = object.loadingPartitions?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -2574,21 +2342,6 @@ export const GroupSummary: MessageFns<GroupSummary> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<GroupSummary>, I>>(base?: I): GroupSummary {
-    return GroupSummary.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupSummary>, I>>(object: I): GroupSummary {
-    const message = createBaseGroupSummary();
-    message.group = object.group ?? "";
-    message.state = object.state ?? 0;
-    message.memberCount = object.memberCount ?? 0;
-    message.offsetCount = object.offsetCount ?? 0;
-    message.idleMemberCount = object.idleMemberCount ?? 0;
-    message.topics = object.topics?.map((e) => e) || [];
-    message.paused = object.paused ?? false;
-    return message;
-  },
 };
 
 function createBaseDescribeGroupsRequest(): DescribeGroupsRequest {
@@ -2646,16 +2399,6 @@ export const DescribeGroupsRequest: MessageFns<DescribeGroupsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeGroupsRequest>, I>>(base?: I): DescribeGroupsRequest {
-    return DescribeGroupsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeGroupsRequest>, I>>(object: I): DescribeGroupsRequest {
-    const message = createBaseDescribeGroupsRequest();
-    message.groups = object.groups?.map((e) => e) || [];
-    message.withoutLag = object.withoutLag ?? false;
-    return message;
-  },
 };
 
 function createBaseDescribeGroupsResponse(): DescribeGroupsResponse {
@@ -2701,15 +2444,6 @@ export const DescribeGroupsResponse: MessageFns<DescribeGroupsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeGroupsResponse>, I>>(base?: I): DescribeGroupsResponse {
-    return DescribeGroupsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeGroupsResponse>, I>>(object: I): DescribeGroupsResponse {
-    const message = createBaseDescribeGroupsResponse();
-    message.groups = object.groups?.map((e) => GroupDescription.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2878,27 +2612,6 @@ export const GroupDescription: MessageFns<GroupDescription> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<GroupDescription>, I>>(base?: I): GroupDescription {
-    return GroupDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupDescription>, I>>(object: I): GroupDescription {
-    const message = createBaseGroupDescription();
-    message.group = object.group ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.state = object.state ?? 0;
-    message.assignor = object.assignor ?? "";
-    message.groupEpoch = object.groupEpoch ?? 0;
-    message.members = object.members?.map((e) => MemberDescription.fromPartial(e)) || [];
-    message.partitions = object.partitions?.map((e) => GroupPartition.fromPartial(e)) || [];
-    message.emptySinceMs = object.emptySinceMs ?? 0;
-    message.coordinatorId = object.coordinatorId ?? 0;
-    message.paused = object.paused ?? false;
-    message.filterMismatchTopics = object.filterMismatchTopics?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -3140,31 +2853,6 @@ export const MemberDescription: MessageFns<MemberDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<MemberDescription>, I>>(base?: I): MemberDescription {
-    return MemberDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MemberDescription>, I>>(object: I): MemberDescription {
-    const message = createBaseMemberDescription();
-    message.memberId = object.memberId ?? "";
-    message.instanceId = object.instanceId ?? "";
-    message.clientId = object.clientId ?? "";
-    message.peer = object.peer ?? "";
-    message.memberEpoch = object.memberEpoch ?? 0;
-    message.topics = object.topics?.map((e) => e) || [];
-    message.topicPattern = object.topicPattern ?? "";
-    message.assignor = object.assignor ?? "";
-    message.assignment = object.assignment?.map((e) => AssignedPartitions.fromPartial(e)) || [];
-    message.revoking = object.revoking?.map((e) => AssignedPartitions.fromPartial(e)) || [];
-    message.pendingPartitions = object.pendingPartitions ?? 0;
-    message.idle = object.idle ?? false;
-    message.away = object.away ?? false;
-    message.silentMs = object.silentMs ?? 0;
-    message.sessionTimeoutMs = object.sessionTimeoutMs ?? 0;
-    message.rebalanceTimeoutMs = object.rebalanceTimeoutMs ?? 0;
-    message.kafka = object.kafka ?? false;
-    return message;
-  },
 };
 
 function createBaseGroupPartition(): GroupPartition {
@@ -3393,32 +3081,6 @@ export const GroupPartition: MessageFns<GroupPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<GroupPartition>, I>>(base?: I): GroupPartition {
-    return GroupPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupPartition>, I>>(object: I): GroupPartition {
-    const message = createBaseGroupPartition();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partition = object.partition ?? 0;
-    message.memberId = object.memberId ?? "";
-    message.committedOffset = object.committedOffset ?? undefined;
-    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
-    message.metadata = object.metadata ?? "";
-    message.commitTimeMs = object.commitTimeMs ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.logStartOffset = object.logStartOffset ?? undefined;
-    message.highWatermark = object.highWatermark ?? undefined;
-    message.lagRecords = object.lagRecords ?? undefined;
-    message.lagMs = object.lagMs ?? undefined;
-    message.noProgressMs = object.noProgressMs ?? undefined;
-    message.lastProgressMs = object.lastProgressMs ?? 0;
-    message.blockedRecords = object.blockedRecords ?? undefined;
-    return message;
-  },
 };
 
 function createBaseResetOffsetsRequest(): ResetOffsetsRequest {
@@ -3555,50 +3217,6 @@ export const ResetOffsetsRequest: MessageFns<ResetOffsetsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ResetOffsetsRequest>, I>>(base?: I): ResetOffsetsRequest {
-    return ResetOffsetsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResetOffsetsRequest>, I>>(object: I): ResetOffsetsRequest {
-    const message = createBaseResetOffsetsRequest();
-    message.group = object.group ?? "";
-    message.topics = object.topics?.map((e) => TopicSelection.fromPartial(e)) || [];
-    message.dryRun = object.dryRun ?? false;
-    switch (object.target?.$case) {
-      case "position": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "position", value: object.target.value };
-        }
-        break;
-      }
-      case "timestampMs": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "timestampMs", value: object.target.value };
-        }
-        break;
-      }
-      case "shift": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "shift", value: object.target.value };
-        }
-        break;
-      }
-      case "offsets": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "offsets", value: ExplicitOffsets.fromPartial(object.target.value) };
-        }
-        break;
-      }
-      case "fromGroup": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "fromGroup", value: object.target.value };
-        }
-        break;
-      }
-    }
-    message.asOfVersion = object.asOfVersion ?? undefined;
-    return message;
-  },
 };
 
 function createBaseTopicSelection(): TopicSelection {
@@ -3670,16 +3288,6 @@ export const TopicSelection: MessageFns<TopicSelection> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TopicSelection>, I>>(base?: I): TopicSelection {
-    return TopicSelection.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TopicSelection>, I>>(object: I): TopicSelection {
-    const message = createBaseTopicSelection();
-    message.topic = object.topic ?? "";
-    message.partitions = object.partitions?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseExplicitOffsets(): ExplicitOffsets {
@@ -3725,15 +3333,6 @@ export const ExplicitOffsets: MessageFns<ExplicitOffsets> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ExplicitOffsets>, I>>(base?: I): ExplicitOffsets {
-    return ExplicitOffsets.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ExplicitOffsets>, I>>(object: I): ExplicitOffsets {
-    const message = createBaseExplicitOffsets();
-    message.partitions = object.partitions?.map((e) => ExplicitOffset.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -3803,17 +3402,6 @@ export const ExplicitOffset: MessageFns<ExplicitOffset> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ExplicitOffset>, I>>(base?: I): ExplicitOffset {
-    return ExplicitOffset.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ExplicitOffset>, I>>(object: I): ExplicitOffset {
-    const message = createBaseExplicitOffset();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    return message;
-  },
 };
 
 function createBaseResetOffsetsResponse(): ResetOffsetsResponse {
@@ -3859,15 +3447,6 @@ export const ResetOffsetsResponse: MessageFns<ResetOffsetsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ResetOffsetsResponse>, I>>(base?: I): ResetOffsetsResponse {
-    return ResetOffsetsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResetOffsetsResponse>, I>>(object: I): ResetOffsetsResponse {
-    const message = createBaseResetOffsetsResponse();
-    message.partitions = object.partitions?.map((e) => ResetPartitionResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -4013,27 +3592,6 @@ export const ResetPartitionResult: MessageFns<ResetPartitionResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ResetPartitionResult>, I>>(base?: I): ResetPartitionResult {
-    return ResetPartitionResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResetPartitionResult>, I>>(object: I): ResetPartitionResult {
-    const message = createBaseResetPartitionResult();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.previousOffset = object.previousOffset ?? undefined;
-    message.offset = object.offset ?? 0;
-    message.clamped = object.clamped ?? false;
-    message.memberId = object.memberId ?? "";
-    message.gaps = (object.gaps !== undefined && object.gaps !== null)
-      ? OffsetGaps.fromPartial(object.gaps)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseDeleteGroupsRequest(): DeleteGroupsRequest {
@@ -4105,16 +3663,6 @@ export const DeleteGroupsRequest: MessageFns<DeleteGroupsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeleteGroupsRequest>, I>>(base?: I): DeleteGroupsRequest {
-    return DeleteGroupsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteGroupsRequest>, I>>(object: I): DeleteGroupsRequest {
-    const message = createBaseDeleteGroupsRequest();
-    message.groups = object.groups?.map((e) => e) || [];
-    message.asOfVersions = object.asOfVersions?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseDeleteGroupsResponse(): DeleteGroupsResponse {
@@ -4160,15 +3708,6 @@ export const DeleteGroupsResponse: MessageFns<DeleteGroupsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeleteGroupsResponse>, I>>(base?: I): DeleteGroupsResponse {
-    return DeleteGroupsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteGroupsResponse>, I>>(object: I): DeleteGroupsResponse {
-    const message = createBaseDeleteGroupsResponse();
-    message.groups = object.groups?.map((e) => GroupResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -4226,18 +3765,6 @@ export const GroupResult: MessageFns<GroupResult> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<GroupResult>, I>>(base?: I): GroupResult {
-    return GroupResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupResult>, I>>(object: I): GroupResult {
-    const message = createBaseGroupResult();
-    message.group = object.group ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -4307,17 +3834,6 @@ export const DeleteOffsetsRequest: MessageFns<DeleteOffsetsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeleteOffsetsRequest>, I>>(base?: I): DeleteOffsetsRequest {
-    return DeleteOffsetsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteOffsetsRequest>, I>>(object: I): DeleteOffsetsRequest {
-    const message = createBaseDeleteOffsetsRequest();
-    message.group = object.group ?? "";
-    message.topics = object.topics?.map((e) => TopicSelection.fromPartial(e)) || [];
-    message.asOfVersion = object.asOfVersion ?? undefined;
-    return message;
-  },
 };
 
 function createBaseDeleteOffsetsResponse(): DeleteOffsetsResponse {
@@ -4363,15 +3879,6 @@ export const DeleteOffsetsResponse: MessageFns<DeleteOffsetsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeleteOffsetsResponse>, I>>(base?: I): DeleteOffsetsResponse {
-    return DeleteOffsetsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteOffsetsResponse>, I>>(object: I): DeleteOffsetsResponse {
-    const message = createBaseDeleteOffsetsResponse();
-    message.partitions = object.partitions?.map((e) => DeletedOffset.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -4451,20 +3958,6 @@ export const DeletedOffset: MessageFns<DeletedOffset> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeletedOffset>, I>>(base?: I): DeletedOffset {
-    return DeletedOffset.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeletedOffset>, I>>(object: I): DeletedOffset {
-    const message = createBaseDeletedOffset();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.offset = object.offset ?? 0;
-    return message;
   },
 };
 
@@ -4612,19 +4105,6 @@ export interface GroupsServer extends UntypedServiceImplementation {
   deleteOffsets: handleUnaryCall<DeleteOffsetsRequest, DeleteOffsetsResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -4639,6 +4119,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -214,19 +214,6 @@ export const FailedJobs: MessageFns<FailedJobs> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FailedJobs>, I>>(base?: I): FailedJobs {
-    return FailedJobs.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FailedJobs>, I>>(object: I): FailedJobs {
-    const message = createBaseFailedJobs();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.jobs = object.jobs?.map((e) => FailedJob.fromPartial(e)) || [];
-    message.isResumption = object.isResumption ?? false;
-    return message;
-  },
 };
 
 function createBaseFailedJob(): FailedJob {
@@ -306,18 +293,6 @@ export const FailedJob: MessageFns<FailedJob> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FailedJob>, I>>(base?: I): FailedJob {
-    return FailedJob.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FailedJob>, I>>(object: I): FailedJob {
-    const message = createBaseFailedJob();
-    message.offset = object.offset ?? 0;
-    message.failedMs = object.failedMs ?? 0;
-    message.letterOffset = object.letterOffset ?? 0;
-    message.mayHaveDuplicates = object.mayHaveDuplicates ?? undefined;
-    return message;
-  },
 };
 
 function createBaseRetryLettersRequest(): RetryLettersRequest {
@@ -386,19 +361,6 @@ export const RetryLettersRequest: MessageFns<RetryLettersRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RetryLettersRequest>, I>>(base?: I): RetryLettersRequest {
-    return RetryLettersRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RetryLettersRequest>, I>>(object: I): RetryLettersRequest {
-    const message = createBaseRetryLettersRequest();
-    message.deadTopicId = object.deadTopicId ?? "";
-    message.deadPartition = object.deadPartition ?? 0;
-    message.failed = (object.failed !== undefined && object.failed !== null)
-      ? FailedJobs.fromPartial(object.failed)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseRetryRefusals(): RetryRefusals {
@@ -444,15 +406,6 @@ export const RetryRefusals: MessageFns<RetryRefusals> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RetryRefusals>, I>>(base?: I): RetryRefusals {
-    return RetryRefusals.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RetryRefusals>, I>>(object: I): RetryRefusals {
-    const message = createBaseRetryRefusals();
-    message.refusals = object.refusals?.map((e) => RetryRefusal.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -510,16 +463,6 @@ export const RetryRefusal: MessageFns<RetryRefusal> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RetryRefusal>, I>>(base?: I): RetryRefusal {
-    return RetryRefusal.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RetryRefusal>, I>>(object: I): RetryRefusal {
-    const message = createBaseRetryRefusal();
-    message.offset = object.offset ?? 0;
-    message.reason = object.reason ?? "";
-    return message;
   },
 };
 
@@ -600,18 +543,6 @@ export const RedrivenJobs: MessageFns<RedrivenJobs> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RedrivenJobs>, I>>(base?: I): RedrivenJobs {
-    return RedrivenJobs.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RedrivenJobs>, I>>(object: I): RedrivenJobs {
-    const message = createBaseRedrivenJobs();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.jobs = object.jobs?.map((e) => RedrivenJob.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseRedrivenJob(): RedrivenJob {
@@ -690,18 +621,6 @@ export const RedrivenJob: MessageFns<RedrivenJob> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RedrivenJob>, I>>(base?: I): RedrivenJob {
-    return RedrivenJob.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RedrivenJob>, I>>(object: I): RedrivenJob {
-    const message = createBaseRedrivenJob();
-    message.offset = object.offset ?? 0;
-    message.token = object.token ?? "";
-    message.attempts = object.attempts ?? 0;
-    message.copyOffset = object.copyOffset ?? 0;
-    return message;
   },
 };
 
@@ -793,19 +712,6 @@ export const EndBackoffRequest: MessageFns<EndBackoffRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<EndBackoffRequest>, I>>(base?: I): EndBackoffRequest {
-    return EndBackoffRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<EndBackoffRequest>, I>>(object: I): EndBackoffRequest {
-    const message = createBaseEndBackoffRequest();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.attempts = object.attempts ?? 0;
-    return message;
-  },
 };
 
 function createBasePinRecordsRequest(): PinRecordsRequest {
@@ -874,17 +780,6 @@ export const PinRecordsRequest: MessageFns<PinRecordsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PinRecordsRequest>, I>>(base?: I): PinRecordsRequest {
-    return PinRecordsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PinRecordsRequest>, I>>(object: I): PinRecordsRequest {
-    const message = createBasePinRecordsRequest();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    return message;
-  },
 };
 
 function createBasePinRecordsResponse(): PinRecordsResponse {
@@ -920,14 +815,6 @@ export const PinRecordsResponse: MessageFns<PinRecordsResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PinRecordsResponse>, I>>(base?: I): PinRecordsResponse {
-    return PinRecordsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PinRecordsResponse>, I>>(_: I): PinRecordsResponse {
-    const message = createBasePinRecordsResponse();
-    return message;
-  },
 };
 
 function createBaseJobsChanged(): JobsChanged {
@@ -962,14 +849,6 @@ export const JobsChanged: MessageFns<JobsChanged> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<JobsChanged>, I>>(base?: I): JobsChanged {
-    return JobsChanged.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobsChanged>, I>>(_: I): JobsChanged {
-    const message = createBaseJobsChanged();
-    return message;
   },
 };
 
@@ -1050,18 +929,6 @@ export const DelayedJobRequest: MessageFns<DelayedJobRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DelayedJobRequest>, I>>(base?: I): DelayedJobRequest {
-    return DelayedJobRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DelayedJobRequest>, I>>(object: I): DelayedJobRequest {
-    const message = createBaseDelayedJobRequest();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.token = object.token ?? "";
-    message.delivers = object.delivers ?? false;
-    return message;
-  },
 };
 
 function createBaseDelayedJobResponse(): DelayedJobResponse {
@@ -1118,16 +985,6 @@ export const DelayedJobResponse: MessageFns<DelayedJobResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DelayedJobResponse>, I>>(base?: I): DelayedJobResponse {
-    return DelayedJobResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DelayedJobResponse>, I>>(object: I): DelayedJobResponse {
-    const message = createBaseDelayedJobResponse();
-    message.isFound = object.isFound ?? false;
-    message.dedupe = object.dedupe ?? undefined;
-    return message;
   },
 };
 
@@ -1266,22 +1123,6 @@ export const FreeIdsRequest: MessageFns<FreeIdsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FreeIdsRequest>, I>>(base?: I): FreeIdsRequest {
-    return FreeIdsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FreeIdsRequest>, I>>(object: I): FreeIdsRequest {
-    const message = createBaseFreeIdsRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.claim = object.claim ?? undefined;
-    message.offsets = object.offsets?.map((e) => e) || [];
-    message.fromSlot = object.fromSlot ?? 0;
-    message.toSlot = object.toSlot ?? 0;
-    return message;
-  },
 };
 
 function createBaseFreeIdsResponse(): FreeIdsResponse {
@@ -1353,30 +1194,7 @@ export const FreeIdsResponse: MessageFns<FreeIdsResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FreeIdsResponse>, I>>(base?: I): FreeIdsResponse {
-    return FreeIdsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FreeIdsResponse>, I>>(object: I): FreeIdsResponse {
-    const message = createBaseFreeIdsResponse();
-    message.offsets = object.offsets?.map((e) => e) || [];
-    message.nextSlot = object.nextSlot ?? 0;
-    return message;
-  },
 };
-
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
 
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
@@ -1392,6 +1210,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

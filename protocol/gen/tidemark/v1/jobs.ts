@@ -395,24 +395,6 @@ export const DescribeJobsRequest: MessageFns<DescribeJobsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeJobsRequest>, I>>(base?: I): DescribeJobsRequest {
-    return DescribeJobsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeJobsRequest>, I>>(object: I): DescribeJobsRequest {
-    const message = createBaseDescribeJobsRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.offsets = object.offsets?.map((e) => e) || [];
-    message.maxWaitMs = object.maxWaitMs ?? 0;
-    message.finishedOnly = object.finishedOnly ?? false;
-    message.byId = (object.byId !== undefined && object.byId !== null) ? JobIds.fromPartial(object.byId) : undefined;
-    message.omitsResults = object.omitsResults ?? undefined;
-    message.listsDependencies = object.listsDependencies ?? undefined;
-    message.omitsCauses = object.omitsCauses ?? undefined;
-    return message;
-  },
 };
 
 function createBaseJobIds(): JobIds {
@@ -459,15 +441,6 @@ export const JobIds: MessageFns<JobIds> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<JobIds>, I>>(base?: I): JobIds {
-    return JobIds.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobIds>, I>>(object: I): JobIds {
-    const message = createBaseJobIds();
-    message.ids = object.ids?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseDescribeJobsResponse(): DescribeJobsResponse {
@@ -513,15 +486,6 @@ export const DescribeJobsResponse: MessageFns<DescribeJobsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeJobsResponse>, I>>(base?: I): DescribeJobsResponse {
-    return DescribeJobsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeJobsResponse>, I>>(object: I): DescribeJobsResponse {
-    const message = createBaseDescribeJobsResponse();
-    message.jobs = object.jobs?.map((e) => JobStatus.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -624,20 +588,6 @@ export const CancelJobRequest: MessageFns<CancelJobRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CancelJobRequest>, I>>(base?: I): CancelJobRequest {
-    return CancelJobRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CancelJobRequest>, I>>(object: I): CancelJobRequest {
-    const message = createBaseCancelJobRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.id = object.id ?? undefined;
-    message.freeDedupe = object.freeDedupe ?? undefined;
-    return message;
-  },
 };
 
 function createBaseCancelJobResponse(): CancelJobResponse {
@@ -694,16 +644,6 @@ export const CancelJobResponse: MessageFns<CancelJobResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CancelJobResponse>, I>>(base?: I): CancelJobResponse {
-    return CancelJobResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CancelJobResponse>, I>>(object: I): CancelJobResponse {
-    const message = createBaseCancelJobResponse();
-    message.job = (object.job !== undefined && object.job !== null) ? JobStatus.fromPartial(object.job) : undefined;
-    message.freeDedupe = object.freeDedupe ?? undefined;
-    return message;
   },
 };
 
@@ -806,20 +746,6 @@ export const RerunJobRequest: MessageFns<RerunJobRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RerunJobRequest>, I>>(base?: I): RerunJobRequest {
-    return RerunJobRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RerunJobRequest>, I>>(object: I): RerunJobRequest {
-    const message = createBaseRerunJobRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.id = object.id ?? undefined;
-    message.failedMs = object.failedMs ?? undefined;
-    return message;
-  },
 };
 
 function createBaseRerunJobResponse(): RerunJobResponse {
@@ -876,16 +802,6 @@ export const RerunJobResponse: MessageFns<RerunJobResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RerunJobResponse>, I>>(base?: I): RerunJobResponse {
-    return RerunJobResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RerunJobResponse>, I>>(object: I): RerunJobResponse {
-    const message = createBaseRerunJobResponse();
-    message.job = (object.job !== undefined && object.job !== null) ? JobStatus.fromPartial(object.job) : undefined;
-    message.applied = object.applied ?? false;
-    return message;
   },
 };
 
@@ -1103,35 +1019,6 @@ export const JobStatus: MessageFns<JobStatus> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<JobStatus>, I>>(base?: I): JobStatus {
-    return JobStatus.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobStatus>, I>>(object: I): JobStatus {
-    const message = createBaseJobStatus();
-    message.offset = object.offset ?? 0;
-    message.state = object.state ?? 0;
-    message.attempts = object.attempts ?? 0;
-    message.progress = object.progress ?? "";
-    message.result = object.result ?? undefined;
-    message.reason = object.reason ?? "";
-    message.finishedMs = object.finishedMs ?? 0;
-    message.warning = object.warning ?? undefined;
-    message.id = object.id ?? undefined;
-    message.duplicateOf = (object.duplicateOf !== undefined && object.duplicateOf !== null)
-      ? JobPosition.fromPartial(object.duplicateOf)
-      : undefined;
-    message.waitingFor = (object.waitingFor !== undefined && object.waitingFor !== null)
-      ? JobIds.fromPartial(object.waitingFor)
-      : undefined;
-    message.tokenHash = object.tokenHash ?? undefined;
-    message.stack = object.stack ?? undefined;
-    message.cause = (object.cause !== undefined && object.cause !== null)
-      ? JobCause.fromPartial(object.cause)
-      : undefined;
-    message.retryInfo = object.retryInfo ?? undefined;
-    return message;
-  },
 };
 
 function createBaseJobCause(): JobCause {
@@ -1211,18 +1098,6 @@ export const JobCause: MessageFns<JobCause> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<JobCause>, I>>(base?: I): JobCause {
-    return JobCause.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobCause>, I>>(object: I): JobCause {
-    const message = createBaseJobCause();
-    message.id = object.id ?? "";
-    message.reason = object.reason ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    return message;
-  },
 };
 
 function createBaseJobPosition(): JobPosition {
@@ -1279,16 +1154,6 @@ export const JobPosition: MessageFns<JobPosition> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<JobPosition>, I>>(base?: I): JobPosition {
-    return JobPosition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobPosition>, I>>(object: I): JobPosition {
-    const message = createBaseJobPosition();
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    return message;
   },
 };
 
@@ -1380,19 +1245,6 @@ export const PrepareJobsRequest: MessageFns<PrepareJobsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PrepareJobsRequest>, I>>(base?: I): PrepareJobsRequest {
-    return PrepareJobsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PrepareJobsRequest>, I>>(object: I): PrepareJobsRequest {
-    const message = createBasePrepareJobsRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.dependencies = object.dependencies?.map((e) => e) || [];
-    message.unwritten = object.unwritten?.map((e) => e) || [];
-    message.delayMs = object.delayMs ?? 0;
-    return message;
-  },
 };
 
 function createBasePrepareJobsResponse(): PrepareJobsResponse {
@@ -1472,18 +1324,6 @@ export const PrepareJobsResponse: MessageFns<PrepareJobsResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PrepareJobsResponse>, I>>(base?: I): PrepareJobsResponse {
-    return PrepareJobsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PrepareJobsResponse>, I>>(object: I): PrepareJobsResponse {
-    const message = createBasePrepareJobsResponse();
-    message.nowMs = object.nowMs ?? 0;
-    message.refused = object.refused?.map((e) => RefusedDependency.fromPartial(e)) || [];
-    message.delayed = object.delayed?.map((e) => e) || [];
-    message.partitionCount = object.partitionCount ?? 0;
-    return message;
-  },
 };
 
 function createBaseRefusedDependency(): RefusedDependency {
@@ -1540,18 +1380,6 @@ export const RefusedDependency: MessageFns<RefusedDependency> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RefusedDependency>, I>>(base?: I): RefusedDependency {
-    return RefusedDependency.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RefusedDependency>, I>>(object: I): RefusedDependency {
-    const message = createBaseRefusedDependency();
-    message.id = object.id ?? "";
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -1624,19 +1452,6 @@ export interface JobsServer extends UntypedServiceImplementation {
   prepareJobs: handleUnaryCall<PrepareJobsRequest, PrepareJobsResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -1651,6 +1466,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -520,19 +520,6 @@ export const OpenStream: MessageFns<OpenStream> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<OpenStream>, I>>(base?: I): OpenStream {
-    return OpenStream.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<OpenStream>, I>>(object: I): OpenStream {
-    const message = createBaseOpenStream();
-    message.method = object.method ?? "";
-    message.clientId = object.clientId ?? "";
-    message.address = object.address ?? "";
-    message.authorization = object.authorization ?? "";
-    message.nodeProof = object.nodeProof ?? "";
-    return message;
-  },
 };
 
 function createBaseStreamedCall(): StreamedCall {
@@ -601,17 +588,6 @@ export const StreamedCall: MessageFns<StreamedCall> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<StreamedCall>, I>>(base?: I): StreamedCall {
-    return StreamedCall.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<StreamedCall>, I>>(object: I): StreamedCall {
-    const message = createBaseStreamedCall();
-    message.correlationId = object.correlationId ?? 0;
-    message.path = object.path ?? "";
-    message.request = object.request ?? Buffer.alloc(0);
-    return message;
-  },
 };
 
 function createBaseStreamedResult(): StreamedResult {
@@ -679,19 +655,6 @@ export const StreamedResult: MessageFns<StreamedResult> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<StreamedResult>, I>>(base?: I): StreamedResult {
-    return StreamedResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<StreamedResult>, I>>(object: I): StreamedResult {
-    const message = createBaseStreamedResult();
-    message.correlationId = object.correlationId ?? 0;
-    message.response = object.response ?? Buffer.alloc(0);
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -771,18 +734,6 @@ export const ProduceRequest: MessageFns<ProduceRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ProduceRequest>, I>>(base?: I): ProduceRequest {
-    return ProduceRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ProduceRequest>, I>>(object: I): ProduceRequest {
-    const message = createBaseProduceRequest();
-    message.correlationId = object.correlationId ?? 0;
-    message.acks = object.acks ?? 0;
-    message.timeoutMs = object.timeoutMs ?? 0;
-    message.partitions = object.partitions?.map((e) => PartitionProduce.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -892,20 +843,6 @@ export const PartitionProduce: MessageFns<PartitionProduce> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionProduce>, I>>(base?: I): PartitionProduce {
-    return PartitionProduce.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionProduce>, I>>(object: I): PartitionProduce {
-    const message = createBasePartitionProduce();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partition = object.partition ?? 0;
-    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
-    message.batch = object.batch ?? Buffer.alloc(0);
-    message.expectedOffset = object.expectedOffset ?? undefined;
-    return message;
-  },
 };
 
 function createBaseProduceResponse(): ProduceResponse {
@@ -962,16 +899,6 @@ export const ProduceResponse: MessageFns<ProduceResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ProduceResponse>, I>>(base?: I): ProduceResponse {
-    return ProduceResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ProduceResponse>, I>>(object: I): ProduceResponse {
-    const message = createBaseProduceResponse();
-    message.correlationId = object.correlationId ?? 0;
-    message.partitions = object.partitions?.map((e) => PartitionProduceResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1117,25 +1044,6 @@ export const PartitionProduceResult: MessageFns<PartitionProduceResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionProduceResult>, I>>(base?: I): PartitionProduceResult {
-    return PartitionProduceResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionProduceResult>, I>>(object: I): PartitionProduceResult {
-    const message = createBasePartitionProduceResult();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.baseOffset = object.baseOffset ?? 0;
-    message.logStartOffset = object.logStartOffset ?? 0;
-    message.logAppendTimeMs = object.logAppendTimeMs ?? 0;
-    message.partitionCount = object.partitionCount ?? 0;
-    message.notWritten = object.notWritten ?? undefined;
-    message.invalidRecords = object.invalidRecords ?? undefined;
-    return message;
-  },
 };
 
 function createBaseFetchRequest(): FetchRequest {
@@ -1255,21 +1163,6 @@ export const FetchRequest: MessageFns<FetchRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FetchRequest>, I>>(base?: I): FetchRequest {
-    return FetchRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FetchRequest>, I>>(object: I): FetchRequest {
-    const message = createBaseFetchRequest();
-    message.correlationId = object.correlationId ?? 0;
-    message.maxWaitMs = object.maxWaitMs ?? 0;
-    message.minBytes = object.minBytes ?? 0;
-    message.maxBytes = object.maxBytes ?? 0;
-    message.partitions = object.partitions?.map((e) => FetchPartition.fromPartial(e)) || [];
-    message.uncommitted = object.uncommitted ?? undefined;
-    message.rack = object.rack ?? undefined;
-    return message;
   },
 };
 
@@ -1403,22 +1296,6 @@ export const FetchPartition: MessageFns<FetchPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<FetchPartition>, I>>(base?: I): FetchPartition {
-    return FetchPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FetchPartition>, I>>(object: I): FetchPartition {
-    const message = createBaseFetchPartition();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.partition = object.partition ?? 0;
-    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
-    message.offset = object.offset ?? 0;
-    message.maxBytes = object.maxBytes ?? 0;
-    message.lastEpochPlusOne = object.lastEpochPlusOne ?? 0;
-    message.suspect = object.suspect ?? false;
-    return message;
-  },
 };
 
 function createBaseFetchResponse(): FetchResponse {
@@ -1475,16 +1352,6 @@ export const FetchResponse: MessageFns<FetchResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FetchResponse>, I>>(base?: I): FetchResponse {
-    return FetchResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FetchResponse>, I>>(object: I): FetchResponse {
-    const message = createBaseFetchResponse();
-    message.correlationId = object.correlationId ?? 0;
-    message.partitions = object.partitions?.map((e) => PartitionFetchResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1606,23 +1473,6 @@ export const PartitionFetchResult: MessageFns<PartitionFetchResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionFetchResult>, I>>(base?: I): PartitionFetchResult {
-    return PartitionFetchResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionFetchResult>, I>>(object: I): PartitionFetchResult {
-    const message = createBasePartitionFetchResult();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.highWatermark = object.highWatermark ?? 0;
-    message.logStartOffset = object.logStartOffset ?? 0;
-    message.batches = object.batches ?? Buffer.alloc(0);
-    message.preferredReplica = object.preferredReplica ?? undefined;
-    return message;
-  },
 };
 
 function createBaseListOffsetsRequest(): ListOffsetsRequest {
@@ -1668,15 +1518,6 @@ export const ListOffsetsRequest: MessageFns<ListOffsetsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListOffsetsRequest>, I>>(base?: I): ListOffsetsRequest {
-    return ListOffsetsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListOffsetsRequest>, I>>(object: I): ListOffsetsRequest {
-    const message = createBaseListOffsetsRequest();
-    message.partitions = object.partitions?.map((e) => ListOffsetsPartition.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1803,44 +1644,6 @@ export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListOffsetsPartition>, I>>(base?: I): ListOffsetsPartition {
-    return ListOffsetsPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListOffsetsPartition>, I>>(object: I): ListOffsetsPartition {
-    const message = createBaseListOffsetsPartition();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.leaderEpochPlusOne = object.leaderEpochPlusOne ?? 0;
-    switch (object.target?.$case) {
-      case "position": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "position", value: object.target.value };
-        }
-        break;
-      }
-      case "timestampMs": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "timestampMs", value: object.target.value };
-        }
-        break;
-      }
-      case "atOffset": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "atOffset", value: object.target.value };
-        }
-        break;
-      }
-      case "lastRecords": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "lastRecords", value: LastRecords.fromPartial(object.target.value) };
-        }
-        break;
-      }
-    }
-    message.uncommitted = object.uncommitted ?? undefined;
-    return message;
-  },
 };
 
 function createBaseLastRecords(): LastRecords {
@@ -1898,16 +1701,6 @@ export const LastRecords: MessageFns<LastRecords> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<LastRecords>, I>>(base?: I): LastRecords {
-    return LastRecords.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<LastRecords>, I>>(object: I): LastRecords {
-    const message = createBaseLastRecords();
-    message.count = object.count ?? 0;
-    message.beforeOffset = object.beforeOffset ?? undefined;
-    return message;
-  },
 };
 
 function createBaseListOffsetsResponse(): ListOffsetsResponse {
@@ -1953,15 +1746,6 @@ export const ListOffsetsResponse: MessageFns<ListOffsetsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListOffsetsResponse>, I>>(base?: I): ListOffsetsResponse {
-    return ListOffsetsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListOffsetsResponse>, I>>(object: I): ListOffsetsResponse {
-    const message = createBaseListOffsetsResponse();
-    message.partitions = object.partitions?.map((e) => PartitionOffset.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2143,32 +1927,6 @@ export const PartitionOffset: MessageFns<PartitionOffset> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionOffset>, I>>(base?: I): PartitionOffset {
-    return PartitionOffset.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionOffset>, I>>(object: I): PartitionOffset {
-    const message = createBasePartitionOffset();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.found = object.found ?? false;
-    message.offset = object.offset ?? 0;
-    message.timestampMs = object.timestampMs ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.highWatermark = object.highWatermark ?? undefined;
-    message.recordCount = object.recordCount ?? undefined;
-    message.gaps = (object.gaps !== undefined && object.gaps !== null)
-      ? OffsetGaps.fromPartial(object.gaps)
-      : undefined;
-    message.heldBackMs = object.heldBackMs ?? undefined;
-    message.tombstones = (object.tombstones !== undefined && object.tombstones !== null)
-      ? TombstoneOffsets.fromPartial(object.tombstones)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseTombstoneOffsets(): TombstoneOffsets {
@@ -2226,16 +1984,6 @@ export const TombstoneOffsets: MessageFns<TombstoneOffsets> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TombstoneOffsets>, I>>(base?: I): TombstoneOffsets {
-    return TombstoneOffsets.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TombstoneOffsets>, I>>(object: I): TombstoneOffsets {
-    const message = createBaseTombstoneOffsets();
-    message.appliedBelow = object.appliedBelow ?? 0;
-    message.expiredBelow = object.expiredBelow ?? 0;
-    return message;
-  },
 };
 
 function createBaseOffsetGaps(): OffsetGaps {
@@ -2281,15 +2029,6 @@ export const OffsetGaps: MessageFns<OffsetGaps> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<OffsetGaps>, I>>(base?: I): OffsetGaps {
-    return OffsetGaps.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<OffsetGaps>, I>>(object: I): OffsetGaps {
-    const message = createBaseOffsetGaps();
-    message.ranges = object.ranges?.map((e) => OffsetGap.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2348,16 +2087,6 @@ export const OffsetGap: MessageFns<OffsetGap> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<OffsetGap>, I>>(base?: I): OffsetGap {
-    return OffsetGap.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<OffsetGap>, I>>(object: I): OffsetGap {
-    const message = createBaseOffsetGap();
-    message.startOffset = object.startOffset ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    return message;
-  },
 };
 
 function createBaseDeleteRecordsRequest(): DeleteRecordsRequest {
@@ -2403,15 +2132,6 @@ export const DeleteRecordsRequest: MessageFns<DeleteRecordsRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeleteRecordsRequest>, I>>(base?: I): DeleteRecordsRequest {
-    return DeleteRecordsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteRecordsRequest>, I>>(object: I): DeleteRecordsRequest {
-    const message = createBaseDeleteRecordsRequest();
-    message.partitions = object.partitions?.map((e) => DeleteRecordsPartition.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2505,31 +2225,6 @@ export const DeleteRecordsPartition: MessageFns<DeleteRecordsPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeleteRecordsPartition>, I>>(base?: I): DeleteRecordsPartition {
-    return DeleteRecordsPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteRecordsPartition>, I>>(object: I): DeleteRecordsPartition {
-    const message = createBaseDeleteRecordsPartition();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    switch (object.target?.$case) {
-      case "beforeOffset": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "beforeOffset", value: object.target.value };
-        }
-        break;
-      }
-      case "all": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "all", value: object.target.value };
-        }
-        break;
-      }
-    }
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    return message;
-  },
 };
 
 function createBaseDeleteRecordsResponse(): DeleteRecordsResponse {
@@ -2575,15 +2270,6 @@ export const DeleteRecordsResponse: MessageFns<DeleteRecordsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeleteRecordsResponse>, I>>(base?: I): DeleteRecordsResponse {
-    return DeleteRecordsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteRecordsResponse>, I>>(object: I): DeleteRecordsResponse {
-    const message = createBaseDeleteRecordsResponse();
-    message.partitions = object.partitions?.map((e) => DeleteRecordsResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2664,20 +2350,6 @@ export const DeleteRecordsResult: MessageFns<DeleteRecordsResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeleteRecordsResult>, I>>(base?: I): DeleteRecordsResult {
-    return DeleteRecordsResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteRecordsResult>, I>>(object: I): DeleteRecordsResult {
-    const message = createBaseDeleteRecordsResult();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.logStartOffset = object.logStartOffset ?? 0;
-    return message;
-  },
 };
 
 function createBaseDescribeLogsRequest(): DescribeLogsRequest {
@@ -2735,16 +2407,6 @@ export const DescribeLogsRequest: MessageFns<DescribeLogsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeLogsRequest>, I>>(base?: I): DescribeLogsRequest {
-    return DescribeLogsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeLogsRequest>, I>>(object: I): DescribeLogsRequest {
-    const message = createBaseDescribeLogsRequest();
-    message.topics = object.topics?.map((e) => e) || [];
-    message.diskUsageOnly = object.diskUsageOnly ?? undefined;
-    return message;
-  },
 };
 
 function createBaseDescribeLogsResponse(): DescribeLogsResponse {
@@ -2801,18 +2463,6 @@ export const DescribeLogsResponse: MessageFns<DescribeLogsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeLogsResponse>, I>>(base?: I): DescribeLogsResponse {
-    return DescribeLogsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeLogsResponse>, I>>(object: I): DescribeLogsResponse {
-    const message = createBaseDescribeLogsResponse();
-    message.partitions = object.partitions?.map((e) => PartitionLogDescription.fromPartial(e)) || [];
-    message.diskUsage = (object.diskUsage !== undefined && object.diskUsage !== null)
-      ? DiskUsage.fromPartial(object.diskUsage)
-      : undefined;
-    return message;
   },
 };
 
@@ -2881,17 +2531,6 @@ export const DiskUsage: MessageFns<DiskUsage> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DiskUsage>, I>>(base?: I): DiskUsage {
-    return DiskUsage.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DiskUsage>, I>>(object: I): DiskUsage {
-    const message = createBaseDiskUsage();
-    message.logBytes = object.logBytes ?? 0;
-    message.freeBytes = object.freeBytes ?? undefined;
-    message.totalBytes = object.totalBytes ?? undefined;
-    return message;
   },
 };
 
@@ -3061,29 +2700,6 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionLogDescription>, I>>(base?: I): PartitionLogDescription {
-    return PartitionLogDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionLogDescription>, I>>(object: I): PartitionLogDescription {
-    const message = createBasePartitionLogDescription();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.logStartOffset = object.logStartOffset ?? 0;
-    message.highWatermark = object.highWatermark ?? 0;
-    message.flushedOffset = object.flushedOffset ?? 0;
-    message.logEndOffset = object.logEndOffset ?? 0;
-    message.sizeBytes = object.sizeBytes ?? 0;
-    message.segmentCount = object.segmentCount ?? 0;
-    message.lastStableOffset = object.lastStableOffset ?? undefined;
-    message.gaps = (object.gaps !== undefined && object.gaps !== null)
-      ? OffsetGaps.fromPartial(object.gaps)
-      : undefined;
-    return message;
-  },
 };
 
 /**
@@ -3195,19 +2811,6 @@ export interface LogServer extends UntypedServiceImplementation {
   describeLogs: handleUnaryCall<DescribeLogsRequest, DescribeLogsResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -3222,6 +2825,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

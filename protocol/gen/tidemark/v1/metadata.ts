@@ -700,118 +700,6 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<MetadataRecord>, I>>(base?: I): MetadataRecord {
-    return MetadataRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MetadataRecord>, I>>(object: I): MetadataRecord {
-    const message = createBaseMetadataRecord();
-    switch (object.record?.$case) {
-      case "cluster": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "cluster", value: ClusterRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "registerNode": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "registerNode", value: RegisterNodeRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "topic": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "topic", value: TopicRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "partition": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "partition", value: PartitionRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "removeTopic": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "removeTopic", value: RemoveTopicRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "topicConfig": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "topicConfig", value: TopicConfigRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "producerIdBlock": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "producerIdBlock", value: ProducerIdBlockRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "nodeState": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "nodeState", value: NodeStateRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "removeNode": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "removeNode", value: RemoveNodeRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "access": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "access", value: AccessRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "groupConfig": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "groupConfig", value: GroupConfigRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "push": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "push", value: PushRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "featureLevel": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "featureLevel", value: FeatureLevelRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "nodeConfig": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "nodeConfig", value: NodeConfigRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "route": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "route", value: RouteRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "archive": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "archive", value: ArchiveRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-      case "schemaId": {
-        if (object.record?.value !== undefined && object.record?.value !== null) {
-          message.record = { $case: "schemaId", value: SchemaIdRecord.fromPartial(object.record.value) };
-        }
-        break;
-      }
-    }
-    return message;
-  },
 };
 
 function createBaseSchemaIdRecord(): SchemaIdRecord {
@@ -858,15 +746,6 @@ export const SchemaIdRecord: MessageFns<SchemaIdRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<SchemaIdRecord>, I>>(base?: I): SchemaIdRecord {
-    return SchemaIdRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<SchemaIdRecord>, I>>(object: I): SchemaIdRecord {
-    const message = createBaseSchemaIdRecord();
-    message.highest = object.highest ?? 0;
-    return message;
-  },
 };
 
 function createBaseMetadataBatch(): MetadataBatch {
@@ -912,15 +791,6 @@ export const MetadataBatch: MessageFns<MetadataBatch> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<MetadataBatch>, I>>(base?: I): MetadataBatch {
-    return MetadataBatch.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MetadataBatch>, I>>(object: I): MetadataBatch {
-    const message = createBaseMetadataBatch();
-    message.records = object.records?.map((e) => MetadataRecord.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1001,20 +871,6 @@ export const MetadataSnapshot: MessageFns<MetadataSnapshot> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<MetadataSnapshot>, I>>(base?: I): MetadataSnapshot {
-    return MetadataSnapshot.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MetadataSnapshot>, I>>(object: I): MetadataSnapshot {
-    const message = createBaseMetadataSnapshot();
-    message.version = object.version ?? 0;
-    message.records = object.records?.map((e) => MetadataRecord.fromPartial(e)) || [];
-    message.removedTopics = (object.removedTopics !== undefined && object.removedTopics !== null)
-      ? RemovedTopics.fromPartial(object.removedTopics)
-      : undefined;
-    message.clusterConfigsVersion = object.clusterConfigsVersion ?? undefined;
-    return message;
-  },
 };
 
 function createBaseRemovedTopics(): RemovedTopics {
@@ -1083,17 +939,6 @@ export const RemovedTopics: MessageFns<RemovedTopics> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RemovedTopics>, I>>(base?: I): RemovedTopics {
-    return RemovedTopics.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemovedTopics>, I>>(object: I): RemovedTopics {
-    const message = createBaseRemovedTopics();
-    message.forgottenVersion = object.forgottenVersion ?? 0;
-    message.topics = object.topics?.map((e) => RemovedTopic.fromPartial(e)) || [];
-    message.restorable = object.restorable?.map((e) => RestorableTopic.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseRemovedTopic(): RemovedTopic {
@@ -1150,16 +995,6 @@ export const RemovedTopic: MessageFns<RemovedTopic> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RemovedTopic>, I>>(base?: I): RemovedTopic {
-    return RemovedTopic.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemovedTopic>, I>>(object: I): RemovedTopic {
-    const message = createBaseRemovedTopic();
-    message.name = object.name ?? "";
-    message.version = object.version ?? 0;
-    return message;
   },
 };
 
@@ -1218,16 +1053,6 @@ export const ClusterRecord: MessageFns<ClusterRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ClusterRecord>, I>>(base?: I): ClusterRecord {
-    return ClusterRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClusterRecord>, I>>(object: I): ClusterRecord {
-    const message = createBaseClusterRecord();
-    message.clusterId = object.clusterId ?? "";
-    message.featureLevel = object.featureLevel ?? 0;
-    return message;
-  },
 };
 
 function createBaseFeatureLevelRecord(): FeatureLevelRecord {
@@ -1273,15 +1098,6 @@ export const FeatureLevelRecord: MessageFns<FeatureLevelRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FeatureLevelRecord>, I>>(base?: I): FeatureLevelRecord {
-    return FeatureLevelRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FeatureLevelRecord>, I>>(object: I): FeatureLevelRecord {
-    const message = createBaseFeatureLevelRecord();
-    message.level = object.level ?? 0;
-    return message;
   },
 };
 
@@ -1463,26 +1279,6 @@ export const RegisterNodeRecord: MessageFns<RegisterNodeRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RegisterNodeRecord>, I>>(base?: I): RegisterNodeRecord {
-    return RegisterNodeRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RegisterNodeRecord>, I>>(object: I): RegisterNodeRecord {
-    const message = createBaseRegisterNodeRecord();
-    message.nodeId = object.nodeId ?? 0;
-    message.incarnationId = object.incarnationId ?? "";
-    message.directoryId = object.directoryId ?? "";
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    message.rack = object.rack ?? "";
-    message.version = object.version ?? "";
-    message.roles = object.roles?.map((e) => e) || [];
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    message.alternatives = object.alternatives?.map((e) => e) || [];
-    message.starts = object.starts ?? 0;
-    message.firstNodeId = object.firstNodeId ?? undefined;
-    return message;
-  },
 };
 
 function createBaseNodeStateRecord(): NodeStateRecord {
@@ -1627,25 +1423,6 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<NodeStateRecord>, I>>(base?: I): NodeStateRecord {
-    return NodeStateRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<NodeStateRecord>, I>>(object: I): NodeStateRecord {
-    const message = createBaseNodeStateRecord();
-    message.nodeId = object.nodeId ?? 0;
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    message.fenced = object.fenced ?? false;
-    message.shuttingDown = object.shuttingDown ?? false;
-    message.draining = object.draining ?? false;
-    message.diskMissingBytes = object.diskMissingBytes ?? undefined;
-    message.changedVersion = object.changedVersion ?? undefined;
-    message.moveThrottle = object.moveThrottle ?? undefined;
-    message.degradation = (object.degradation !== undefined && object.degradation !== null)
-      ? Degradation.fromPartial(object.degradation)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseDegradation(): Degradation {
@@ -1703,16 +1480,6 @@ export const Degradation: MessageFns<Degradation> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Degradation>, I>>(base?: I): Degradation {
-    return Degradation.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Degradation>, I>>(object: I): Degradation {
-    const message = createBaseDegradation();
-    message.cause = object.cause ?? "";
-    message.evidence = object.evidence ?? "";
-    return message;
-  },
 };
 
 function createBaseRemoveNodeRecord(): RemoveNodeRecord {
@@ -1758,15 +1525,6 @@ export const RemoveNodeRecord: MessageFns<RemoveNodeRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RemoveNodeRecord>, I>>(base?: I): RemoveNodeRecord {
-    return RemoveNodeRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemoveNodeRecord>, I>>(object: I): RemoveNodeRecord {
-    const message = createBaseRemoveNodeRecord();
-    message.nodeId = object.nodeId ?? 0;
-    return message;
   },
 };
 
@@ -1887,21 +1645,6 @@ export const TopicRecord: MessageFns<TopicRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<TopicRecord>, I>>(base?: I): TopicRecord {
-    return TopicRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TopicRecord>, I>>(object: I): TopicRecord {
-    const message = createBaseTopicRecord();
-    message.name = object.name ?? "";
-    message.topicId = object.topicId ?? "";
-    message.internal = object.internal ?? false;
-    message.changedVersion = object.changedVersion ?? 0;
-    message.restoreId = object.restoreId ?? undefined;
-    message.hasGrown = object.hasGrown ?? undefined;
-    message.createdVersion = object.createdVersion ?? undefined;
-    return message;
   },
 };
 
@@ -2177,28 +1920,6 @@ export const PartitionRecord: MessageFns<PartitionRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionRecord>, I>>(base?: I): PartitionRecord {
-    return PartitionRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionRecord>, I>>(object: I): PartitionRecord {
-    const message = createBasePartitionRecord();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.replicas = object.replicas?.map((e) => e) || [];
-    message.isr = object.isr?.map((e) => e) || [];
-    message.leader = object.leader ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.partitionEpoch = object.partitionEpoch ?? 0;
-    message.elr = object.elr?.map((e) => e) || [];
-    message.addingReplicas = object.addingReplicas?.map((e) => e) || [];
-    message.removingReplicas = object.removingReplicas?.map((e) => e) || [];
-    message.lastKnownLeader = object.lastKnownLeader ?? 0;
-    message.changedVersion = object.changedVersion ?? undefined;
-    message.moveThrottle = object.moveThrottle ?? undefined;
-    message.unverifiedEpoch = object.unverifiedEpoch ?? undefined;
-    return message;
-  },
 };
 
 function createBaseRemoveTopicRecord(): RemoveTopicRecord {
@@ -2255,18 +1976,6 @@ export const RemoveTopicRecord: MessageFns<RemoveTopicRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RemoveTopicRecord>, I>>(base?: I): RemoveTopicRecord {
-    return RemoveTopicRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RemoveTopicRecord>, I>>(object: I): RemoveTopicRecord {
-    const message = createBaseRemoveTopicRecord();
-    message.topicId = object.topicId ?? "";
-    message.restorable = (object.restorable !== undefined && object.restorable !== null)
-      ? RestorableTopic.fromPartial(object.restorable)
-      : undefined;
-    return message;
   },
 };
 
@@ -2335,17 +2044,6 @@ export const RestorableTopic: MessageFns<RestorableTopic> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RestorableTopic>, I>>(base?: I): RestorableTopic {
-    return RestorableTopic.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RestorableTopic>, I>>(object: I): RestorableTopic {
-    const message = createBaseRestorableTopic();
-    message.topicId = object.topicId ?? "";
-    message.untilMs = object.untilMs ?? 0;
-    message.complete = object.complete ?? false;
-    return message;
   },
 };
 
@@ -2515,27 +2213,6 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TopicConfigRecord>, I>>(base?: I): TopicConfigRecord {
-    return TopicConfigRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TopicConfigRecord>, I>>(object: I): TopicConfigRecord {
-    const message = createBaseTopicConfigRecord();
-    message.topicId = object.topicId ?? "";
-    message.key = object.key ?? "";
-    message.value = object.value ?? undefined;
-    message.keptKey = object.keptKey ?? undefined;
-    message.keptValue = object.keptValue ?? undefined;
-    message.addedKey = object.addedKey ?? undefined;
-    message.addedValue = object.addedValue ?? undefined;
-    message.exactKey = object.exactKey ?? undefined;
-    message.exactValue = object.exactValue ?? undefined;
-    message.implicit = object.implicit ?? undefined;
-    message.deadLetters = (object.deadLetters !== undefined && object.deadLetters !== null)
-      ? DeadLetterState.fromPartial(object.deadLetters)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseDeadLetterState(): DeadLetterState {
@@ -2603,17 +2280,6 @@ export const DeadLetterState: MessageFns<DeadLetterState> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeadLetterState>, I>>(base?: I): DeadLetterState {
-    return DeadLetterState.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeadLetterState>, I>>(object: I): DeadLetterState {
-    const message = createBaseDeadLetterState();
-    message.owner = object.owner ?? "";
-    message.ownerHost = object.ownerHost ?? "";
-    message.formerTopicIds = object.formerTopicIds?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -2683,17 +2349,6 @@ export const NodeConfigRecord: MessageFns<NodeConfigRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<NodeConfigRecord>, I>>(base?: I): NodeConfigRecord {
-    return NodeConfigRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<NodeConfigRecord>, I>>(object: I): NodeConfigRecord {
-    const message = createBaseNodeConfigRecord();
-    message.nodeId = object.nodeId ?? undefined;
-    message.key = object.key ?? "";
-    message.value = object.value ?? undefined;
-    return message;
-  },
 };
 
 function createBaseGroupConfigRecord(): GroupConfigRecord {
@@ -2762,17 +2417,6 @@ export const GroupConfigRecord: MessageFns<GroupConfigRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<GroupConfigRecord>, I>>(base?: I): GroupConfigRecord {
-    return GroupConfigRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<GroupConfigRecord>, I>>(object: I): GroupConfigRecord {
-    const message = createBaseGroupConfigRecord();
-    message.group = object.group ?? "";
-    message.key = object.key ?? "";
-    message.value = object.value ?? undefined;
-    return message;
-  },
 };
 
 function createBasePushRecord(): PushRecord {
@@ -2829,18 +2473,6 @@ export const PushRecord: MessageFns<PushRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PushRecord>, I>>(base?: I): PushRecord {
-    return PushRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PushRecord>, I>>(object: I): PushRecord {
-    const message = createBasePushRecord();
-    message.name = object.name ?? "";
-    message.subscription = (object.subscription !== undefined && object.subscription !== null)
-      ? StoredSubscription.fromPartial(object.subscription)
-      : undefined;
-    return message;
   },
 };
 
@@ -3061,37 +2693,6 @@ export const StoredSubscription: MessageFns<StoredSubscription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<StoredSubscription>, I>>(base?: I): StoredSubscription {
-    return StoredSubscription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<StoredSubscription>, I>>(object: I): StoredSubscription {
-    const message = createBaseStoredSubscription();
-    message.name = object.name ?? "";
-    message.topic = object.topic ?? "";
-    message.url = object.url ?? "";
-    message.filter = object.filter?.map((e) => e) || [];
-    message.headers = (globalThis.Object.entries(object.headers ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.concurrency = object.concurrency ?? 0;
-    message.attemptsMax = object.attemptsMax ?? 0;
-    message.timeoutMs = object.timeoutMs ?? 0;
-    message.backoffMs = object.backoffMs ?? 0;
-    message.secret = object.secret ?? Buffer.alloc(0);
-    message.formerSecret = object.formerSecret ?? Buffer.alloc(0);
-    message.formerUntilMs = object.formerUntilMs ?? 0;
-    message.owner = object.owner ?? "";
-    message.ownerHost = object.ownerHost ?? "";
-    message.resumedMs = object.resumedMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseStoredSubscription_HeadersEntry(): StoredSubscription_HeadersEntry {
@@ -3149,18 +2750,6 @@ export const StoredSubscription_HeadersEntry: MessageFns<StoredSubscription_Head
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<StoredSubscription_HeadersEntry>, I>>(base?: I): StoredSubscription_HeadersEntry {
-    return StoredSubscription_HeadersEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<StoredSubscription_HeadersEntry>, I>>(
-    object: I,
-  ): StoredSubscription_HeadersEntry {
-    const message = createBaseStoredSubscription_HeadersEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
-  },
 };
 
 function createBaseRouteRecord(): RouteRecord {
@@ -3217,18 +2806,6 @@ export const RouteRecord: MessageFns<RouteRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RouteRecord>, I>>(base?: I): RouteRecord {
-    return RouteRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RouteRecord>, I>>(object: I): RouteRecord {
-    const message = createBaseRouteRecord();
-    message.name = object.name ?? "";
-    message.route = (object.route !== undefined && object.route !== null)
-      ? StoredRoute.fromPartial(object.route)
-      : undefined;
-    return message;
   },
 };
 
@@ -3400,24 +2977,6 @@ export const StoredRoute: MessageFns<StoredRoute> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<StoredRoute>, I>>(base?: I): StoredRoute {
-    return StoredRoute.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<StoredRoute>, I>>(object: I): StoredRoute {
-    const message = createBaseStoredRoute();
-    message.name = object.name ?? "";
-    message.routeId = object.routeId ?? "";
-    message.source = object.source ?? "";
-    message.target = object.target ?? "";
-    message.filter = object.filter?.map((e) => e) || [];
-    message.owner = object.owner ?? "";
-    message.ownerHost = object.ownerHost ?? "";
-    message.sourceId = object.sourceId ?? "";
-    message.startOffsets = object.startOffsets?.map((e) => e) || [];
-    message.isPartial = object.isPartial ?? undefined;
-    return message;
-  },
 };
 
 function createBaseArchiveRecord(): ArchiveRecord {
@@ -3485,19 +3044,6 @@ export const ArchiveRecord: MessageFns<ArchiveRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ArchiveRecord>, I>>(base?: I): ArchiveRecord {
-    return ArchiveRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ArchiveRecord>, I>>(object: I): ArchiveRecord {
-    const message = createBaseArchiveRecord();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.state = (object.state !== undefined && object.state !== null)
-      ? ArchiveState.fromPartial(object.state)
-      : undefined;
-    return message;
   },
 };
 
@@ -3667,27 +3213,6 @@ export const ArchiveState: MessageFns<ArchiveState> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ArchiveState>, I>>(base?: I): ArchiveState {
-    return ArchiveState.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ArchiveState>, I>>(object: I): ArchiveState {
-    const message = createBaseArchiveState();
-    message.startOffset = object.startOffset ?? 0;
-    message.localStartOffset = object.localStartOffset ?? 0;
-    message.manifest = object.manifest ?? "";
-    message.endOffset = object.endOffset ?? 0;
-    message.epochs = object.epochs?.map((e) => EpochStart.fromPartial(e)) || [];
-    message.hasTransactions = object.hasTransactions ?? false;
-    message.sizeBytes = object.sizeBytes ?? 0;
-    message.borrowedBytes = object.borrowedBytes ?? 0;
-    message.lenderIds = object.lenderIds?.map((e) => e) || [];
-    message.restoredOffset = object.restoredOffset ?? 0;
-    message.gaps = (object.gaps !== undefined && object.gaps !== null)
-      ? OffsetGaps.fromPartial(object.gaps)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseEpochStart(): EpochStart {
@@ -3744,16 +3269,6 @@ export const EpochStart: MessageFns<EpochStart> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<EpochStart>, I>>(base?: I): EpochStart {
-    return EpochStart.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<EpochStart>, I>>(object: I): EpochStart {
-    const message = createBaseEpochStart();
-    message.epoch = object.epoch ?? 0;
-    message.startOffset = object.startOffset ?? 0;
-    return message;
   },
 };
 
@@ -3822,17 +3337,6 @@ export const ProducerIdBlockRecord: MessageFns<ProducerIdBlockRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ProducerIdBlockRecord>, I>>(base?: I): ProducerIdBlockRecord {
-    return ProducerIdBlockRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ProducerIdBlockRecord>, I>>(object: I): ProducerIdBlockRecord {
-    const message = createBaseProducerIdBlockRecord();
-    message.nodeId = object.nodeId ?? 0;
-    message.firstProducerId = object.firstProducerId ?? 0;
-    message.nextProducerId = object.nextProducerId ?? 0;
-    return message;
   },
 };
 
@@ -3925,41 +3429,6 @@ export const AccessRecord: MessageFns<AccessRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AccessRecord>, I>>(base?: I): AccessRecord {
-    return AccessRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AccessRecord>, I>>(object: I): AccessRecord {
-    const message = createBaseAccessRecord();
-    switch (object.entry?.$case) {
-      case "scram": {
-        if (object.entry?.value !== undefined && object.entry?.value !== null) {
-          message.entry = { $case: "scram", value: ScramCredential.fromPartial(object.entry.value) };
-        }
-        break;
-      }
-      case "token": {
-        if (object.entry?.value !== undefined && object.entry?.value !== null) {
-          message.entry = { $case: "token", value: AccessToken.fromPartial(object.entry.value) };
-        }
-        break;
-      }
-      case "acl": {
-        if (object.entry?.value !== undefined && object.entry?.value !== null) {
-          message.entry = { $case: "acl", value: Acl.fromPartial(object.entry.value) };
-        }
-        break;
-      }
-      case "quota": {
-        if (object.entry?.value !== undefined && object.entry?.value !== null) {
-          message.entry = { $case: "quota", value: Quota.fromPartial(object.entry.value) };
-        }
-        break;
-      }
-    }
-    message.removed = object.removed ?? false;
-    return message;
   },
 };
 
@@ -4069,20 +3538,6 @@ export const ScramCredential: MessageFns<ScramCredential> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ScramCredential>, I>>(base?: I): ScramCredential {
-    return ScramCredential.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ScramCredential>, I>>(object: I): ScramCredential {
-    const message = createBaseScramCredential();
-    message.user = object.user ?? "";
-    message.mechanism = object.mechanism ?? "";
-    message.iterations = object.iterations ?? 0;
-    message.salt = object.salt ?? Buffer.alloc(0);
-    message.storedKey = object.storedKey ?? Buffer.alloc(0);
-    message.serverKey = object.serverKey ?? Buffer.alloc(0);
-    return message;
-  },
 };
 
 function createBaseAccessToken(): AccessToken {
@@ -4183,20 +3638,6 @@ export const AccessToken: MessageFns<AccessToken> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AccessToken>, I>>(base?: I): AccessToken {
-    return AccessToken.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AccessToken>, I>>(object: I): AccessToken {
-    const message = createBaseAccessToken();
-    message.user = object.user ?? "";
-    message.name = object.name ?? "";
-    message.digest = object.digest ?? Buffer.alloc(0);
-    message.createdMs = object.createdMs ?? 0;
-    message.expiresMs = object.expiresMs ?? 0;
-    message.keySalt = object.keySalt ?? undefined;
-    return message;
   },
 };
 
@@ -4310,21 +3751,6 @@ export const Acl: MessageFns<Acl> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Acl>, I>>(base?: I): Acl {
-    return Acl.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Acl>, I>>(object: I): Acl {
-    const message = createBaseAcl();
-    message.principal = object.principal ?? "";
-    message.host = object.host ?? "";
-    message.operation = object.operation ?? "";
-    message.resourceType = object.resourceType ?? "";
-    message.resourceName = object.resourceName ?? "";
-    message.prefixed = object.prefixed ?? false;
-    message.denied = object.denied ?? false;
-    return message;
-  },
 };
 
 function createBaseQuota(): Quota {
@@ -4396,25 +3822,6 @@ export const Quota: MessageFns<Quota> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Quota>, I>>(base?: I): Quota {
-    return Quota.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Quota>, I>>(object: I): Quota {
-    const message = createBaseQuota();
-    message.user = object.user ?? undefined;
-    message.clientId = object.clientId ?? undefined;
-    message.limits = (globalThis.Object.entries(object.limits ?? {}) as [string, number][]).reduce(
-      (acc: { [key: string]: number }, [key, value]: [string, number]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.Number(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    return message;
-  },
 };
 
 function createBaseQuota_LimitsEntry(): Quota_LimitsEntry {
@@ -4472,30 +3879,7 @@ export const Quota_LimitsEntry: MessageFns<Quota_LimitsEntry> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Quota_LimitsEntry>, I>>(base?: I): Quota_LimitsEntry {
-    return Quota_LimitsEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Quota_LimitsEntry>, I>>(object: I): Quota_LimitsEntry {
-    const message = createBaseQuota_LimitsEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? 0;
-    return message;
-  },
 };
-
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
 
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
@@ -4511,6 +3895,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -366,31 +366,6 @@ export const PushSubscription: MessageFns<PushSubscription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PushSubscription>, I>>(base?: I): PushSubscription {
-    return PushSubscription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PushSubscription>, I>>(object: I): PushSubscription {
-    const message = createBasePushSubscription();
-    message.name = object.name ?? "";
-    message.topic = object.topic ?? "";
-    message.url = object.url ?? "";
-    message.filter = object.filter?.map((e) => e) || [];
-    message.headers = (globalThis.Object.entries(object.headers ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.concurrency = object.concurrency ?? 0;
-    message.attemptsMax = object.attemptsMax ?? 0;
-    message.timeoutMs = object.timeoutMs ?? 0;
-    message.backoffMs = object.backoffMs ?? 0;
-    return message;
-  },
 };
 
 function createBasePushSubscription_HeadersEntry(): PushSubscription_HeadersEntry {
@@ -447,18 +422,6 @@ export const PushSubscription_HeadersEntry: MessageFns<PushSubscription_HeadersE
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PushSubscription_HeadersEntry>, I>>(base?: I): PushSubscription_HeadersEntry {
-    return PushSubscription_HeadersEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PushSubscription_HeadersEntry>, I>>(
-    object: I,
-  ): PushSubscription_HeadersEntry {
-    const message = createBasePushSubscription_HeadersEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
   },
 };
 
@@ -528,19 +491,6 @@ export const CreateSubscriptionRequest: MessageFns<CreateSubscriptionRequest> = 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CreateSubscriptionRequest>, I>>(base?: I): CreateSubscriptionRequest {
-    return CreateSubscriptionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateSubscriptionRequest>, I>>(object: I): CreateSubscriptionRequest {
-    const message = createBaseCreateSubscriptionRequest();
-    message.subscription = (object.subscription !== undefined && object.subscription !== null)
-      ? PushSubscription.fromPartial(object.subscription)
-      : undefined;
-    message.secret = object.secret ?? "";
-    message.fromStart = object.fromStart ?? false;
-    return message;
-  },
 };
 
 function createBaseCreateSubscriptionResponse(): CreateSubscriptionResponse {
@@ -597,18 +547,6 @@ export const CreateSubscriptionResponse: MessageFns<CreateSubscriptionResponse> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateSubscriptionResponse>, I>>(base?: I): CreateSubscriptionResponse {
-    return CreateSubscriptionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateSubscriptionResponse>, I>>(object: I): CreateSubscriptionResponse {
-    const message = createBaseCreateSubscriptionResponse();
-    message.subscription = (object.subscription !== undefined && object.subscription !== null)
-      ? PushSubscription.fromPartial(object.subscription)
-      : undefined;
-    message.secret = object.secret ?? "";
-    return message;
   },
 };
 
@@ -667,18 +605,6 @@ export const ValidateSubscriptionRequest: MessageFns<ValidateSubscriptionRequest
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ValidateSubscriptionRequest>, I>>(base?: I): ValidateSubscriptionRequest {
-    return ValidateSubscriptionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ValidateSubscriptionRequest>, I>>(object: I): ValidateSubscriptionRequest {
-    const message = createBaseValidateSubscriptionRequest();
-    message.subscription = (object.subscription !== undefined && object.subscription !== null)
-      ? PushSubscription.fromPartial(object.subscription)
-      : undefined;
-    message.secret = object.secret ?? "";
-    return message;
-  },
 };
 
 function createBaseValidateSubscriptionResponse(): ValidateSubscriptionResponse {
@@ -735,16 +661,6 @@ export const ValidateSubscriptionResponse: MessageFns<ValidateSubscriptionRespon
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ValidateSubscriptionResponse>, I>>(base?: I): ValidateSubscriptionResponse {
-    return ValidateSubscriptionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ValidateSubscriptionResponse>, I>>(object: I): ValidateSubscriptionResponse {
-    const message = createBaseValidateSubscriptionResponse();
-    message.changedHeaders = object.changedHeaders?.map((e) => e) || [];
-    message.secretChanged = object.secretChanged ?? false;
-    return message;
   },
 };
 
@@ -905,34 +821,6 @@ export const UpdateSubscriptionRequest: MessageFns<UpdateSubscriptionRequest> = 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<UpdateSubscriptionRequest>, I>>(base?: I): UpdateSubscriptionRequest {
-    return UpdateSubscriptionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UpdateSubscriptionRequest>, I>>(object: I): UpdateSubscriptionRequest {
-    const message = createBaseUpdateSubscriptionRequest();
-    message.name = object.name ?? "";
-    message.url = object.url ?? undefined;
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? PushFilter.fromPartial(object.filter)
-      : undefined;
-    message.headers = (globalThis.Object.entries(object.headers ?? {}) as [string, string][]).reduce(
-      (acc: { [key: string]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.concurrency = object.concurrency ?? undefined;
-    message.attemptsMax = object.attemptsMax ?? undefined;
-    message.timeoutMs = object.timeoutMs ?? undefined;
-    message.backoffMs = object.backoffMs ?? undefined;
-    message.newSecret = object.newSecret ?? "";
-    message.takeOwnership = object.takeOwnership ?? undefined;
-    return message;
-  },
 };
 
 function createBaseUpdateSubscriptionRequest_HeadersEntry(): UpdateSubscriptionRequest_HeadersEntry {
@@ -990,20 +878,6 @@ export const UpdateSubscriptionRequest_HeadersEntry: MessageFns<UpdateSubscripti
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<UpdateSubscriptionRequest_HeadersEntry>, I>>(
-    base?: I,
-  ): UpdateSubscriptionRequest_HeadersEntry {
-    return UpdateSubscriptionRequest_HeadersEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UpdateSubscriptionRequest_HeadersEntry>, I>>(
-    object: I,
-  ): UpdateSubscriptionRequest_HeadersEntry {
-    const message = createBaseUpdateSubscriptionRequest_HeadersEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? "";
-    return message;
-  },
 };
 
 function createBasePushFilter(): PushFilter {
@@ -1049,15 +923,6 @@ export const PushFilter: MessageFns<PushFilter> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PushFilter>, I>>(base?: I): PushFilter {
-    return PushFilter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PushFilter>, I>>(object: I): PushFilter {
-    const message = createBasePushFilter();
-    message.conditions = object.conditions?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -1105,17 +970,6 @@ export const UpdateSubscriptionResponse: MessageFns<UpdateSubscriptionResponse> 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<UpdateSubscriptionResponse>, I>>(base?: I): UpdateSubscriptionResponse {
-    return UpdateSubscriptionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UpdateSubscriptionResponse>, I>>(object: I): UpdateSubscriptionResponse {
-    const message = createBaseUpdateSubscriptionResponse();
-    message.subscription = (object.subscription !== undefined && object.subscription !== null)
-      ? PushSubscription.fromPartial(object.subscription)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseListSubscriptionsRequest(): ListSubscriptionsRequest {
@@ -1162,15 +1016,6 @@ export const ListSubscriptionsRequest: MessageFns<ListSubscriptionsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListSubscriptionsRequest>, I>>(base?: I): ListSubscriptionsRequest {
-    return ListSubscriptionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListSubscriptionsRequest>, I>>(object: I): ListSubscriptionsRequest {
-    const message = createBaseListSubscriptionsRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseListSubscriptionsResponse(): ListSubscriptionsResponse {
@@ -1216,15 +1061,6 @@ export const ListSubscriptionsResponse: MessageFns<ListSubscriptionsResponse> = 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListSubscriptionsResponse>, I>>(base?: I): ListSubscriptionsResponse {
-    return ListSubscriptionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListSubscriptionsResponse>, I>>(object: I): ListSubscriptionsResponse {
-    const message = createBaseListSubscriptionsResponse();
-    message.subscriptions = object.subscriptions?.map((e) => PushDescription.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1315,21 +1151,6 @@ export const PushDescription: MessageFns<PushDescription> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PushDescription>, I>>(base?: I): PushDescription {
-    return PushDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PushDescription>, I>>(object: I): PushDescription {
-    const message = createBasePushDescription();
-    message.subscription = (object.subscription !== undefined && object.subscription !== null)
-      ? PushSubscription.fromPartial(object.subscription)
-      : undefined;
-    message.owner = object.owner ?? "";
-    message.paused = object.paused ?? false;
-    message.trouble = object.trouble ?? "";
-    message.nodes = object.nodes?.map((e) => PushProgress.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1475,23 +1296,6 @@ export const PushProgress: MessageFns<PushProgress> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PushProgress>, I>>(base?: I): PushProgress {
-    return PushProgress.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PushProgress>, I>>(object: I): PushProgress {
-    const message = createBasePushProgress();
-    message.nodeId = object.nodeId ?? 0;
-    message.delivered = object.delivered ?? 0;
-    message.failed = object.failed ?? 0;
-    message.passedOver = object.passedOver ?? 0;
-    message.givenUp = object.givenUp ?? 0;
-    message.underWay = object.underWay ?? 0;
-    message.trouble = object.trouble ?? "";
-    message.heldUntilMs = object.heldUntilMs ?? 0;
-    message.attempts = object.attempts?.map((e) => PushAttempt.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBasePushAttempt(): PushAttempt {
@@ -1604,21 +1408,6 @@ export const PushAttempt: MessageFns<PushAttempt> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PushAttempt>, I>>(base?: I): PushAttempt {
-    return PushAttempt.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PushAttempt>, I>>(object: I): PushAttempt {
-    const message = createBasePushAttempt();
-    message.timeMs = object.timeMs ?? 0;
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.attempt = object.attempt ?? 0;
-    message.status = object.status ?? 0;
-    message.tookMs = object.tookMs ?? 0;
-    message.problem = object.problem ?? "";
-    return message;
-  },
 };
 
 function createBasePauseSubscriptionRequest(): PauseSubscriptionRequest {
@@ -1665,15 +1454,6 @@ export const PauseSubscriptionRequest: MessageFns<PauseSubscriptionRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PauseSubscriptionRequest>, I>>(base?: I): PauseSubscriptionRequest {
-    return PauseSubscriptionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PauseSubscriptionRequest>, I>>(object: I): PauseSubscriptionRequest {
-    const message = createBasePauseSubscriptionRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBasePauseSubscriptionResponse(): PauseSubscriptionResponse {
@@ -1708,14 +1488,6 @@ export const PauseSubscriptionResponse: MessageFns<PauseSubscriptionResponse> = 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PauseSubscriptionResponse>, I>>(base?: I): PauseSubscriptionResponse {
-    return PauseSubscriptionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PauseSubscriptionResponse>, I>>(_: I): PauseSubscriptionResponse {
-    const message = createBasePauseSubscriptionResponse();
-    return message;
   },
 };
 
@@ -1763,15 +1535,6 @@ export const ResumeSubscriptionRequest: MessageFns<ResumeSubscriptionRequest> = 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ResumeSubscriptionRequest>, I>>(base?: I): ResumeSubscriptionRequest {
-    return ResumeSubscriptionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResumeSubscriptionRequest>, I>>(object: I): ResumeSubscriptionRequest {
-    const message = createBaseResumeSubscriptionRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseResumeSubscriptionResponse(): ResumeSubscriptionResponse {
@@ -1806,14 +1569,6 @@ export const ResumeSubscriptionResponse: MessageFns<ResumeSubscriptionResponse> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ResumeSubscriptionResponse>, I>>(base?: I): ResumeSubscriptionResponse {
-    return ResumeSubscriptionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResumeSubscriptionResponse>, I>>(_: I): ResumeSubscriptionResponse {
-    const message = createBaseResumeSubscriptionResponse();
-    return message;
   },
 };
 
@@ -1861,15 +1616,6 @@ export const TestSubscriptionRequest: MessageFns<TestSubscriptionRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TestSubscriptionRequest>, I>>(base?: I): TestSubscriptionRequest {
-    return TestSubscriptionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TestSubscriptionRequest>, I>>(object: I): TestSubscriptionRequest {
-    const message = createBaseTestSubscriptionRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseTestSubscriptionResponse(): TestSubscriptionResponse {
@@ -1915,17 +1661,6 @@ export const TestSubscriptionResponse: MessageFns<TestSubscriptionResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<TestSubscriptionResponse>, I>>(base?: I): TestSubscriptionResponse {
-    return TestSubscriptionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TestSubscriptionResponse>, I>>(object: I): TestSubscriptionResponse {
-    const message = createBaseTestSubscriptionResponse();
-    message.attempt = (object.attempt !== undefined && object.attempt !== null)
-      ? PushAttempt.fromPartial(object.attempt)
-      : undefined;
-    return message;
   },
 };
 
@@ -1973,15 +1708,6 @@ export const DeleteSubscriptionRequest: MessageFns<DeleteSubscriptionRequest> = 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeleteSubscriptionRequest>, I>>(base?: I): DeleteSubscriptionRequest {
-    return DeleteSubscriptionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteSubscriptionRequest>, I>>(object: I): DeleteSubscriptionRequest {
-    const message = createBaseDeleteSubscriptionRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseDeleteSubscriptionResponse(): DeleteSubscriptionResponse {
@@ -2016,14 +1742,6 @@ export const DeleteSubscriptionResponse: MessageFns<DeleteSubscriptionResponse> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeleteSubscriptionResponse>, I>>(base?: I): DeleteSubscriptionResponse {
-    return DeleteSubscriptionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteSubscriptionResponse>, I>>(_: I): DeleteSubscriptionResponse {
-    const message = createBaseDeleteSubscriptionResponse();
-    return message;
   },
 };
 
@@ -2153,19 +1871,6 @@ export interface PushServer extends UntypedServiceImplementation {
   deleteSubscription: handleUnaryCall<DeleteSubscriptionRequest, DeleteSubscriptionResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -2180,6 +1885,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -961,46 +961,6 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DecideJobsRequest>, I>>(base?: I): DecideJobsRequest {
-    return DecideJobsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DecideJobsRequest>, I>>(object: I): DecideJobsRequest {
-    const message = createBaseDecideJobsRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.calls = object.calls?.map((e) => WorkerCall.fromPartial(e)) || [];
-    message.seenFrom = object.seenFrom ?? 0;
-    message.seenUpTo = object.seenUpTo ?? 0;
-    message.offsets = object.offsets?.map((e) => e) || [];
-    message.keys = object.keys?.map((e) => e) || [];
-    message.logStartOffset = object.logStartOffset ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? undefined;
-    message.inheritedEpoch = object.inheritedEpoch ?? undefined;
-    message.inheritedUpTo = object.inheritedUpTo ?? 0;
-    message.round = object.round ?? undefined;
-    message.rescanned = (object.rescanned !== undefined && object.rescanned !== null)
-      ? RescannedRange.fromPartial(object.rescanned)
-      : undefined;
-    message.hasMixedOrdering = object.hasMixedOrdering ?? false;
-    message.fromEnd = object.fromEnd ?? undefined;
-    message.policy = (object.policy !== undefined && object.policy !== null)
-      ? RoundPolicy.fromPartial(object.policy)
-      : undefined;
-    message.digests = object.digests?.map((e) => e) || [];
-    message.filtered = object.filtered?.map((e) => e) || [];
-    message.concurrency = object.concurrency ?? undefined;
-    message.pool = (object.pool !== undefined && object.pool !== null)
-      ? RankedQueue.fromPartial(object.pool)
-      : undefined;
-    message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
-    message.isDedupeFull = object.isDedupeFull ?? undefined;
-    message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
-    message.endOffset = object.endOffset ?? undefined;
-    return message;
-  },
 };
 
 function createBaseScannedOptions(): ScannedOptions {
@@ -1121,23 +1081,6 @@ export const ScannedOptions: MessageFns<ScannedOptions> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ScannedOptions>, I>>(base?: I): ScannedOptions {
-    return ScannedOptions.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ScannedOptions>, I>>(object: I): ScannedOptions {
-    const message = createBaseScannedOptions();
-    message.index = object.index ?? 0;
-    message.token = object.token ?? "";
-    message.expiresMs = object.expiresMs ?? 0;
-    message.dropsOverdue = object.dropsOverdue ?? false;
-    message.hasDependencies = object.hasDependencies ?? false;
-    message.problem = object.problem ?? undefined;
-    message.duplicateOf = (object.duplicateOf !== undefined && object.duplicateOf !== null)
-      ? FirstJob.fromPartial(object.duplicateOf)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseFirstJob(): FirstJob {
@@ -1205,17 +1148,6 @@ export const FirstJob: MessageFns<FirstJob> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<FirstJob>, I>>(base?: I): FirstJob {
-    return FirstJob.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<FirstJob>, I>>(object: I): FirstJob {
-    const message = createBaseFirstJob();
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.tokenHash = object.tokenHash ?? 0;
-    return message;
   },
 };
 
@@ -1337,21 +1269,6 @@ export const ClaimIdsRequest: MessageFns<ClaimIdsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ClaimIdsRequest>, I>>(base?: I): ClaimIdsRequest {
-    return ClaimIdsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClaimIdsRequest>, I>>(object: I): ClaimIdsRequest {
-    const message = createBaseClaimIdsRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.claims = object.claims ?? Buffer.alloc(0);
-    message.forgetFrom = object.forgetFrom ?? undefined;
-    return message;
-  },
 };
 
 function createBaseClaimIdsResponse(): ClaimIdsResponse {
@@ -1408,16 +1325,6 @@ export const ClaimIdsResponse: MessageFns<ClaimIdsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ClaimIdsResponse>, I>>(base?: I): ClaimIdsResponse {
-    return ClaimIdsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClaimIdsResponse>, I>>(object: I): ClaimIdsResponse {
-    const message = createBaseClaimIdsResponse();
-    message.count = object.count ?? 0;
-    message.duplicates = object.duplicates?.map((e) => ClaimedId.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1498,18 +1405,6 @@ export const ClaimedId: MessageFns<ClaimedId> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ClaimedId>, I>>(base?: I): ClaimedId {
-    return ClaimedId.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClaimedId>, I>>(object: I): ClaimedId {
-    const message = createBaseClaimedId();
-    message.index = object.index ?? 0;
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.tokenHash = object.tokenHash ?? 0;
-    return message;
-  },
 };
 
 function createBaseReleaseHoldsRequest(): ReleaseHoldsRequest {
@@ -1578,17 +1473,6 @@ export const ReleaseHoldsRequest: MessageFns<ReleaseHoldsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReleaseHoldsRequest>, I>>(base?: I): ReleaseHoldsRequest {
-    return ReleaseHoldsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReleaseHoldsRequest>, I>>(object: I): ReleaseHoldsRequest {
-    const message = createBaseReleaseHoldsRequest();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.shard = object.shard ?? 0;
-    return message;
-  },
 };
 
 function createBaseReleaseHoldsResponse(): ReleaseHoldsResponse {
@@ -1634,15 +1518,6 @@ export const ReleaseHoldsResponse: MessageFns<ReleaseHoldsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ReleaseHoldsResponse>, I>>(base?: I): ReleaseHoldsResponse {
-    return ReleaseHoldsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReleaseHoldsResponse>, I>>(object: I): ReleaseHoldsResponse {
-    const message = createBaseReleaseHoldsResponse();
-    message.count = object.count ?? 0;
-    return message;
   },
 };
 
@@ -1723,18 +1598,6 @@ export const HoldResultsRequest: MessageFns<HoldResultsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<HoldResultsRequest>, I>>(base?: I): HoldResultsRequest {
-    return HoldResultsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<HoldResultsRequest>, I>>(object: I): HoldResultsRequest {
-    const message = createBaseHoldResultsRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.hold = (object.hold !== undefined && object.hold !== null) ? QueueHold.fromPartial(object.hold) : undefined;
-    return message;
-  },
 };
 
 function createBaseHoldResultsResponse(): HoldResultsResponse {
@@ -1780,15 +1643,6 @@ export const HoldResultsResponse: MessageFns<HoldResultsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<HoldResultsResponse>, I>>(base?: I): HoldResultsResponse {
-    return HoldResultsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<HoldResultsResponse>, I>>(object: I): HoldResultsResponse {
-    const message = createBaseHoldResultsResponse();
-    message.holds = object.holds?.map((e) => QueueHold.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1868,18 +1722,6 @@ export const RoundPolicy: MessageFns<RoundPolicy> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RoundPolicy>, I>>(base?: I): RoundPolicy {
-    return RoundPolicy.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RoundPolicy>, I>>(object: I): RoundPolicy {
-    const message = createBaseRoundPolicy();
-    message.order = object.order ?? 0;
-    message.perKey = object.perKey ?? 0;
-    message.scanTarget = object.scanTarget ?? undefined;
-    message.startsMax = object.startsMax ?? undefined;
-    return message;
   },
 };
 
@@ -2035,21 +1877,6 @@ export const RescannedRange: MessageFns<RescannedRange> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RescannedRange>, I>>(base?: I): RescannedRange {
-    return RescannedRange.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RescannedRange>, I>>(object: I): RescannedRange {
-    const message = createBaseRescannedRange();
-    message.from = object.from ?? 0;
-    message.upTo = object.upTo ?? 0;
-    message.offsets = object.offsets?.map((e) => e) || [];
-    message.keys = object.keys?.map((e) => e) || [];
-    message.digests = object.digests?.map((e) => e) || [];
-    message.options = object.options?.map((e) => ScannedOptions.fromPartial(e)) || [];
-    message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseWorkerCall(): WorkerCall {
@@ -2193,25 +2020,6 @@ export const WorkerCall: MessageFns<WorkerCall> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<WorkerCall>, I>>(base?: I): WorkerCall {
-    return WorkerCall.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<WorkerCall>, I>>(object: I): WorkerCall {
-    const message = createBaseWorkerCall();
-    message.worker = object.worker ?? "";
-    message.settlements = object.settlements?.map((e) => Settlement.fromPartial(e)) || [];
-    message.maxJobs = object.maxJobs ?? 0;
-    message.leaseMs = object.leaseMs ?? 0;
-    message.attemptsMax = object.attemptsMax ?? 0;
-    message.retryNow = object.retryNow ?? false;
-    message.reportsStart = object.reportsStart ?? false;
-    message.reportsResults = object.reportsResults ?? false;
-    message.retirement = (object.retirement !== undefined && object.retirement !== null)
-      ? Retirement.fromPartial(object.retirement)
-      : undefined;
-    return message;
   },
 };
 
@@ -2405,27 +2213,6 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DecideJobsResponse>, I>>(base?: I): DecideJobsResponse {
-    return DecideJobsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DecideJobsResponse>, I>>(object: I): DecideJobsResponse {
-    const message = createBaseDecideJobsResponse();
-    message.answers = object.answers?.map((e) => WorkerAnswer.fromPartial(e)) || [];
-    message.nextOffset = object.nextOffset ?? 0;
-    message.ready = object.ready ?? 0;
-    message.hasMore = object.hasMore ?? false;
-    message.nextChangeMs = object.nextChangeMs ?? undefined;
-    message.isFull = object.isFull ?? false;
-    message.leaderEpoch = object.leaderEpoch ?? undefined;
-    message.hasBacklogs = object.hasBacklogs ?? false;
-    message.rescanOffset = object.rescanOffset ?? undefined;
-    message.isRechecking = object.isRechecking ?? undefined;
-    message.permitWaitMs = object.permitWaitMs ?? undefined;
-    message.hasSkippedJobs = object.hasSkippedJobs ?? undefined;
-    message.needsScan = object.needsScan ?? undefined;
-    return message;
-  },
 };
 
 function createBaseWorkerAnswer(): WorkerAnswer {
@@ -2547,18 +2334,6 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<WorkerAnswer>, I>>(base?: I): WorkerAnswer {
-    return WorkerAnswer.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<WorkerAnswer>, I>>(object: I): WorkerAnswer {
-    const message = createBaseWorkerAnswer();
-    message.lost = object.lost?.map((e) => e) || [];
-    message.leases = object.leases?.map((e) => DecidedLease.fromPartial(e)) || [];
-    message.blocked = object.blocked?.map((e) => e) || [];
-    message.cancelled = object.cancelled?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseDecidedLease(): DecidedLease {
@@ -2649,19 +2424,6 @@ export const DecidedLease: MessageFns<DecidedLease> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DecidedLease>, I>>(base?: I): DecidedLease {
-    return DecidedLease.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DecidedLease>, I>>(object: I): DecidedLease {
-    const message = createBaseDecidedLease();
-    message.offset = object.offset ?? 0;
-    message.attempt = object.attempt ?? 0;
-    message.leaseMs = object.leaseMs ?? 0;
-    message.isSuspect = object.isSuspect ?? false;
-    message.isLast = object.isLast ?? undefined;
-    return message;
-  },
 };
 
 function createBaseListQueueStatesRequest(): ListQueueStatesRequest {
@@ -2730,17 +2492,6 @@ export const ListQueueStatesRequest: MessageFns<ListQueueStatesRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListQueueStatesRequest>, I>>(base?: I): ListQueueStatesRequest {
-    return ListQueueStatesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListQueueStatesRequest>, I>>(object: I): ListQueueStatesRequest {
-    const message = createBaseListQueueStatesRequest();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.topicIds = object.topicIds?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseListQueueStatesResponse(): ListQueueStatesResponse {
@@ -2808,19 +2559,6 @@ export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListQueueStatesResponse>, I>>(base?: I): ListQueueStatesResponse {
-    return ListQueueStatesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListQueueStatesResponse>, I>>(object: I): ListQueueStatesResponse {
-    const message = createBaseListQueueStatesResponse();
-    message.queues = object.queues?.map((e) => QueueSummary.fromPartial(e)) || [];
-    message.loaded = (object.loaded !== undefined && object.loaded !== null)
-      ? LoadedPartitions.fromPartial(object.loaded)
-      : undefined;
-    message.filters = object.filters?.map((e) => ListedQueueFilter.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2901,18 +2639,6 @@ export const ListedQueueFilter: MessageFns<ListedQueueFilter> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListedQueueFilter>, I>>(base?: I): ListedQueueFilter {
-    return ListedQueueFilter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListedQueueFilter>, I>>(object: I): ListedQueueFilter {
-    const message = createBaseListedQueueFilter();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.conditions = object.conditions?.map((e) => e) || [];
-    message.pausedUntilMs = object.pausedUntilMs ?? undefined;
-    return message;
-  },
 };
 
 function createBaseLoadedPartitions(): LoadedPartitions {
@@ -2972,15 +2698,6 @@ export const LoadedPartitions: MessageFns<LoadedPartitions> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<LoadedPartitions>, I>>(base?: I): LoadedPartitions {
-    return LoadedPartitions.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<LoadedPartitions>, I>>(object: I): LoadedPartitions {
-    const message = createBaseLoadedPartitions();
-    message.partitions = object.partitions?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -3234,34 +2951,6 @@ export const QueueSummary: MessageFns<QueueSummary> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueSummary>, I>>(base?: I): QueueSummary {
-    return QueueSummary.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueSummary>, I>>(object: I): QueueSummary {
-    const message = createBaseQueueSummary();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.startOffset = object.startOffset ?? 0;
-    message.nextOffset = object.nextOffset ?? 0;
-    message.ready = object.ready ?? 0;
-    message.delayed = object.delayed ?? 0;
-    message.leased = object.leased ?? 0;
-    message.dead = object.dead ?? 0;
-    message.totals = (object.totals !== undefined && object.totals !== null)
-      ? QueueTotals.fromPartial(object.totals)
-      : undefined;
-    message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
-    message.initialPartitionCount = object.initialPartitionCount ?? undefined;
-    message.fromEnd = object.fromEnd ?? undefined;
-    message.isProvisional = object.isProvisional ?? undefined;
-    message.hasWorkers = object.hasWorkers ?? undefined;
-    message.hasBacklogs = object.hasBacklogs ?? undefined;
-    message.blocked = object.blocked ?? undefined;
-    message.finishedAhead = object.finishedAhead ?? undefined;
-    return message;
-  },
 };
 
 function createBasePeekQueueStateRequest(): PeekQueueStateRequest {
@@ -3363,20 +3052,6 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PeekQueueStateRequest>, I>>(base?: I): PeekQueueStateRequest {
-    return PeekQueueStateRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PeekQueueStateRequest>, I>>(object: I): PeekQueueStateRequest {
-    const message = createBasePeekQueueStateRequest();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.maxJobs = object.maxJobs ?? 0;
-    message.fromOffset = object.fromOffset ?? undefined;
-    message.state = object.state ?? undefined;
-    return message;
-  },
 };
 
 function createBasePeekQueueStateResponse(): PeekQueueStateResponse {
@@ -3455,18 +3130,6 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PeekQueueStateResponse>, I>>(base?: I): PeekQueueStateResponse {
-    return PeekQueueStateResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PeekQueueStateResponse>, I>>(object: I): PeekQueueStateResponse {
-    const message = createBasePeekQueueStateResponse();
-    message.jobs = object.jobs?.map((e) => KeptJob.fromPartial(e)) || [];
-    message.nextOffset = object.nextOffset ?? undefined;
-    message.initialPartitionCount = object.initialPartitionCount ?? undefined;
-    message.retryCount = object.retryCount ?? undefined;
-    return message;
   },
 };
 
@@ -3557,19 +3220,6 @@ export const KeptJob: MessageFns<KeptJob> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<KeptJob>, I>>(base?: I): KeptJob {
-    return KeptJob.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<KeptJob>, I>>(object: I): KeptJob {
-    const message = createBaseKeptJob();
-    message.offset = object.offset ?? 0;
-    message.attempts = object.attempts ?? 0;
-    message.state = object.state ?? "";
-    message.worker = object.worker ?? "";
-    message.reason = object.reason ?? "";
-    return message;
   },
 };
 
@@ -3683,21 +3333,6 @@ export const PurgeQueueStateRequest: MessageFns<PurgeQueueStateRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PurgeQueueStateRequest>, I>>(base?: I): PurgeQueueStateRequest {
-    return PurgeQueueStateRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PurgeQueueStateRequest>, I>>(object: I): PurgeQueueStateRequest {
-    const message = createBasePurgeQueueStateRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.upTo = object.upTo ?? 0;
-    message.logStartOffset = object.logStartOffset ?? 0;
-    message.includesLeased = object.includesLeased ?? undefined;
-    return message;
-  },
 };
 
 function createBasePurgeQueueStateResponse(): PurgeQueueStateResponse {
@@ -3743,15 +3378,6 @@ export const PurgeQueueStateResponse: MessageFns<PurgeQueueStateResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PurgeQueueStateResponse>, I>>(base?: I): PurgeQueueStateResponse {
-    return PurgeQueueStateResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PurgeQueueStateResponse>, I>>(object: I): PurgeQueueStateResponse {
-    const message = createBasePurgeQueueStateResponse();
-    message.purged = object.purged ?? 0;
-    return message;
   },
 };
 
@@ -3843,19 +3469,6 @@ export const ResetQueueStateRequest: MessageFns<ResetQueueStateRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ResetQueueStateRequest>, I>>(base?: I): ResetQueueStateRequest {
-    return ResetQueueStateRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResetQueueStateRequest>, I>>(object: I): ResetQueueStateRequest {
-    const message = createBaseResetQueueStateRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? undefined;
-    return message;
-  },
 };
 
 function createBaseResetQueueStateResponse(): ResetQueueStateResponse {
@@ -3890,14 +3503,6 @@ export const ResetQueueStateResponse: MessageFns<ResetQueueStateResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ResetQueueStateResponse>, I>>(base?: I): ResetQueueStateResponse {
-    return ResetQueueStateResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResetQueueStateResponse>, I>>(_: I): ResetQueueStateResponse {
-    const message = createBaseResetQueueStateResponse();
-    return message;
   },
 };
 
@@ -4031,24 +3636,6 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReportRetentionRequest>, I>>(base?: I): ReportRetentionRequest {
-    return ReportRetentionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReportRetentionRequest>, I>>(object: I): ReportRetentionRequest {
-    const message = createBaseReportRetentionRequest();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.logStartOffset = object.logStartOffset ?? 0;
-    message.atRiskOffset = object.atRiskOffset ?? 0;
-    message.validMs = object.validMs ?? 0;
-    message.createAtOffset = object.createAtOffset ?? undefined;
-    message.jobCutoff = (object.jobCutoff !== undefined && object.jobCutoff !== null)
-      ? JobCutoff.fromPartial(object.jobCutoff)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseJobCutoff(): JobCutoff {
@@ -4117,17 +3704,6 @@ export const JobCutoff: MessageFns<JobCutoff> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<JobCutoff>, I>>(base?: I): JobCutoff {
-    return JobCutoff.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobCutoff>, I>>(object: I): JobCutoff {
-    const message = createBaseJobCutoff();
-    message.offset = object.offset ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.retentionMs = object.retentionMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseReportRetentionResponse(): ReportRetentionResponse {
@@ -4162,14 +3738,6 @@ export const ReportRetentionResponse: MessageFns<ReportRetentionResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ReportRetentionResponse>, I>>(base?: I): ReportRetentionResponse {
-    return ReportRetentionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReportRetentionResponse>, I>>(_: I): ReportRetentionResponse {
-    const message = createBaseReportRetentionResponse();
-    return message;
   },
 };
 
@@ -4261,19 +3829,6 @@ export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RefreshQueueRequest>, I>>(base?: I): RefreshQueueRequest {
-    return RefreshQueueRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RefreshQueueRequest>, I>>(object: I): RefreshQueueRequest {
-    const message = createBaseRefreshQueueRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.keepsPosition = object.keepsPosition ?? undefined;
-    return message;
-  },
 };
 
 function createBaseRefreshQueueResponse(): RefreshQueueResponse {
@@ -4319,15 +3874,6 @@ export const RefreshQueueResponse: MessageFns<RefreshQueueResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RefreshQueueResponse>, I>>(base?: I): RefreshQueueResponse {
-    return RefreshQueueResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RefreshQueueResponse>, I>>(object: I): RefreshQueueResponse {
-    const message = createBaseRefreshQueueResponse();
-    message.waitingCount = object.waitingCount ?? 0;
-    return message;
   },
 };
 
@@ -4461,30 +4007,6 @@ export const ChangeSharedQueueRequest: MessageFns<ChangeSharedQueueRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ChangeSharedQueueRequest>, I>>(base?: I): ChangeSharedQueueRequest {
-    return ChangeSharedQueueRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ChangeSharedQueueRequest>, I>>(object: I): ChangeSharedQueueRequest {
-    const message = createBaseChangeSharedQueueRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.initialFilter = (object.initialFilter !== undefined && object.initialFilter !== null)
-      ? QueueFilter.fromPartial(object.initialFilter)
-      : undefined;
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? QueueFilter.fromPartial(object.filter)
-      : undefined;
-    message.starts = (object.starts !== undefined && object.starts !== null)
-      ? JobStarts.fromPartial(object.starts)
-      : undefined;
-    message.permits = (object.permits !== undefined && object.permits !== null)
-      ? PermitRequest.fromPartial(object.permits)
-      : undefined;
-    message.pauseMs = object.pauseMs ?? undefined;
-    return message;
-  },
 };
 
 function createBaseJobStarts(): JobStarts {
@@ -4575,21 +4097,6 @@ export const JobStarts: MessageFns<JobStarts> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<JobStarts>, I>>(base?: I): JobStarts {
-    return JobStarts.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobStarts>, I>>(object: I): JobStarts {
-    const message = createBaseJobStarts();
-    message.count = object.count ?? 0;
-    message.intervalMs = object.intervalMs ?? 0;
-    message.partition = object.partition ?? undefined;
-    message.member = (object.member !== undefined && object.member !== null)
-      ? RankedQueue.fromPartial(object.member)
-      : undefined;
-    message.usedCount = object.usedCount ?? undefined;
-    return message;
-  },
 };
 
 function createBaseChangeSharedQueueResponse(): ChangeSharedQueueResponse {
@@ -4668,20 +4175,6 @@ export const ChangeSharedQueueResponse: MessageFns<ChangeSharedQueueResponse> = 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ChangeSharedQueueResponse>, I>>(base?: I): ChangeSharedQueueResponse {
-    return ChangeSharedQueueResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ChangeSharedQueueResponse>, I>>(object: I): ChangeSharedQueueResponse {
-    const message = createBaseChangeSharedQueueResponse();
-    message.filter = object.filter?.map((e) => e) || [];
-    message.waitMs = object.waitMs ?? 0;
-    message.permits = (object.permits !== undefined && object.permits !== null)
-      ? PermitResponse.fromPartial(object.permits)
-      : undefined;
-    message.pausedMs = object.pausedMs ?? undefined;
-    return message;
   },
 };
 
@@ -4795,23 +4288,6 @@ export const PermitRequest: MessageFns<PermitRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PermitRequest>, I>>(base?: I): PermitRequest {
-    return PermitRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PermitRequest>, I>>(object: I): PermitRequest {
-    const message = createBasePermitRequest();
-    message.partition = object.partition ?? 0;
-    message.limit = object.limit ?? 0;
-    message.leasedCount = object.leasedCount ?? 0;
-    message.wantedCount = object.wantedCount ?? 0;
-    message.token = object.token ?? 0;
-    message.nextToken = object.nextToken ?? 0;
-    message.member = (object.member !== undefined && object.member !== null)
-      ? RankedQueue.fromPartial(object.member)
-      : undefined;
-    return message;
-  },
 };
 
 function createBasePermitResponse(): PermitResponse {
@@ -4868,16 +4344,6 @@ export const PermitResponse: MessageFns<PermitResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PermitResponse>, I>>(base?: I): PermitResponse {
-    return PermitResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PermitResponse>, I>>(object: I): PermitResponse {
-    const message = createBasePermitResponse();
-    message.token = object.token ?? 0;
-    message.grantedCount = object.grantedCount ?? undefined;
-    return message;
   },
 };
 
@@ -4969,21 +4435,6 @@ export const VerifyPermitsRequest: MessageFns<VerifyPermitsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<VerifyPermitsRequest>, I>>(base?: I): VerifyPermitsRequest {
-    return VerifyPermitsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<VerifyPermitsRequest>, I>>(object: I): VerifyPermitsRequest {
-    const message = createBaseVerifyPermitsRequest();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.token = object.token ?? 0;
-    message.pool = (object.pool !== undefined && object.pool !== null)
-      ? RankedQueue.fromPartial(object.pool)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseVerifyPermitsResponse(): VerifyPermitsResponse {
@@ -5018,14 +4469,6 @@ export const VerifyPermitsResponse: MessageFns<VerifyPermitsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<VerifyPermitsResponse>, I>>(base?: I): VerifyPermitsResponse {
-    return VerifyPermitsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<VerifyPermitsResponse>, I>>(_: I): VerifyPermitsResponse {
-    const message = createBaseVerifyPermitsResponse();
-    return message;
   },
 };
 
@@ -5274,19 +4717,6 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
   releaseHolds: handleUnaryCall<ReleaseHoldsRequest, ReleaseHoldsResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -5301,6 +4731,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -658,73 +658,6 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueRecordKey>, I>>(base?: I): QueueRecordKey {
-    return QueueRecordKey.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueRecordKey>, I>>(object: I): QueueRecordKey {
-    const message = createBaseQueueRecordKey();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    switch (object.subject?.$case) {
-      case "whole": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "whole", value: object.subject.value };
-        }
-        break;
-      }
-      case "block": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "block", value: object.subject.value };
-        }
-        break;
-      }
-      case "results": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "results", value: object.subject.value };
-        }
-        break;
-      }
-      case "outcomes": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "outcomes", value: object.subject.value };
-        }
-        break;
-      }
-      case "resultPage": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "resultPage", value: object.subject.value };
-        }
-        break;
-      }
-      case "claims": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "claims", value: object.subject.value };
-        }
-        break;
-      }
-      case "holds": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "holds", value: object.subject.value };
-        }
-        break;
-      }
-      case "cancelledToken": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "cancelledToken", value: object.subject.value };
-        }
-        break;
-      }
-      case "cause": {
-        if (object.subject?.value !== undefined && object.subject?.value !== null) {
-          message.subject = { $case: "cause", value: object.subject.value };
-        }
-        break;
-      }
-    }
-    return message;
-  },
 };
 
 function createBaseQueueProgressValue(): QueueProgressValue {
@@ -977,44 +910,6 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueProgressValue>, I>>(base?: I): QueueProgressValue {
-    return QueueProgressValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueProgressValue>, I>>(object: I): QueueProgressValue {
-    const message = createBaseQueueProgressValue();
-    message.startOffset = object.startOffset ?? 0;
-    message.nextOffset = object.nextOffset ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? undefined;
-    message.round = (object.round !== undefined && object.round !== null)
-      ? QueueRound.fromPartial(object.round)
-      : undefined;
-    message.totals = (object.totals !== undefined && object.totals !== null)
-      ? QueueTotals.fromPartial(object.totals)
-      : undefined;
-    message.backlogs = object.backlogs?.map((e) => QueueKeyBacklog.fromPartial(e)) || [];
-    message.scannedOffset = object.scannedOffset ?? undefined;
-    message.initialPartitionCount = object.initialPartitionCount ?? undefined;
-    message.intent = object.intent ?? undefined;
-    message.fromEnd = object.fromEnd ?? undefined;
-    message.isProvisional = object.isProvisional ?? undefined;
-    message.hasWorkers = object.hasWorkers ?? undefined;
-    message.hasConcurrencyLimit = object.hasConcurrencyLimit ?? undefined;
-    message.keying = (object.keying !== undefined && object.keying !== null)
-      ? QueueKeying.fromPartial(object.keying)
-      : undefined;
-    message.recheck = (object.recheck !== undefined && object.recheck !== null)
-      ? QueueRecheck.fromPartial(object.recheck)
-      : undefined;
-    message.shared = (object.shared !== undefined && object.shared !== null)
-      ? QueueSharedState.fromPartial(object.shared)
-      : undefined;
-    message.retryCount = object.retryCount ?? undefined;
-    message.review = (object.review !== undefined && object.review !== null)
-      ? QueueReview.fromPartial(object.review)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseQueueReview(): QueueReview {
@@ -1071,16 +966,6 @@ export const QueueReview: MessageFns<QueueReview> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueReview>, I>>(base?: I): QueueReview {
-    return QueueReview.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueReview>, I>>(object: I): QueueReview {
-    const message = createBaseQueueReview();
-    message.offset = object.offset ?? 0;
-    message.upTo = object.upTo ?? 0;
-    return message;
   },
 };
 
@@ -1139,16 +1024,6 @@ export const QueueKeying: MessageFns<QueueKeying> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueKeying>, I>>(base?: I): QueueKeying {
-    return QueueKeying.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueKeying>, I>>(object: I): QueueKeying {
-    const message = createBaseQueueKeying();
-    message.isLatest = object.isLatest ?? false;
-    message.perKey = object.perKey ?? 0;
-    return message;
-  },
 };
 
 function createBaseQueueRecheck(): QueueRecheck {
@@ -1205,16 +1080,6 @@ export const QueueRecheck: MessageFns<QueueRecheck> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueRecheck>, I>>(base?: I): QueueRecheck {
-    return QueueRecheck.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueRecheck>, I>>(object: I): QueueRecheck {
-    const message = createBaseQueueRecheck();
-    message.offset = object.offset ?? 0;
-    message.isAfterLoss = object.isAfterLoss ?? false;
-    return message;
   },
 };
 
@@ -1317,22 +1182,6 @@ export const QueueSharedState: MessageFns<QueueSharedState> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueSharedState>, I>>(base?: I): QueueSharedState {
-    return QueueSharedState.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueSharedState>, I>>(object: I): QueueSharedState {
-    const message = createBaseQueueSharedState();
-    message.filter = object.filter?.map((e) => e) || [];
-    message.nextStartMs = object.nextStartMs ?? 0;
-    message.intervalMs = object.intervalMs ?? 0;
-    message.reservedMs = object.reservedMs ?? undefined;
-    message.holdings = object.holdings?.map((e) => QueuePermitHolding.fromPartial(e)) || [];
-    message.pause = (object.pause !== undefined && object.pause !== null)
-      ? QueuePause.fromPartial(object.pause)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseQueuePermitHolding(): QueuePermitHolding {
@@ -1411,20 +1260,6 @@ export const QueuePermitHolding: MessageFns<QueuePermitHolding> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueuePermitHolding>, I>>(base?: I): QueuePermitHolding {
-    return QueuePermitHolding.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueuePermitHolding>, I>>(object: I): QueuePermitHolding {
-    const message = createBaseQueuePermitHolding();
-    message.partition = object.partition ?? 0;
-    message.count = object.count ?? 0;
-    message.token = object.token ?? 0;
-    message.member = (object.member !== undefined && object.member !== null)
-      ? RankedQueue.fromPartial(object.member)
-      : undefined;
-    return message;
   },
 };
 
@@ -1505,18 +1340,6 @@ export const RankedQueue: MessageFns<RankedQueue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RankedQueue>, I>>(base?: I): RankedQueue {
-    return RankedQueue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RankedQueue>, I>>(object: I): RankedQueue {
-    const message = createBaseRankedQueue();
-    message.group = object.group ?? "";
-    message.topicId = object.topicId ?? "";
-    message.rank = object.rank ?? 0;
-    message.weight = object.weight ?? 0;
-    return message;
-  },
 };
 
 function createBaseQueuePause(): QueuePause {
@@ -1573,16 +1396,6 @@ export const QueuePause: MessageFns<QueuePause> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueuePause>, I>>(base?: I): QueuePause {
-    return QueuePause.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueuePause>, I>>(object: I): QueuePause {
-    const message = createBaseQueuePause();
-    message.untilMs = object.untilMs ?? 0;
-    message.durationMs = object.durationMs ?? 0;
-    return message;
   },
 };
 
@@ -1788,28 +1601,6 @@ export const QueueTotals: MessageFns<QueueTotals> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueTotals>, I>>(base?: I): QueueTotals {
-    return QueueTotals.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueTotals>, I>>(object: I): QueueTotals {
-    const message = createBaseQueueTotals();
-    message.completed = object.completed ?? 0;
-    message.deadLettered = object.deadLettered ?? 0;
-    message.expired = object.expired ?? 0;
-    message.compacted = object.compacted ?? 0;
-    message.purged = object.purged ?? 0;
-    message.failed = object.failed ?? 0;
-    message.lastCompletedMs = object.lastCompletedMs ?? 0;
-    message.lastDeadLetterMs = object.lastDeadLetterMs ?? 0;
-    message.lastExpiredMs = object.lastExpiredMs ?? 0;
-    message.filtered = object.filtered ?? 0;
-    message.superseded = object.superseded ?? 0;
-    message.cancelled = object.cancelled ?? 0;
-    message.duplicates = object.duplicates ?? 0;
-    message.overdue = object.overdue ?? 0;
-    return message;
-  },
 };
 
 function createBaseQueueKeyBacklog(): QueueKeyBacklog {
@@ -1889,18 +1680,6 @@ export const QueueKeyBacklog: MessageFns<QueueKeyBacklog> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueKeyBacklog>, I>>(base?: I): QueueKeyBacklog {
-    return QueueKeyBacklog.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueKeyBacklog>, I>>(object: I): QueueKeyBacklog {
-    const message = createBaseQueueKeyBacklog();
-    message.key = object.key ?? 0;
-    message.offset = object.offset ?? 0;
-    message.count = object.count ?? 0;
-    message.isTrimmed = object.isTrimmed ?? false;
-    return message;
-  },
 };
 
 function createBaseQueueRound(): QueueRound {
@@ -1957,16 +1736,6 @@ export const QueueRound: MessageFns<QueueRound> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueRound>, I>>(base?: I): QueueRound {
-    return QueueRound.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueRound>, I>>(object: I): QueueRound {
-    const message = createBaseQueueRound();
-    message.id = object.id ?? 0;
-    message.answers = object.answers?.map((e) => QueueRoundAnswer.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2077,17 +1846,6 @@ export const QueueRoundAnswer: MessageFns<QueueRoundAnswer> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueRoundAnswer>, I>>(base?: I): QueueRoundAnswer {
-    return QueueRoundAnswer.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueRoundAnswer>, I>>(object: I): QueueRoundAnswer {
-    const message = createBaseQueueRoundAnswer();
-    message.lost = object.lost?.map((e) => e) || [];
-    message.leased = object.leased?.map((e) => e) || [];
-    message.blocked = object.blocked?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -2408,42 +2166,6 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueBlockValue>, I>>(base?: I): QueueBlockValue {
-    return QueueBlockValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueBlockValue>, I>>(object: I): QueueBlockValue {
-    const message = createBaseQueueBlockValue();
-    message.offsets = object.offsets?.map((e) => e) || [];
-    message.states = object.states?.map((e) => e) || [];
-    message.attempts = object.attempts?.map((e) => e) || [];
-    message.timesMs = object.timesMs?.map((e) => e) || [];
-    message.keys = object.keys?.map((e) => e) || [];
-    message.workerPlaces = object.workerPlaces?.map((e) => e) || [];
-    message.attemptsMax = object.attemptsMax?.map((e) => e) || [];
-    message.workers = object.workers?.map((e) => e) || [];
-    message.reasons = (globalThis.Object.entries(object.reasons ?? {}) as [string, string][]).reduce(
-      (acc: { [key: number]: string }, [key, value]: [string, string]) => {
-        if (value !== undefined) {
-          acc[globalThis.Number(key)] = globalThis.String(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.leasesMs = object.leasesMs?.map((e) => e) || [];
-    message.extras = (object.extras !== undefined && object.extras !== null)
-      ? QueueBlockExtras.fromPartial(object.extras)
-      : undefined;
-    message.latest = (object.latest !== undefined && object.latest !== null)
-      ? QueueBlockLatest.fromPartial(object.latest)
-      : undefined;
-    message.options = (object.options !== undefined && object.options !== null)
-      ? QueueBlockOptions.fromPartial(object.options)
-      : undefined;
-    message.stacks = object.stacks?.map((e) => QueueBlockStack.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseQueueBlockValue_ReasonsEntry(): QueueBlockValue_ReasonsEntry {
@@ -2500,16 +2222,6 @@ export const QueueBlockValue_ReasonsEntry: MessageFns<QueueBlockValue_ReasonsEnt
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueBlockValue_ReasonsEntry>, I>>(base?: I): QueueBlockValue_ReasonsEntry {
-    return QueueBlockValue_ReasonsEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueBlockValue_ReasonsEntry>, I>>(object: I): QueueBlockValue_ReasonsEntry {
-    const message = createBaseQueueBlockValue_ReasonsEntry();
-    message.key = object.key ?? 0;
-    message.value = object.value ?? "";
-    return message;
   },
 };
 
@@ -2581,16 +2293,6 @@ export const QueueBlockStack: MessageFns<QueueBlockStack> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueBlockStack>, I>>(base?: I): QueueBlockStack {
-    return QueueBlockStack.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueBlockStack>, I>>(object: I): QueueBlockStack {
-    const message = createBaseQueueBlockStack();
-    message.text = object.text ?? "";
-    message.offsets = object.offsets?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -2738,19 +2440,6 @@ export const QueueBlockOptions: MessageFns<QueueBlockOptions> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueBlockOptions>, I>>(base?: I): QueueBlockOptions {
-    return QueueBlockOptions.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueBlockOptions>, I>>(object: I): QueueBlockOptions {
-    const message = createBaseQueueBlockOptions();
-    message.offsets = object.offsets?.map((e) => e) || [];
-    message.tokens = object.tokens ?? "";
-    message.expiriesMs = object.expiriesMs?.map((e) => e) || [];
-    message.blockedSinceMs = object.blockedSinceMs?.map((e) => e) || [];
-    message.firstAttempts = object.firstAttempts?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseQueueBlockLatest(): QueueBlockLatest {
@@ -2897,19 +2586,6 @@ export const QueueBlockLatest: MessageFns<QueueBlockLatest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueBlockLatest>, I>>(base?: I): QueueBlockLatest {
-    return QueueBlockLatest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueBlockLatest>, I>>(object: I): QueueBlockLatest {
-    const message = createBaseQueueBlockLatest();
-    message.offsets = object.offsets?.map((e) => e) || [];
-    message.digests = object.digests?.map((e) => e) || [];
-    message.firstOffsets = object.firstOffsets?.map((e) => e) || [];
-    message.ranks = object.ranks?.map((e) => e) || [];
-    message.redriveDistances = object.redriveDistances?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseQueueBlockExtras(): QueueBlockExtras {
@@ -3031,18 +2707,6 @@ export const QueueBlockExtras: MessageFns<QueueBlockExtras> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueBlockExtras>, I>>(base?: I): QueueBlockExtras {
-    return QueueBlockExtras.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueBlockExtras>, I>>(object: I): QueueBlockExtras {
-    const message = createBaseQueueBlockExtras();
-    message.excusedCounts = object.excusedCounts?.map((e) => e) || [];
-    message.flags = object.flags?.map((e) => e) || [];
-    message.finished = object.finished?.map((e) => e) || [];
-    message.pendingAcks = object.pendingAcks?.map((e) => QueuePendingAcks.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseQueuePendingAcks(): QueuePendingAcks {
@@ -3125,17 +2789,6 @@ export const QueuePendingAcks: MessageFns<QueuePendingAcks> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueuePendingAcks>, I>>(base?: I): QueuePendingAcks {
-    return QueuePendingAcks.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueuePendingAcks>, I>>(object: I): QueuePendingAcks {
-    const message = createBaseQueuePendingAcks();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.offsets = object.offsets?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseQueueResultsValue(): QueueResultsValue {
@@ -3204,17 +2857,6 @@ export const QueueResultsValue: MessageFns<QueueResultsValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueResultsValue>, I>>(base?: I): QueueResultsValue {
-    return QueueResultsValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueResultsValue>, I>>(object: I): QueueResultsValue {
-    const message = createBaseQueueResultsValue();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.expiredUpTo = object.expiredUpTo ?? 0;
-    return message;
-  },
 };
 
 function createBaseQueueOutcomesValue(): QueueOutcomesValue {
@@ -3260,15 +2902,6 @@ export const QueueOutcomesValue: MessageFns<QueueOutcomesValue> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueOutcomesValue>, I>>(base?: I): QueueOutcomesValue {
-    return QueueOutcomesValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueOutcomesValue>, I>>(object: I): QueueOutcomesValue {
-    const message = createBaseQueueOutcomesValue();
-    message.outcomes = object.outcomes?.map((e) => QueueOutcome.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -3414,23 +3047,6 @@ export const QueueOutcome: MessageFns<QueueOutcome> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueOutcome>, I>>(base?: I): QueueOutcome {
-    return QueueOutcome.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueOutcome>, I>>(object: I): QueueOutcome {
-    const message = createBaseQueueOutcome();
-    message.offset = object.offset ?? 0;
-    message.state = object.state ?? 0;
-    message.attempts = object.attempts ?? 0;
-    message.finishedMs = object.finishedMs ?? 0;
-    message.result = object.result ?? undefined;
-    message.reason = object.reason ?? "";
-    message.token = object.token ?? undefined;
-    message.stack = object.stack ?? undefined;
-    message.retryInfo = object.retryInfo ?? undefined;
-    return message;
-  },
 };
 
 function createBaseQueueResultPageValue(): QueueResultPageValue {
@@ -3524,20 +3140,6 @@ export const QueueResultPageValue: MessageFns<QueueResultPageValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueResultPageValue>, I>>(base?: I): QueueResultPageValue {
-    return QueueResultPageValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueResultPageValue>, I>>(object: I): QueueResultPageValue {
-    const message = createBaseQueueResultPageValue();
-    message.base = object.base ?? 0;
-    message.end = object.end ?? 0;
-    message.runs = object.runs?.map((e) => e) || [];
-    message.tokens = (object.tokens !== undefined && object.tokens !== null)
-      ? QueuePageTokens.fromPartial(object.tokens)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseQueuePageTokens(): QueuePageTokens {
@@ -3620,17 +3222,6 @@ export const QueuePageTokens: MessageFns<QueuePageTokens> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueuePageTokens>, I>>(base?: I): QueuePageTokens {
-    return QueuePageTokens.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueuePageTokens>, I>>(object: I): QueuePageTokens {
-    const message = createBaseQueuePageTokens();
-    message.fromMs = object.fromMs ?? 0;
-    message.toMs = object.toMs ?? 0;
-    message.entries = object.entries?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseQueueClaimsValue(): QueueClaimsValue {
@@ -3710,18 +3301,6 @@ export const QueueClaimsValue: MessageFns<QueueClaimsValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueClaimsValue>, I>>(base?: I): QueueClaimsValue {
-    return QueueClaimsValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueClaimsValue>, I>>(object: I): QueueClaimsValue {
-    const message = createBaseQueueClaimsValue();
-    message.partition = object.partition ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.claimedMs = object.claimedMs ?? 0;
-    message.claims = object.claims ?? Buffer.alloc(0);
-    return message;
-  },
 };
 
 function createBaseQueueHoldsValue(): QueueHoldsValue {
@@ -3767,15 +3346,6 @@ export const QueueHoldsValue: MessageFns<QueueHoldsValue> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueHoldsValue>, I>>(base?: I): QueueHoldsValue {
-    return QueueHoldsValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueHoldsValue>, I>>(object: I): QueueHoldsValue {
-    const message = createBaseQueueHoldsValue();
-    message.holds = object.holds?.map((e) => QueueHold.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -3856,18 +3426,6 @@ export const QueueHold: MessageFns<QueueHold> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueHold>, I>>(base?: I): QueueHold {
-    return QueueHold.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueHold>, I>>(object: I): QueueHold {
-    const message = createBaseQueueHold();
-    message.topicId = object.topicId ?? "";
-    message.group = object.group ?? "";
-    message.delayMs = object.delayMs ?? 0;
-    message.untilMs = object.untilMs ?? 0;
-    return message;
-  },
 };
 
 function createBaseQueueCancellationValue(): QueueCancellationValue {
@@ -3913,15 +3471,6 @@ export const QueueCancellationValue: MessageFns<QueueCancellationValue> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueCancellationValue>, I>>(base?: I): QueueCancellationValue {
-    return QueueCancellationValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueCancellationValue>, I>>(object: I): QueueCancellationValue {
-    const message = createBaseQueueCancellationValue();
-    message.cancelledMs = object.cancelledMs ?? 0;
-    return message;
   },
 };
 
@@ -4002,32 +3551,7 @@ export const QueueFailureCause: MessageFns<QueueFailureCause> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueFailureCause>, I>>(base?: I): QueueFailureCause {
-    return QueueFailureCause.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueFailureCause>, I>>(object: I): QueueFailureCause {
-    const message = createBaseQueueFailureCause();
-    message.failedMs = object.failedMs ?? 0;
-    message.id = object.id ?? "";
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    return message;
-  },
 };
-
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
 
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
@@ -4043,6 +3567,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -737,37 +737,6 @@ export const WorkRequest: MessageFns<WorkRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<WorkRequest>, I>>(base?: I): WorkRequest {
-    return WorkRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<WorkRequest>, I>>(object: I): WorkRequest {
-    const message = createBaseWorkRequest();
-    message.correlationId = object.correlationId ?? 0;
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.worker = object.worker ?? "";
-    message.settlements = object.settlements?.map((e) => Settlement.fromPartial(e)) || [];
-    message.maxJobs = object.maxJobs ?? 0;
-    message.maxBytes = object.maxBytes ?? 0;
-    message.leaseMs = object.leaseMs ?? 0;
-    message.attemptsMax = object.attemptsMax ?? 0;
-    message.maxWaitMs = object.maxWaitMs ?? 0;
-    message.order = object.order ?? 0;
-    message.fromEnd = object.fromEnd ?? false;
-    message.retryNow = object.retryNow ?? false;
-    message.reportsStart = object.reportsStart ?? false;
-    message.leaving = object.leaving ?? false;
-    message.policy = (object.policy !== undefined && object.policy !== null)
-      ? JobPolicy.fromPartial(object.policy)
-      : undefined;
-    message.reportsResults = object.reportsResults ?? false;
-    message.retirement = (object.retirement !== undefined && object.retirement !== null)
-      ? Retirement.fromPartial(object.retirement)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseRetirement(): Retirement {
@@ -827,15 +796,6 @@ export const Retirement: MessageFns<Retirement> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<Retirement>, I>>(base?: I): Retirement {
-    return Retirement.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Retirement>, I>>(object: I): Retirement {
-    const message = createBaseRetirement();
-    message.received = object.received?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -938,20 +898,6 @@ export const JobPolicy: MessageFns<JobPolicy> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<JobPolicy>, I>>(base?: I): JobPolicy {
-    return JobPolicy.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobPolicy>, I>>(object: I): JobPolicy {
-    const message = createBaseJobPolicy();
-    message.filter = object.filter?.map((e) => e) || [];
-    message.order = object.order ?? 0;
-    message.perKey = object.perKey ?? 0;
-    message.startIntervalMs = object.startIntervalMs ?? 0;
-    message.concurrency = object.concurrency ?? 0;
-    message.sharedBy = object.sharedBy?.map((e) => SharingQueue.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseSharingQueue(): SharingQueue {
@@ -1020,17 +966,6 @@ export const SharingQueue: MessageFns<SharingQueue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<SharingQueue>, I>>(base?: I): SharingQueue {
-    return SharingQueue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<SharingQueue>, I>>(object: I): SharingQueue {
-    const message = createBaseSharingQueue();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.weight = object.weight ?? 0;
-    return message;
-  },
 };
 
 function createBaseQueueFilter(): QueueFilter {
@@ -1076,15 +1011,6 @@ export const QueueFilter: MessageFns<QueueFilter> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueFilter>, I>>(base?: I): QueueFilter {
-    return QueueFilter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueFilter>, I>>(object: I): QueueFilter {
-    const message = createBaseQueueFilter();
-    message.conditions = object.conditions?.map((e) => e) || [];
-    return message;
   },
 };
 
@@ -1254,29 +1180,6 @@ export const Settlement: MessageFns<Settlement> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Settlement>, I>>(base?: I): Settlement {
-    return Settlement.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Settlement>, I>>(object: I): Settlement {
-    const message = createBaseSettlement();
-    message.offset = object.offset ?? 0;
-    message.attempt = object.attempt ?? 0;
-    message.outcome = object.outcome ?? 0;
-    message.afterMs = object.afterMs ?? 0;
-    message.reason = object.reason ?? "";
-    message.start = object.start ?? false;
-    message.recordGone = object.recordGone ?? false;
-    message.transaction = (object.transaction !== undefined && object.transaction !== null)
-      ? JobTransaction.fromPartial(object.transaction)
-      : undefined;
-    message.result = (object.result !== undefined && object.result !== null)
-      ? JobResult.fromPartial(object.result)
-      : undefined;
-    message.progress = object.progress ?? undefined;
-    message.stack = object.stack ?? undefined;
-    return message;
-  },
 };
 
 function createBaseJobResult(): JobResult {
@@ -1322,15 +1225,6 @@ export const JobResult: MessageFns<JobResult> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<JobResult>, I>>(base?: I): JobResult {
-    return JobResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobResult>, I>>(object: I): JobResult {
-    const message = createBaseJobResult();
-    message.value = object.value ?? undefined;
-    return message;
   },
 };
 
@@ -1388,16 +1282,6 @@ export const JobTransaction: MessageFns<JobTransaction> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<JobTransaction>, I>>(base?: I): JobTransaction {
-    return JobTransaction.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<JobTransaction>, I>>(object: I): JobTransaction {
-    const message = createBaseJobTransaction();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    return message;
   },
 };
 
@@ -1511,23 +1395,6 @@ export const WorkResponse: MessageFns<WorkResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<WorkResponse>, I>>(base?: I): WorkResponse {
-    return WorkResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<WorkResponse>, I>>(object: I): WorkResponse {
-    const message = createBaseWorkResponse();
-    message.correlationId = object.correlationId ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.jobs = object.jobs?.map((e) => LeasedJob.fromPartial(e)) || [];
-    message.lost = object.lost?.map((e) => LostJob.fromPartial(e)) || [];
-    message.waitedMs = object.waitedMs ?? 0;
-    message.warning = object.warning ?? "";
-    message.isStalled = object.isStalled ?? undefined;
-    return message;
-  },
 };
 
 function createBaseLeasedJob(): LeasedJob {
@@ -1629,22 +1496,6 @@ export const LeasedJob: MessageFns<LeasedJob> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<LeasedJob>, I>>(base?: I): LeasedJob {
-    return LeasedJob.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<LeasedJob>, I>>(object: I): LeasedJob {
-    const message = createBaseLeasedJob();
-    message.offset = object.offset ?? 0;
-    message.attempt = object.attempt ?? 0;
-    message.leaseMs = object.leaseMs ?? 0;
-    message.record = (object.record !== undefined && object.record !== null)
-      ? Record.fromPartial(object.record)
-      : undefined;
-    message.suspect = object.suspect ?? false;
-    message.fromNode = object.fromNode ?? false;
-    return message;
-  },
 };
 
 function createBaseRecord(): Record {
@@ -1735,19 +1586,6 @@ export const Record: MessageFns<Record> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Record>, I>>(base?: I): Record {
-    return Record.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Record>, I>>(object: I): Record {
-    const message = createBaseRecord();
-    message.timestampMs = object.timestampMs ?? 0;
-    message.key = object.key ?? undefined;
-    message.value = object.value ?? undefined;
-    message.headers = object.headers?.map((e) => RecordHeader.fromPartial(e)) || [];
-    message.negativeTimestampMs = object.negativeTimestampMs ?? undefined;
-    return message;
-  },
 };
 
 function createBaseRecordHeader(): RecordHeader {
@@ -1804,16 +1642,6 @@ export const RecordHeader: MessageFns<RecordHeader> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RecordHeader>, I>>(base?: I): RecordHeader {
-    return RecordHeader.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RecordHeader>, I>>(object: I): RecordHeader {
-    const message = createBaseRecordHeader();
-    message.name = object.name ?? "";
-    message.value = object.value ?? undefined;
-    return message;
   },
 };
 
@@ -1894,18 +1722,6 @@ export const LostJob: MessageFns<LostJob> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<LostJob>, I>>(base?: I): LostJob {
-    return LostJob.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<LostJob>, I>>(object: I): LostJob {
-    const message = createBaseLostJob();
-    message.offset = object.offset ?? 0;
-    message.attempt = object.attempt ?? 0;
-    message.blocked = object.blocked ?? false;
-    message.cancelled = object.cancelled ?? false;
-    return message;
-  },
 };
 
 function createBaseDescribeQueuesRequest(): DescribeQueuesRequest {
@@ -1963,16 +1779,6 @@ export const DescribeQueuesRequest: MessageFns<DescribeQueuesRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeQueuesRequest>, I>>(base?: I): DescribeQueuesRequest {
-    return DescribeQueuesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeQueuesRequest>, I>>(object: I): DescribeQueuesRequest {
-    const message = createBaseDescribeQueuesRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    return message;
-  },
 };
 
 function createBaseDescribeQueuesResponse(): DescribeQueuesResponse {
@@ -2018,15 +1824,6 @@ export const DescribeQueuesResponse: MessageFns<DescribeQueuesResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeQueuesResponse>, I>>(base?: I): DescribeQueuesResponse {
-    return DescribeQueuesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeQueuesResponse>, I>>(object: I): DescribeQueuesResponse {
-    const message = createBaseDescribeQueuesResponse();
-    message.queues = object.queues?.map((e) => QueueDescription.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2400,44 +2197,6 @@ export const QueueDescription: MessageFns<QueueDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueueDescription>, I>>(base?: I): QueueDescription {
-    return QueueDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueDescription>, I>>(object: I): QueueDescription {
-    const message = createBaseQueueDescription();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.ready = object.ready ?? 0;
-    message.delayed = object.delayed ?? 0;
-    message.leased = object.leased ?? 0;
-    message.dead = object.dead ?? 0;
-    message.startOffset = object.startOffset ?? 0;
-    message.oldestAgeMs = object.oldestAgeMs ?? 0;
-    message.paused = object.paused ?? false;
-    message.completed = object.completed ?? 0;
-    message.failed = object.failed ?? 0;
-    message.deadLettered = object.deadLettered ?? 0;
-    message.expired = object.expired ?? 0;
-    message.compacted = object.compacted ?? 0;
-    message.purged = object.purged ?? 0;
-    message.lastCompletedMs = object.lastCompletedMs ?? 0;
-    message.lastDeadLetterMs = object.lastDeadLetterMs ?? 0;
-    message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
-    message.filtered = object.filtered ?? 0;
-    message.superseded = object.superseded ?? 0;
-    message.filter = object.filter?.map((e) => e) || [];
-    message.unchecked = object.unchecked ?? 0;
-    message.cancelled = object.cancelled ?? 0;
-    message.blocked = object.blocked ?? 0;
-    message.duplicates = object.duplicates ?? 0;
-    message.overdue = object.overdue ?? 0;
-    return message;
-  },
 };
 
 function createBaseQueueWarning(): QueueWarning {
@@ -2494,16 +2253,6 @@ export const QueueWarning: MessageFns<QueueWarning> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QueueWarning>, I>>(base?: I): QueueWarning {
-    return QueueWarning.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueueWarning>, I>>(object: I): QueueWarning {
-    const message = createBaseQueueWarning();
-    message.code = object.code ?? "";
-    message.message = object.message ?? "";
-    return message;
   },
 };
 
@@ -2606,20 +2355,6 @@ export const PeekJobsRequest: MessageFns<PeekJobsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PeekJobsRequest>, I>>(base?: I): PeekJobsRequest {
-    return PeekJobsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PeekJobsRequest>, I>>(object: I): PeekJobsRequest {
-    const message = createBasePeekJobsRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.maxJobs = object.maxJobs ?? 0;
-    message.fromOffset = object.fromOffset ?? undefined;
-    message.state = object.state ?? undefined;
-    return message;
-  },
 };
 
 function createBasePeekJobsResponse(): PeekJobsResponse {
@@ -2676,18 +2411,6 @@ export const PeekJobsResponse: MessageFns<PeekJobsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PeekJobsResponse>, I>>(base?: I): PeekJobsResponse {
-    return PeekJobsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PeekJobsResponse>, I>>(object: I): PeekJobsResponse {
-    const message = createBasePeekJobsResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.jobs = object.jobs?.map((e) => PeekedJob.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -2789,22 +2512,6 @@ export const PeekedJob: MessageFns<PeekedJob> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PeekedJob>, I>>(base?: I): PeekedJob {
-    return PeekedJob.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PeekedJob>, I>>(object: I): PeekedJob {
-    const message = createBasePeekedJob();
-    message.offset = object.offset ?? 0;
-    message.attempts = object.attempts ?? 0;
-    message.state = object.state ?? "";
-    message.worker = object.worker ?? "";
-    message.reason = object.reason ?? "";
-    message.record = (object.record !== undefined && object.record !== null)
-      ? Record.fromPartial(object.record)
-      : undefined;
-    return message;
   },
 };
 
@@ -2910,19 +2617,6 @@ export const PurgeQueuesRequest: MessageFns<PurgeQueuesRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PurgeQueuesRequest>, I>>(base?: I): PurgeQueuesRequest {
-    return PurgeQueuesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PurgeQueuesRequest>, I>>(object: I): PurgeQueuesRequest {
-    const message = createBasePurgeQueuesRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.partitions = object.partitions?.map((e) => e) || [];
-    message.complete = object.complete ?? undefined;
-    message.freeDedupe = object.freeDedupe ?? undefined;
-    return message;
-  },
 };
 
 function createBasePurgeQueuesResponse(): PurgeQueuesResponse {
@@ -3002,18 +2696,6 @@ export const PurgeQueuesResponse: MessageFns<PurgeQueuesResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PurgeQueuesResponse>, I>>(base?: I): PurgeQueuesResponse {
-    return PurgeQueuesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PurgeQueuesResponse>, I>>(object: I): PurgeQueuesResponse {
-    const message = createBasePurgeQueuesResponse();
-    message.partitions = object.partitions?.map((e) => PurgeResult.fromPartial(e)) || [];
-    message.delayedCancelled = object.delayedCancelled ?? undefined;
-    message.delayedKept = object.delayedKept ?? undefined;
-    message.freeDedupe = object.freeDedupe ?? undefined;
-    return message;
-  },
 };
 
 function createBasePurgeResult(): PurgeResult {
@@ -3081,19 +2763,6 @@ export const PurgeResult: MessageFns<PurgeResult> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PurgeResult>, I>>(base?: I): PurgeResult {
-    return PurgeResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PurgeResult>, I>>(object: I): PurgeResult {
-    const message = createBasePurgeResult();
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.purged = object.purged ?? 0;
-    return message;
   },
 };
 
@@ -3245,50 +2914,6 @@ export const ResetQueueRequest: MessageFns<ResetQueueRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ResetQueueRequest>, I>>(base?: I): ResetQueueRequest {
-    return ResetQueueRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResetQueueRequest>, I>>(object: I): ResetQueueRequest {
-    const message = createBaseResetQueueRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.partitions = object.partitions?.map((e) => e) || [];
-    switch (object.target?.$case) {
-      case "earliest": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "earliest", value: object.target.value };
-        }
-        break;
-      }
-      case "latest": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "latest", value: object.target.value };
-        }
-        break;
-      }
-      case "timestampMs": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "timestampMs", value: object.target.value };
-        }
-        break;
-      }
-      case "offset": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "offset", value: object.target.value };
-        }
-        break;
-      }
-      case "filter": {
-        if (object.target?.value !== undefined && object.target?.value !== null) {
-          message.target = { $case: "filter", value: QueueFilter.fromPartial(object.target.value) };
-        }
-        break;
-      }
-    }
-    message.dryRun = object.dryRun ?? false;
-    return message;
-  },
 };
 
 function createBaseResetQueueResponse(): ResetQueueResponse {
@@ -3334,15 +2959,6 @@ export const ResetQueueResponse: MessageFns<ResetQueueResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ResetQueueResponse>, I>>(base?: I): ResetQueueResponse {
-    return ResetQueueResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResetQueueResponse>, I>>(object: I): ResetQueueResponse {
-    const message = createBaseResetQueueResponse();
-    message.partitions = object.partitions?.map((e) => QueuePosition.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -3401,16 +3017,6 @@ export const QueuePosition: MessageFns<QueuePosition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QueuePosition>, I>>(base?: I): QueuePosition {
-    return QueuePosition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QueuePosition>, I>>(object: I): QueuePosition {
-    const message = createBaseQueuePosition();
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    return message;
-  },
 };
 
 function createBaseDeleteQueueRequest(): DeleteQueueRequest {
@@ -3468,16 +3074,6 @@ export const DeleteQueueRequest: MessageFns<DeleteQueueRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeleteQueueRequest>, I>>(base?: I): DeleteQueueRequest {
-    return DeleteQueueRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteQueueRequest>, I>>(object: I): DeleteQueueRequest {
-    const message = createBaseDeleteQueueRequest();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    return message;
-  },
 };
 
 function createBaseDeleteQueueResponse(): DeleteQueueResponse {
@@ -3512,14 +3108,6 @@ export const DeleteQueueResponse: MessageFns<DeleteQueueResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeleteQueueResponse>, I>>(base?: I): DeleteQueueResponse {
-    return DeleteQueueResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteQueueResponse>, I>>(_: I): DeleteQueueResponse {
-    const message = createBaseDeleteQueueResponse();
-    return message;
   },
 };
 
@@ -3634,19 +3222,6 @@ export interface QueuesServer extends UntypedServiceImplementation {
   deleteQueue: handleUnaryCall<DeleteQueueRequest, DeleteQueueResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -3661,6 +3236,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -164,14 +164,6 @@ export const QuorumSendResponse: MessageFns<QuorumSendResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QuorumSendResponse>, I>>(base?: I): QuorumSendResponse {
-    return QuorumSendResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuorumSendResponse>, I>>(_: I): QuorumSendResponse {
-    const message = createBaseQuorumSendResponse();
-    return message;
-  },
 };
 
 function createBaseQuorumMessage(): QuorumMessage {
@@ -472,36 +464,6 @@ export const QuorumMessage: MessageFns<QuorumMessage> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QuorumMessage>, I>>(base?: I): QuorumMessage {
-    return QuorumMessage.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuorumMessage>, I>>(object: I): QuorumMessage {
-    const message = createBaseQuorumMessage();
-    message.clusterId = object.clusterId ?? "";
-    message.directoryId = object.directoryId ?? "";
-    message.type = object.type ?? 0;
-    message.from = object.from ?? 0;
-    message.to = object.to ?? 0;
-    message.term = object.term ?? 0;
-    message.logTerm = object.logTerm ?? 0;
-    message.index = object.index ?? 0;
-    message.commit = object.commit ?? 0;
-    message.entries = object.entries?.map((e) => QuorumEntry.fromPartial(e)) || [];
-    message.reject = object.reject ?? false;
-    message.rejectHint = object.rejectHint ?? 0;
-    message.snapshot = object.snapshot ?? Buffer.alloc(0);
-    message.context = object.context ?? "";
-    message.snapshotBytes = object.snapshotBytes ?? 0;
-    message.toDirectoryId = object.toDirectoryId ?? "";
-    message.starts = object.starts ?? 0;
-    message.incarnationId = object.incarnationId ?? "";
-    message.host = object.host ?? "";
-    message.port = object.port ?? 0;
-    message.generation = object.generation ?? 0;
-    message.wasCleanShutdown = object.wasCleanShutdown ?? undefined;
-    return message;
-  },
 };
 
 function createBaseQuorumEntry(): QuorumEntry {
@@ -583,30 +545,6 @@ export const QuorumEntry: MessageFns<QuorumEntry> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QuorumEntry>, I>>(base?: I): QuorumEntry {
-    return QuorumEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuorumEntry>, I>>(object: I): QuorumEntry {
-    const message = createBaseQuorumEntry();
-    message.index = object.index ?? 0;
-    message.term = object.term ?? 0;
-    switch (object.payload?.$case) {
-      case "data": {
-        if (object.payload?.value !== undefined && object.payload?.value !== null) {
-          message.payload = { $case: "data", value: object.payload.value };
-        }
-        break;
-      }
-      case "change": {
-        if (object.payload?.value !== undefined && object.payload?.value !== null) {
-          message.payload = { $case: "change", value: QuorumChange.fromPartial(object.payload.value) };
-        }
-        break;
-      }
-    }
-    return message;
-  },
 };
 
 function createBaseQuorumChange(): QuorumChange {
@@ -663,18 +601,6 @@ export const QuorumChange: MessageFns<QuorumChange> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<QuorumChange>, I>>(base?: I): QuorumChange {
-    return QuorumChange.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuorumChange>, I>>(object: I): QuorumChange {
-    const message = createBaseQuorumChange();
-    message.type = object.type ?? 0;
-    message.voter = (object.voter !== undefined && object.voter !== null)
-      ? VoterDescription.fromPartial(object.voter)
-      : undefined;
-    return message;
   },
 };
 
@@ -766,21 +692,6 @@ export const QuorumSnapshot: MessageFns<QuorumSnapshot> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QuorumSnapshot>, I>>(base?: I): QuorumSnapshot {
-    return QuorumSnapshot.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuorumSnapshot>, I>>(object: I): QuorumSnapshot {
-    const message = createBaseQuorumSnapshot();
-    message.index = object.index ?? 0;
-    message.term = object.term ?? 0;
-    message.voters = object.voters?.map((e) => VoterDescription.fromPartial(e)) || [];
-    message.learners = object.learners?.map((e) => VoterDescription.fromPartial(e)) || [];
-    message.metadata = (object.metadata !== undefined && object.metadata !== null)
-      ? MetadataSnapshot.fromPartial(object.metadata)
-      : undefined;
-    return message;
-  },
 };
 
 /** Carries Raft messages between controllers; clients do not use it. */
@@ -811,19 +722,6 @@ export interface QuorumServer extends UntypedServiceImplementation {
   send: handleClientStreamingCall<QuorumMessage, QuorumSendResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -838,6 +736,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -140,16 +140,6 @@ export const DescribeQuotasRequest: MessageFns<DescribeQuotasRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DescribeQuotasRequest>, I>>(base?: I): DescribeQuotasRequest {
-    return DescribeQuotasRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeQuotasRequest>, I>>(object: I): DescribeQuotasRequest {
-    const message = createBaseDescribeQuotasRequest();
-    message.user = object.user ?? undefined;
-    message.clientId = object.clientId ?? undefined;
-    return message;
-  },
 };
 
 function createBaseDescribeQuotasResponse(): DescribeQuotasResponse {
@@ -195,15 +185,6 @@ export const DescribeQuotasResponse: MessageFns<DescribeQuotasResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DescribeQuotasResponse>, I>>(base?: I): DescribeQuotasResponse {
-    return DescribeQuotasResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DescribeQuotasResponse>, I>>(object: I): DescribeQuotasResponse {
-    const message = createBaseDescribeQuotasResponse();
-    message.quotas = object.quotas?.map((e) => QuotaDescription.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -276,25 +257,6 @@ export const QuotaDescription: MessageFns<QuotaDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QuotaDescription>, I>>(base?: I): QuotaDescription {
-    return QuotaDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuotaDescription>, I>>(object: I): QuotaDescription {
-    const message = createBaseQuotaDescription();
-    message.user = object.user ?? undefined;
-    message.clientId = object.clientId ?? undefined;
-    message.limits = (globalThis.Object.entries(object.limits ?? {}) as [string, number][]).reduce(
-      (acc: { [key: string]: number }, [key, value]: [string, number]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.Number(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    return message;
-  },
 };
 
 function createBaseQuotaDescription_LimitsEntry(): QuotaDescription_LimitsEntry {
@@ -352,16 +314,6 @@ export const QuotaDescription_LimitsEntry: MessageFns<QuotaDescription_LimitsEnt
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<QuotaDescription_LimitsEntry>, I>>(base?: I): QuotaDescription_LimitsEntry {
-    return QuotaDescription_LimitsEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<QuotaDescription_LimitsEntry>, I>>(object: I): QuotaDescription_LimitsEntry {
-    const message = createBaseQuotaDescription_LimitsEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? 0;
-    return message;
-  },
 };
 
 function createBaseAlterQuotasRequest(): AlterQuotasRequest {
@@ -418,16 +370,6 @@ export const AlterQuotasRequest: MessageFns<AlterQuotasRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterQuotasRequest>, I>>(base?: I): AlterQuotasRequest {
-    return AlterQuotasRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterQuotasRequest>, I>>(object: I): AlterQuotasRequest {
-    const message = createBaseAlterQuotasRequest();
-    message.quotas = object.quotas?.map((e) => AlterQuota.fromPartial(e)) || [];
-    message.validateOnly = object.validateOnly ?? false;
-    return message;
   },
 };
 
@@ -511,26 +453,6 @@ export const AlterQuota: MessageFns<AlterQuota> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterQuota>, I>>(base?: I): AlterQuota {
-    return AlterQuota.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterQuota>, I>>(object: I): AlterQuota {
-    const message = createBaseAlterQuota();
-    message.user = object.user ?? undefined;
-    message.clientId = object.clientId ?? undefined;
-    message.set = (globalThis.Object.entries(object.set ?? {}) as [string, number][]).reduce(
-      (acc: { [key: string]: number }, [key, value]: [string, number]) => {
-        if (value !== undefined) {
-          acc[key] = globalThis.Number(value);
-        }
-        return acc;
-      },
-      {},
-    );
-    message.reset = object.reset?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseAlterQuota_SetEntry(): AlterQuota_SetEntry {
@@ -588,16 +510,6 @@ export const AlterQuota_SetEntry: MessageFns<AlterQuota_SetEntry> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterQuota_SetEntry>, I>>(base?: I): AlterQuota_SetEntry {
-    return AlterQuota_SetEntry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterQuota_SetEntry>, I>>(object: I): AlterQuota_SetEntry {
-    const message = createBaseAlterQuota_SetEntry();
-    message.key = object.key ?? "";
-    message.value = object.value ?? 0;
-    return message;
-  },
 };
 
 function createBaseAlterQuotasResponse(): AlterQuotasResponse {
@@ -643,15 +555,6 @@ export const AlterQuotasResponse: MessageFns<AlterQuotasResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AlterQuotasResponse>, I>>(base?: I): AlterQuotasResponse {
-    return AlterQuotasResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterQuotasResponse>, I>>(object: I): AlterQuotasResponse {
-    const message = createBaseAlterQuotasResponse();
-    message.quotas = object.quotas?.map((e) => AlterQuotaResult.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -699,17 +602,6 @@ export const AlterQuotaResult: MessageFns<AlterQuotaResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AlterQuotaResult>, I>>(base?: I): AlterQuotaResult {
-    return AlterQuotaResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AlterQuotaResult>, I>>(object: I): AlterQuotaResult {
-    const message = createBaseAlterQuotaResult();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
-  },
 };
 
 /**
@@ -749,22 +641,7 @@ export interface QuotasServer extends UntypedServiceImplementation {
   alterQuotas: handleUnaryCall<AlterQuotasRequest, AlterQuotasResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -255,19 +255,6 @@ export const InspectOriginalsRequest: MessageFns<InspectOriginalsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<InspectOriginalsRequest>, I>>(base?: I): InspectOriginalsRequest {
-    return InspectOriginalsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<InspectOriginalsRequest>, I>>(object: I): InspectOriginalsRequest {
-    const message = createBaseInspectOriginalsRequest();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.claims = object.claims?.map((e) => ClaimedOriginal.fromPartial(e)) || [];
-    message.checkKeys = object.checkKeys ?? false;
-    return message;
-  },
 };
 
 function createBaseClaimedOriginal(): ClaimedOriginal {
@@ -325,16 +312,6 @@ export const ClaimedOriginal: MessageFns<ClaimedOriginal> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ClaimedOriginal>, I>>(base?: I): ClaimedOriginal {
-    return ClaimedOriginal.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClaimedOriginal>, I>>(object: I): ClaimedOriginal {
-    const message = createBaseClaimedOriginal();
-    message.offset = object.offset ?? 0;
-    message.digest = object.digest ?? Buffer.alloc(0);
-    return message;
-  },
 };
 
 function createBaseInspectOriginalsResponse(): InspectOriginalsResponse {
@@ -391,16 +368,6 @@ export const InspectOriginalsResponse: MessageFns<InspectOriginalsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<InspectOriginalsResponse>, I>>(base?: I): InspectOriginalsResponse {
-    return InspectOriginalsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<InspectOriginalsResponse>, I>>(object: I): InspectOriginalsResponse {
-    const message = createBaseInspectOriginalsResponse();
-    message.highWatermark = object.highWatermark ?? 0;
-    message.originals = object.originals?.map((e) => InspectedOriginal.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -469,17 +436,6 @@ export const InspectedOriginal: MessageFns<InspectedOriginal> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<InspectedOriginal>, I>>(base?: I): InspectedOriginal {
-    return InspectedOriginal.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<InspectedOriginal>, I>>(object: I): InspectedOriginal {
-    const message = createBaseInspectedOriginal();
-    message.state = object.state ?? "";
-    message.first = object.first ?? undefined;
-    message.redriven = object.redriven ?? 0;
-    return message;
   },
 };
 
@@ -585,19 +541,6 @@ export const AppendRedrivenRequest: MessageFns<AppendRedrivenRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AppendRedrivenRequest>, I>>(base?: I): AppendRedrivenRequest {
-    return AppendRedrivenRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AppendRedrivenRequest>, I>>(object: I): AppendRedrivenRequest {
-    const message = createBaseAppendRedrivenRequest();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.batch = object.batch ?? Buffer.alloc(0);
-    message.originOffsets = object.originOffsets?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseAppendRedrivenResponse(): AppendRedrivenResponse {
@@ -665,19 +608,6 @@ export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AppendRedrivenResponse>, I>>(base?: I): AppendRedrivenResponse {
-    return AppendRedrivenResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AppendRedrivenResponse>, I>>(object: I): AppendRedrivenResponse {
-    const message = createBaseAppendRedrivenResponse();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.notWritten = object.notWritten ?? false;
-    message.baseOffset = object.baseOffset ?? undefined;
-    return message;
   },
 };
 
@@ -757,22 +687,6 @@ export const RedriveJournal: MessageFns<RedriveJournal> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RedriveJournal>, I>>(base?: I): RedriveJournal {
-    return RedriveJournal.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RedriveJournal>, I>>(object: I): RedriveJournal {
-    const message = createBaseRedriveJournal();
-    message.pending = (object.pending !== undefined && object.pending !== null)
-      ? PendingRedrive.fromPartial(object.pending)
-      : undefined;
-    message.receipts = object.receipts?.map((e) => RedriveReceipt.fromPartial(e)) || [];
-    message.retrying = (object.retrying !== undefined && object.retrying !== null)
-      ? FailedJobs.fromPartial(object.retrying)
-      : undefined;
-    message.tasks = object.tasks?.map((e) => MoveTask.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -900,21 +814,6 @@ export const PendingRedrive: MessageFns<PendingRedrive> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PendingRedrive>, I>>(base?: I): PendingRedrive {
-    return PendingRedrive.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PendingRedrive>, I>>(object: I): PendingRedrive {
-    const message = createBasePendingRedrive();
-    message.requestId = object.requestId ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.producerId = object.producerId ?? 0;
-    message.baseSequence = object.baseSequence ?? 0;
-    message.searchFrom = object.searchFrom ?? 0;
-    message.offsets = object.offsets?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseRedriveReceipt(): RedriveReceipt {
@@ -971,16 +870,6 @@ export const RedriveReceipt: MessageFns<RedriveReceipt> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<RedriveReceipt>, I>>(base?: I): RedriveReceipt {
-    return RedriveReceipt.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RedriveReceipt>, I>>(object: I): RedriveReceipt {
-    const message = createBaseRedriveReceipt();
-    message.requestId = object.requestId ?? "";
-    message.count = object.count ?? 0;
-    return message;
   },
 };
 
@@ -1188,27 +1077,6 @@ export const MoveTask: MessageFns<MoveTask> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<MoveTask>, I>>(base?: I): MoveTask {
-    return MoveTask.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MoveTask>, I>>(object: I): MoveTask {
-    const message = createBaseMoveTask();
-    message.id = object.id ?? "";
-    message.status = object.status ?? "";
-    message.owner = object.owner ?? "";
-    message.ownerHost = object.ownerHost ?? "";
-    message.destination = object.destination ?? "";
-    message.rate = object.rate ?? 0;
-    message.startedMs = object.startedMs ?? 0;
-    message.totalCount = object.totalCount ?? 0;
-    message.movedCount = object.movedCount ?? 0;
-    message.endOffsets = object.endOffsets?.map((e) => e) || [];
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.failure = object.failure ?? "";
-    return message;
-  },
 };
 
 function createBaseUpdateMoveTasksRequest(): UpdateMoveTasksRequest {
@@ -1288,20 +1156,6 @@ export const UpdateMoveTasksRequest: MessageFns<UpdateMoveTasksRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<UpdateMoveTasksRequest>, I>>(base?: I): UpdateMoveTasksRequest {
-    return UpdateMoveTasksRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UpdateMoveTasksRequest>, I>>(object: I): UpdateMoveTasksRequest {
-    const message = createBaseUpdateMoveTasksRequest();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.start = (object.start !== undefined && object.start !== null)
-      ? MoveTask.fromPartial(object.start)
-      : undefined;
-    message.cancelId = object.cancelId ?? "";
-    return message;
-  },
 };
 
 function createBaseUpdateMoveTasksResponse(): UpdateMoveTasksResponse {
@@ -1347,15 +1201,6 @@ export const UpdateMoveTasksResponse: MessageFns<UpdateMoveTasksResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<UpdateMoveTasksResponse>, I>>(base?: I): UpdateMoveTasksResponse {
-    return UpdateMoveTasksResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UpdateMoveTasksResponse>, I>>(object: I): UpdateMoveTasksResponse {
-    const message = createBaseUpdateMoveTasksResponse();
-    message.tasks = object.tasks?.map((e) => MoveTask.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1424,17 +1269,6 @@ export const MoveMessagesRequest: MessageFns<MoveMessagesRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<MoveMessagesRequest>, I>>(base?: I): MoveMessagesRequest {
-    return MoveMessagesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MoveMessagesRequest>, I>>(object: I): MoveMessagesRequest {
-    const message = createBaseMoveMessagesRequest();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.task = (object.task !== undefined && object.task !== null) ? MoveTask.fromPartial(object.task) : undefined;
-    return message;
   },
 };
 
@@ -1514,18 +1348,6 @@ export const MoveMessagesResponse: MessageFns<MoveMessagesResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<MoveMessagesResponse>, I>>(base?: I): MoveMessagesResponse {
-    return MoveMessagesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MoveMessagesResponse>, I>>(object: I): MoveMessagesResponse {
-    const message = createBaseMoveMessagesResponse();
-    message.count = object.count ?? 0;
-    message.nextOffset = object.nextOffset ?? undefined;
-    message.failure = object.failure ?? "";
-    message.isFatal = object.isFatal ?? false;
-    return message;
   },
 };
 
@@ -1607,19 +1429,6 @@ export interface RedriveServer extends UntypedServiceImplementation {
   moveMessages: handleUnaryCall<MoveMessagesRequest, MoveMessagesResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -1634,6 +1443,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -282,24 +282,6 @@ export const ReplicaFetchRequest: MessageFns<ReplicaFetchRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReplicaFetchRequest>, I>>(base?: I): ReplicaFetchRequest {
-    return ReplicaFetchRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReplicaFetchRequest>, I>>(object: I): ReplicaFetchRequest {
-    const message = createBaseReplicaFetchRequest();
-    message.correlationId = object.correlationId ?? 0;
-    message.clusterId = object.clusterId ?? "";
-    message.nodeId = object.nodeId ?? 0;
-    message.nodeEpoch = object.nodeEpoch ?? 0;
-    message.maxWaitMs = object.maxWaitMs ?? 0;
-    message.minBytes = object.minBytes ?? 0;
-    message.maxBytes = object.maxBytes ?? 0;
-    message.partitions = object.partitions?.map((e) => ReplicaFetchPartition.fromPartial(e)) || [];
-    message.sessionEpoch = object.sessionEpoch ?? 0;
-    message.forgotten = object.forgotten?.map((e) => ForgottenPartition.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseForgottenPartition(): ForgottenPartition {
@@ -356,16 +338,6 @@ export const ForgottenPartition: MessageFns<ForgottenPartition> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ForgottenPartition>, I>>(base?: I): ForgottenPartition {
-    return ForgottenPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ForgottenPartition>, I>>(object: I): ForgottenPartition {
-    const message = createBaseForgottenPartition();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    return message;
   },
 };
 
@@ -535,25 +507,6 @@ export const ReplicaFetchPartition: MessageFns<ReplicaFetchPartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReplicaFetchPartition>, I>>(base?: I): ReplicaFetchPartition {
-    return ReplicaFetchPartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReplicaFetchPartition>, I>>(object: I): ReplicaFetchPartition {
-    const message = createBaseReplicaFetchPartition();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.fetchOffset = object.fetchOffset ?? 0;
-    message.lastFetchedEpochPlusOne = object.lastFetchedEpochPlusOne ?? 0;
-    message.flushedOffset = object.flushedOffset ?? 0;
-    message.logStartOffset = object.logStartOffset ?? 0;
-    message.maxBytes = object.maxBytes ?? 0;
-    message.suspect = object.suspect ?? false;
-    message.throttledMaxBytes = object.throttledMaxBytes ?? undefined;
-    message.hasConsumers = object.hasConsumers ?? undefined;
-    return message;
-  },
 };
 
 function createBaseReplicaFetchResponse(): ReplicaFetchResponse {
@@ -632,20 +585,6 @@ export const ReplicaFetchResponse: MessageFns<ReplicaFetchResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ReplicaFetchResponse>, I>>(base?: I): ReplicaFetchResponse {
-    return ReplicaFetchResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReplicaFetchResponse>, I>>(object: I): ReplicaFetchResponse {
-    const message = createBaseReplicaFetchResponse();
-    message.correlationId = object.correlationId ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.partitions = object.partitions?.map((e) => ReplicaFetchResult.fromPartial(e)) || [];
-    message.hasSession = object.hasSession ?? false;
-    return message;
   },
 };
 
@@ -827,30 +766,6 @@ export const ReplicaFetchResult: MessageFns<ReplicaFetchResult> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReplicaFetchResult>, I>>(base?: I): ReplicaFetchResult {
-    return ReplicaFetchResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReplicaFetchResult>, I>>(object: I): ReplicaFetchResult {
-    const message = createBaseReplicaFetchResult();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.highWatermark = object.highWatermark ?? 0;
-    message.logStartOffset = object.logStartOffset ?? 0;
-    message.diverging = (object.diverging !== undefined && object.diverging !== null)
-      ? EpochEnd.fromPartial(object.diverging)
-      : undefined;
-    message.batches = object.batches ?? Buffer.alloc(0);
-    message.sparseBelow = object.sparseBelow ?? 0;
-    message.replicatedBelow = object.replicatedBelow ?? 0;
-    message.lateAppendMs = object.lateAppendMs ?? undefined;
-    message.producers = object.producers ?? undefined;
-    message.expiredBelow = object.expiredBelow ?? undefined;
-    return message;
-  },
 };
 
 function createBaseEpochEnd(): EpochEnd {
@@ -908,16 +823,6 @@ export const EpochEnd: MessageFns<EpochEnd> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<EpochEnd>, I>>(base?: I): EpochEnd {
-    return EpochEnd.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<EpochEnd>, I>>(object: I): EpochEnd {
-    const message = createBaseEpochEnd();
-    message.epoch = object.epoch ?? 0;
-    message.endOffset = object.endOffset ?? 0;
-    return message;
-  },
 };
 
 /** Replication: followers fetch records from the leaders of their partitions. Only nodes may call this service. */
@@ -947,19 +852,6 @@ export interface ReplicaServer extends UntypedServiceImplementation {
   fetch: handleBidiStreamingCall<ReplicaFetchRequest, ReplicaFetchResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -974,6 +866,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -183,21 +183,6 @@ export const CommitRoutePositionsRequest: MessageFns<CommitRoutePositionsRequest
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CommitRoutePositionsRequest>, I>>(base?: I): CommitRoutePositionsRequest {
-    return CommitRoutePositionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommitRoutePositionsRequest>, I>>(object: I): CommitRoutePositionsRequest {
-    const message = createBaseCommitRoutePositionsRequest();
-    message.name = object.name ?? "";
-    message.routeId = object.routeId ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partitions = object.partitions?.map((e) => RoutePositionChange.fromPartial(e)) || [];
-    message.transaction = (object.transaction !== undefined && object.transaction !== null)
-      ? RouteTransaction.fromPartial(object.transaction)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseRoutePositionChange(): RoutePositionChange {
@@ -288,19 +273,6 @@ export const RoutePositionChange: MessageFns<RoutePositionChange> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RoutePositionChange>, I>>(base?: I): RoutePositionChange {
-    return RoutePositionChange.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RoutePositionChange>, I>>(object: I): RoutePositionChange {
-    const message = createBaseRoutePositionChange();
-    message.partition = object.partition ?? 0;
-    message.expectedOffset = object.expectedOffset ?? undefined;
-    message.offset = object.offset ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.metadata = object.metadata ?? "";
-    return message;
-  },
 };
 
 function createBaseRouteTransaction(): RouteTransaction {
@@ -358,16 +330,6 @@ export const RouteTransaction: MessageFns<RouteTransaction> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RouteTransaction>, I>>(base?: I): RouteTransaction {
-    return RouteTransaction.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RouteTransaction>, I>>(object: I): RouteTransaction {
-    const message = createBaseRouteTransaction();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    return message;
-  },
 };
 
 function createBaseCommitRoutePositionsResponse(): CommitRoutePositionsResponse {
@@ -402,14 +364,6 @@ export const CommitRoutePositionsResponse: MessageFns<CommitRoutePositionsRespon
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CommitRoutePositionsResponse>, I>>(base?: I): CommitRoutePositionsResponse {
-    return CommitRoutePositionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CommitRoutePositionsResponse>, I>>(_: I): CommitRoutePositionsResponse {
-    const message = createBaseCommitRoutePositionsResponse();
-    return message;
   },
 };
 
@@ -457,15 +411,6 @@ export const ClearRoutePositionsRequest: MessageFns<ClearRoutePositionsRequest> 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ClearRoutePositionsRequest>, I>>(base?: I): ClearRoutePositionsRequest {
-    return ClearRoutePositionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClearRoutePositionsRequest>, I>>(object: I): ClearRoutePositionsRequest {
-    const message = createBaseClearRoutePositionsRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseClearRoutePositionsResponse(): ClearRoutePositionsResponse {
@@ -511,15 +456,6 @@ export const ClearRoutePositionsResponse: MessageFns<ClearRoutePositionsResponse
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ClearRoutePositionsResponse>, I>>(base?: I): ClearRoutePositionsResponse {
-    return ClearRoutePositionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ClearRoutePositionsResponse>, I>>(object: I): ClearRoutePositionsResponse {
-    const message = createBaseClearRoutePositionsResponse();
-    message.isConsumerGroup = object.isConsumerGroup ?? false;
-    return message;
   },
 };
 
@@ -589,17 +525,6 @@ export const ReportRoutesRequest: MessageFns<ReportRoutesRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReportRoutesRequest>, I>>(base?: I): ReportRoutesRequest {
-    return ReportRoutesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReportRoutesRequest>, I>>(object: I): ReportRoutesRequest {
-    const message = createBaseReportRoutesRequest();
-    message.name = object.name ?? "";
-    message.metadataVersion = object.metadataVersion ?? 0;
-    message.awaitsStopped = object.awaitsStopped ?? false;
-    return message;
-  },
 };
 
 function createBaseReportRoutesResponse(): ReportRoutesResponse {
@@ -668,17 +593,6 @@ export const ReportRoutesResponse: MessageFns<ReportRoutesResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ReportRoutesResponse>, I>>(base?: I): ReportRoutesResponse {
-    return ReportRoutesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ReportRoutesResponse>, I>>(object: I): ReportRoutesResponse {
-    const message = createBaseReportRoutesResponse();
-    message.coordinated = object.coordinated?.map((e) => CoordinatedRoute.fromPartial(e)) || [];
-    message.errors = object.errors?.map((e) => RoutePartitionError.fromPartial(e)) || [];
-    message.warnings = object.warnings?.map((e) => RouteWarning.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseRouteWarning(): RouteWarning {
@@ -736,16 +650,6 @@ export const RouteWarning: MessageFns<RouteWarning> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RouteWarning>, I>>(base?: I): RouteWarning {
-    return RouteWarning.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RouteWarning>, I>>(object: I): RouteWarning {
-    const message = createBaseRouteWarning();
-    message.name = object.name ?? "";
-    message.message = object.message ?? "";
-    return message;
-  },
 };
 
 function createBaseCoordinatedRoute(): CoordinatedRoute {
@@ -802,16 +706,6 @@ export const CoordinatedRoute: MessageFns<CoordinatedRoute> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CoordinatedRoute>, I>>(base?: I): CoordinatedRoute {
-    return CoordinatedRoute.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CoordinatedRoute>, I>>(object: I): CoordinatedRoute {
-    const message = createBaseCoordinatedRoute();
-    message.name = object.name ?? "";
-    message.offsets = object.offsets?.map((e) => RouteOffset.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -892,18 +786,6 @@ export const RouteOffset: MessageFns<RouteOffset> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RouteOffset>, I>>(base?: I): RouteOffset {
-    return RouteOffset.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RouteOffset>, I>>(object: I): RouteOffset {
-    const message = createBaseRouteOffset();
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.leaderEpoch = object.leaderEpoch ?? 0;
-    message.metadata = object.metadata ?? "";
-    return message;
-  },
 };
 
 function createBaseRoutePartitionError(): RoutePartitionError {
@@ -972,17 +854,6 @@ export const RoutePartitionError: MessageFns<RoutePartitionError> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RoutePartitionError>, I>>(base?: I): RoutePartitionError {
-    return RoutePartitionError.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RoutePartitionError>, I>>(object: I): RoutePartitionError {
-    const message = createBaseRoutePartitionError();
-    message.name = object.name ?? "";
-    message.partition = object.partition ?? 0;
-    message.message = object.message ?? "";
-    return message;
-  },
 };
 
 /** Inter-node service for routes. The coordinator of a route is the coordinator of the consumer group with the route's name. */
@@ -1034,19 +905,6 @@ export interface RouteCoordinatorServer extends UntypedServiceImplementation {
   reportRoutes: handleUnaryCall<ReportRoutesRequest, ReportRoutesResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -1061,6 +919,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -211,19 +211,6 @@ export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CreateRouteRequest>, I>>(base?: I): CreateRouteRequest {
-    return CreateRouteRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateRouteRequest>, I>>(object: I): CreateRouteRequest {
-    const message = createBaseCreateRouteRequest();
-    message.name = object.name ?? "";
-    message.source = object.source ?? "";
-    message.target = object.target ?? "";
-    message.filter = object.filter?.map((e) => e) || [];
-    message.fromStart = object.fromStart ?? false;
-    return message;
-  },
 };
 
 function createBaseCreateRouteResponse(): CreateRouteResponse {
@@ -269,15 +256,6 @@ export const CreateRouteResponse: MessageFns<CreateRouteResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateRouteResponse>, I>>(base?: I): CreateRouteResponse {
-    return CreateRouteResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateRouteResponse>, I>>(object: I): CreateRouteResponse {
-    const message = createBaseCreateRouteResponse();
-    message.created = object.created ?? false;
-    return message;
   },
 };
 
@@ -347,19 +325,6 @@ export const UpdateRouteRequest: MessageFns<UpdateRouteRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<UpdateRouteRequest>, I>>(base?: I): UpdateRouteRequest {
-    return UpdateRouteRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UpdateRouteRequest>, I>>(object: I): UpdateRouteRequest {
-    const message = createBaseUpdateRouteRequest();
-    message.name = object.name ?? "";
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? RouteFilter.fromPartial(object.filter)
-      : undefined;
-    message.takeOwnership = object.takeOwnership ?? false;
-    return message;
-  },
 };
 
 function createBaseRouteFilter(): RouteFilter {
@@ -406,15 +371,6 @@ export const RouteFilter: MessageFns<RouteFilter> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RouteFilter>, I>>(base?: I): RouteFilter {
-    return RouteFilter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RouteFilter>, I>>(object: I): RouteFilter {
-    const message = createBaseRouteFilter();
-    message.conditions = object.conditions?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseUpdateRouteResponse(): UpdateRouteResponse {
@@ -449,14 +405,6 @@ export const UpdateRouteResponse: MessageFns<UpdateRouteResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<UpdateRouteResponse>, I>>(base?: I): UpdateRouteResponse {
-    return UpdateRouteResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UpdateRouteResponse>, I>>(_: I): UpdateRouteResponse {
-    const message = createBaseUpdateRouteResponse();
-    return message;
   },
 };
 
@@ -504,15 +452,6 @@ export const ListRoutesRequest: MessageFns<ListRoutesRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListRoutesRequest>, I>>(base?: I): ListRoutesRequest {
-    return ListRoutesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListRoutesRequest>, I>>(object: I): ListRoutesRequest {
-    const message = createBaseListRoutesRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseListRoutesResponse(): ListRoutesResponse {
@@ -558,15 +497,6 @@ export const ListRoutesResponse: MessageFns<ListRoutesResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListRoutesResponse>, I>>(base?: I): ListRoutesResponse {
-    return ListRoutesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListRoutesResponse>, I>>(object: I): ListRoutesResponse {
-    const message = createBaseListRoutesResponse();
-    message.routes = object.routes?.map((e) => RouteDescription.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -712,23 +642,6 @@ export const RouteDescription: MessageFns<RouteDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RouteDescription>, I>>(base?: I): RouteDescription {
-    return RouteDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RouteDescription>, I>>(object: I): RouteDescription {
-    const message = createBaseRouteDescription();
-    message.name = object.name ?? "";
-    message.source = object.source ?? "";
-    message.target = object.target ?? "";
-    message.filter = object.filter?.map((e) => e) || [];
-    message.owner = object.owner ?? "";
-    message.paused = object.paused ?? false;
-    message.error = object.error ?? "";
-    message.partitions = object.partitions?.map((e) => RoutePartition.fromPartial(e)) || [];
-    message.warnings = object.warnings?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseRoutePartition(): RoutePartition {
@@ -841,21 +754,6 @@ export const RoutePartition: MessageFns<RoutePartition> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RoutePartition>, I>>(base?: I): RoutePartition {
-    return RoutePartition.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RoutePartition>, I>>(object: I): RoutePartition {
-    const message = createBaseRoutePartition();
-    message.partition = object.partition ?? 0;
-    message.offset = object.offset ?? 0;
-    message.lag = object.lag ?? undefined;
-    message.copied = object.copied ?? 0;
-    message.filtered = object.filtered ?? 0;
-    message.lost = object.lost ?? 0;
-    message.error = object.error ?? "";
-    return message;
-  },
 };
 
 function createBasePauseRouteRequest(): PauseRouteRequest {
@@ -902,15 +800,6 @@ export const PauseRouteRequest: MessageFns<PauseRouteRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PauseRouteRequest>, I>>(base?: I): PauseRouteRequest {
-    return PauseRouteRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PauseRouteRequest>, I>>(object: I): PauseRouteRequest {
-    const message = createBasePauseRouteRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBasePauseRouteResponse(): PauseRouteResponse {
@@ -945,14 +834,6 @@ export const PauseRouteResponse: MessageFns<PauseRouteResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PauseRouteResponse>, I>>(base?: I): PauseRouteResponse {
-    return PauseRouteResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PauseRouteResponse>, I>>(_: I): PauseRouteResponse {
-    const message = createBasePauseRouteResponse();
-    return message;
   },
 };
 
@@ -1000,15 +881,6 @@ export const ResumeRouteRequest: MessageFns<ResumeRouteRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ResumeRouteRequest>, I>>(base?: I): ResumeRouteRequest {
-    return ResumeRouteRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResumeRouteRequest>, I>>(object: I): ResumeRouteRequest {
-    const message = createBaseResumeRouteRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseResumeRouteResponse(): ResumeRouteResponse {
@@ -1043,14 +915,6 @@ export const ResumeRouteResponse: MessageFns<ResumeRouteResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ResumeRouteResponse>, I>>(base?: I): ResumeRouteResponse {
-    return ResumeRouteResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResumeRouteResponse>, I>>(_: I): ResumeRouteResponse {
-    const message = createBaseResumeRouteResponse();
-    return message;
   },
 };
 
@@ -1098,15 +962,6 @@ export const DeleteRouteRequest: MessageFns<DeleteRouteRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DeleteRouteRequest>, I>>(base?: I): DeleteRouteRequest {
-    return DeleteRouteRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteRouteRequest>, I>>(object: I): DeleteRouteRequest {
-    const message = createBaseDeleteRouteRequest();
-    message.name = object.name ?? "";
-    return message;
-  },
 };
 
 function createBaseDeleteRouteResponse(): DeleteRouteResponse {
@@ -1141,14 +996,6 @@ export const DeleteRouteResponse: MessageFns<DeleteRouteResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DeleteRouteResponse>, I>>(base?: I): DeleteRouteResponse {
-    return DeleteRouteResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DeleteRouteResponse>, I>>(_: I): DeleteRouteResponse {
-    const message = createBaseDeleteRouteResponse();
-    return message;
   },
 };
 
@@ -1236,19 +1083,6 @@ export interface RoutesServer extends UntypedServiceImplementation {
   deleteRoute: handleUnaryCall<DeleteRouteRequest, DeleteRouteResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -1263,6 +1097,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -142,20 +142,6 @@ export const WaitingRecordValue: MessageFns<WaitingRecordValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<WaitingRecordValue>, I>>(base?: I): WaitingRecordValue {
-    return WaitingRecordValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<WaitingRecordValue>, I>>(object: I): WaitingRecordValue {
-    const message = createBaseWaitingRecordValue();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? undefined;
-    message.record = (object.record !== undefined && object.record !== null)
-      ? Record.fromPartial(object.record)
-      : undefined;
-    message.delayStartMs = object.delayStartMs ?? undefined;
-    return message;
-  },
 };
 
 function createBaseMoveValue(): MoveValue {
@@ -260,19 +246,6 @@ export const MoveValue: MessageFns<MoveValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<MoveValue>, I>>(base?: I): MoveValue {
-    return MoveValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MoveValue>, I>>(object: I): MoveValue {
-    const message = createBaseMoveValue();
-    message.topicId = object.topicId ?? "";
-    message.partition = object.partition ?? 0;
-    message.producerId = object.producerId ?? 0;
-    message.baseSequence = object.baseSequence ?? 0;
-    message.offsets = object.offsets?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseScheduleValue(): ScheduleValue {
@@ -340,21 +313,6 @@ export const ScheduleValue: MessageFns<ScheduleValue> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ScheduleValue>, I>>(base?: I): ScheduleValue {
-    return ScheduleValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ScheduleValue>, I>>(object: I): ScheduleValue {
-    const message = createBaseScheduleValue();
-    message.schedule = (object.schedule !== undefined && object.schedule !== null)
-      ? Schedule.fromPartial(object.schedule)
-      : undefined;
-    message.changeId = object.changeId ?? 0;
-    message.owner = (object.owner !== undefined && object.owner !== null)
-      ? ScheduleOwnerValue.fromPartial(object.owner)
-      : undefined;
-    return message;
   },
 };
 
@@ -435,32 +393,7 @@ export const ScheduleOwnerValue: MessageFns<ScheduleOwnerValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ScheduleOwnerValue>, I>>(base?: I): ScheduleOwnerValue {
-    return ScheduleOwnerValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ScheduleOwnerValue>, I>>(object: I): ScheduleOwnerValue {
-    const message = createBaseScheduleOwnerValue();
-    message.principal = object.principal ?? "";
-    message.host = object.host ?? "";
-    message.credentialKey = object.credentialKey ?? "";
-    message.credentialDigest = object.credentialDigest ?? "";
-    return message;
-  },
 };
-
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
 
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
@@ -476,6 +409,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

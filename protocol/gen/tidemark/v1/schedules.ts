@@ -367,19 +367,6 @@ export const DelayRecordsRequest: MessageFns<DelayRecordsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DelayRecordsRequest>, I>>(base?: I): DelayRecordsRequest {
-    return DelayRecordsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DelayRecordsRequest>, I>>(object: I): DelayRecordsRequest {
-    const message = createBaseDelayRecordsRequest();
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? Buffer.alloc(0);
-    message.producerId = object.producerId ?? undefined;
-    message.baseSequence = object.baseSequence ?? 0;
-    message.records = object.records?.map((e) => DelayedRecord.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseDelayedRecord(): DelayedRecord {
@@ -472,33 +459,6 @@ export const DelayedRecord: MessageFns<DelayedRecord> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DelayedRecord>, I>>(base?: I): DelayedRecord {
-    return DelayedRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DelayedRecord>, I>>(object: I): DelayedRecord {
-    const message = createBaseDelayedRecord();
-    message.record = (object.record !== undefined && object.record !== null)
-      ? Record.fromPartial(object.record)
-      : undefined;
-    message.partition = object.partition ?? undefined;
-    switch (object.due?.$case) {
-      case "delayMs": {
-        if (object.due?.value !== undefined && object.due?.value !== null) {
-          message.due = { $case: "delayMs", value: object.due.value };
-        }
-        break;
-      }
-      case "deliverAtMs": {
-        if (object.due?.value !== undefined && object.due?.value !== null) {
-          message.due = { $case: "deliverAtMs", value: object.due.value };
-        }
-        break;
-      }
-    }
-    message.originalDelayMs = object.originalDelayMs ?? undefined;
-    return message;
-  },
 };
 
 function createBaseDelayRecordsResponse(): DelayRecordsResponse {
@@ -559,15 +519,6 @@ export const DelayRecordsResponse: MessageFns<DelayRecordsResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DelayRecordsResponse>, I>>(base?: I): DelayRecordsResponse {
-    return DelayRecordsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DelayRecordsResponse>, I>>(object: I): DelayRecordsResponse {
-    const message = createBaseDelayRecordsResponse();
-    message.dueMs = object.dueMs?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseCountDelayedRecordsRequest(): CountDelayedRecordsRequest {
@@ -625,16 +576,6 @@ export const CountDelayedRecordsRequest: MessageFns<CountDelayedRecordsRequest> 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CountDelayedRecordsRequest>, I>>(base?: I): CountDelayedRecordsRequest {
-    return CountDelayedRecordsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CountDelayedRecordsRequest>, I>>(object: I): CountDelayedRecordsRequest {
-    const message = createBaseCountDelayedRecordsRequest();
-    message.topic = object.topic ?? "";
-    message.shard = object.shard ?? undefined;
-    return message;
-  },
 };
 
 function createBaseCountDelayedRecordsResponse(): CountDelayedRecordsResponse {
@@ -680,15 +621,6 @@ export const CountDelayedRecordsResponse: MessageFns<CountDelayedRecordsResponse
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CountDelayedRecordsResponse>, I>>(base?: I): CountDelayedRecordsResponse {
-    return CountDelayedRecordsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CountDelayedRecordsResponse>, I>>(object: I): CountDelayedRecordsResponse {
-    const message = createBaseCountDelayedRecordsResponse();
-    message.topics = object.topics?.map((e) => DelayedRecordCount.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -758,17 +690,6 @@ export const DelayedRecordCount: MessageFns<DelayedRecordCount> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<DelayedRecordCount>, I>>(base?: I): DelayedRecordCount {
-    return DelayedRecordCount.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DelayedRecordCount>, I>>(object: I): DelayedRecordCount {
-    const message = createBaseDelayedRecordCount();
-    message.topic = object.topic ?? "";
-    message.waiting = object.waiting ?? 0;
-    message.due = object.due ?? 0;
-    return message;
-  },
 };
 
 function createBaseDelayedRecordFilter(): DelayedRecordFilter {
@@ -836,17 +757,6 @@ export const DelayedRecordFilter: MessageFns<DelayedRecordFilter> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<DelayedRecordFilter>, I>>(base?: I): DelayedRecordFilter {
-    return DelayedRecordFilter.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<DelayedRecordFilter>, I>>(object: I): DelayedRecordFilter {
-    const message = createBaseDelayedRecordFilter();
-    message.key = object.key ?? undefined;
-    message.dueFromMs = object.dueFromMs ?? undefined;
-    message.dueBeforeMs = object.dueBeforeMs ?? undefined;
-    return message;
   },
 };
 
@@ -938,21 +848,6 @@ export const ListDelayedRecordsRequest: MessageFns<ListDelayedRecordsRequest> = 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListDelayedRecordsRequest>, I>>(base?: I): ListDelayedRecordsRequest {
-    return ListDelayedRecordsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListDelayedRecordsRequest>, I>>(object: I): ListDelayedRecordsRequest {
-    const message = createBaseListDelayedRecordsRequest();
-    message.topic = object.topic ?? "";
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? DelayedRecordFilter.fromPartial(object.filter)
-      : undefined;
-    message.limit = object.limit ?? 0;
-    message.cursor = object.cursor ?? "";
-    message.shard = object.shard ?? undefined;
-    return message;
-  },
 };
 
 function createBaseListDelayedRecordsResponse(): ListDelayedRecordsResponse {
@@ -1009,16 +904,6 @@ export const ListDelayedRecordsResponse: MessageFns<ListDelayedRecordsResponse> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListDelayedRecordsResponse>, I>>(base?: I): ListDelayedRecordsResponse {
-    return ListDelayedRecordsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListDelayedRecordsResponse>, I>>(object: I): ListDelayedRecordsResponse {
-    const message = createBaseListDelayedRecordsResponse();
-    message.records = object.records?.map((e) => PendingRecord.fromPartial(e)) || [];
-    message.nextCursor = object.nextCursor ?? "";
-    return message;
   },
 };
 
@@ -1098,20 +983,6 @@ export const PendingRecord: MessageFns<PendingRecord> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<PendingRecord>, I>>(base?: I): PendingRecord {
-    return PendingRecord.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PendingRecord>, I>>(object: I): PendingRecord {
-    const message = createBasePendingRecord();
-    message.id = object.id ?? "";
-    message.dueMs = object.dueMs ?? 0;
-    message.partition = object.partition ?? undefined;
-    message.record = (object.record !== undefined && object.record !== null)
-      ? Record.fromPartial(object.record)
-      : undefined;
-    return message;
   },
 };
 
@@ -1225,23 +1096,6 @@ export const CancelDelayedRecordsRequest: MessageFns<CancelDelayedRecordsRequest
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CancelDelayedRecordsRequest>, I>>(base?: I): CancelDelayedRecordsRequest {
-    return CancelDelayedRecordsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CancelDelayedRecordsRequest>, I>>(object: I): CancelDelayedRecordsRequest {
-    const message = createBaseCancelDelayedRecordsRequest();
-    message.topic = object.topic ?? "";
-    message.ids = object.ids?.map((e) => e) || [];
-    message.filter = (object.filter !== undefined && object.filter !== null)
-      ? DelayedRecordFilter.fromPartial(object.filter)
-      : undefined;
-    message.all = object.all ?? false;
-    message.dryRun = object.dryRun ?? false;
-    message.cursor = object.cursor ?? "";
-    message.shard = object.shard ?? undefined;
-    return message;
-  },
 };
 
 function createBaseCancelDelayedRecordsResponse(): CancelDelayedRecordsResponse {
@@ -1320,18 +1174,6 @@ export const CancelDelayedRecordsResponse: MessageFns<CancelDelayedRecordsRespon
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CancelDelayedRecordsResponse>, I>>(base?: I): CancelDelayedRecordsResponse {
-    return CancelDelayedRecordsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CancelDelayedRecordsResponse>, I>>(object: I): CancelDelayedRecordsResponse {
-    const message = createBaseCancelDelayedRecordsResponse();
-    message.cancelled = object.cancelled ?? 0;
-    message.delivering = object.delivering ?? 0;
-    message.nextCursor = object.nextCursor ?? "";
-    message.lowerBound = object.lowerBound ?? false;
-    return message;
   },
 };
 
@@ -1513,28 +1355,6 @@ export const Schedule: MessageFns<Schedule> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<Schedule>, I>>(base?: I): Schedule {
-    return Schedule.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<Schedule>, I>>(object: I): Schedule {
-    const message = createBaseSchedule();
-    message.name = object.name ?? "";
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? undefined;
-    message.record = (object.record !== undefined && object.record !== null)
-      ? Record.fromPartial(object.record)
-      : undefined;
-    message.cron = object.cron ?? "";
-    message.zone = object.zone ?? "";
-    message.paused = object.paused ?? false;
-    message.nextMs = object.nextMs ?? undefined;
-    message.lastMs = object.lastMs ?? undefined;
-    message.owner = object.owner ?? "";
-    message.blocked = object.blocked ?? "";
-    message.recordHidden = object.recordHidden ?? false;
-    return message;
-  },
 };
 
 function createBaseCreateScheduleRequest(): CreateScheduleRequest {
@@ -1592,18 +1412,6 @@ export const CreateScheduleRequest: MessageFns<CreateScheduleRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CreateScheduleRequest>, I>>(base?: I): CreateScheduleRequest {
-    return CreateScheduleRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateScheduleRequest>, I>>(object: I): CreateScheduleRequest {
-    const message = createBaseCreateScheduleRequest();
-    message.schedule = (object.schedule !== undefined && object.schedule !== null)
-      ? Schedule.fromPartial(object.schedule)
-      : undefined;
-    message.replace = object.replace ?? false;
-    return message;
-  },
 };
 
 function createBaseCreateScheduleResponse(): CreateScheduleResponse {
@@ -1649,17 +1457,6 @@ export const CreateScheduleResponse: MessageFns<CreateScheduleResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<CreateScheduleResponse>, I>>(base?: I): CreateScheduleResponse {
-    return CreateScheduleResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CreateScheduleResponse>, I>>(object: I): CreateScheduleResponse {
-    const message = createBaseCreateScheduleResponse();
-    message.schedule = (object.schedule !== undefined && object.schedule !== null)
-      ? Schedule.fromPartial(object.schedule)
-      : undefined;
-    return message;
   },
 };
 
@@ -1740,18 +1537,6 @@ export const PreviewScheduleRequest: MessageFns<PreviewScheduleRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PreviewScheduleRequest>, I>>(base?: I): PreviewScheduleRequest {
-    return PreviewScheduleRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PreviewScheduleRequest>, I>>(object: I): PreviewScheduleRequest {
-    const message = createBasePreviewScheduleRequest();
-    message.topic = object.topic ?? "";
-    message.cron = object.cron ?? "";
-    message.zone = object.zone ?? "";
-    message.allowMissingTopic = object.allowMissingTopic ?? false;
-    return message;
-  },
 };
 
 function createBasePreviewScheduleResponse(): PreviewScheduleResponse {
@@ -1812,15 +1597,6 @@ export const PreviewScheduleResponse: MessageFns<PreviewScheduleResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PreviewScheduleResponse>, I>>(base?: I): PreviewScheduleResponse {
-    return PreviewScheduleResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PreviewScheduleResponse>, I>>(object: I): PreviewScheduleResponse {
-    const message = createBasePreviewScheduleResponse();
-    message.timesMs = object.timesMs?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseListSchedulesRequest(): ListSchedulesRequest {
@@ -1855,14 +1631,6 @@ export const ListSchedulesRequest: MessageFns<ListSchedulesRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListSchedulesRequest>, I>>(base?: I): ListSchedulesRequest {
-    return ListSchedulesRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListSchedulesRequest>, I>>(_: I): ListSchedulesRequest {
-    const message = createBaseListSchedulesRequest();
-    return message;
   },
 };
 
@@ -1909,15 +1677,6 @@ export const ListSchedulesResponse: MessageFns<ListSchedulesResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListSchedulesResponse>, I>>(base?: I): ListSchedulesResponse {
-    return ListSchedulesResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListSchedulesResponse>, I>>(object: I): ListSchedulesResponse {
-    const message = createBaseListSchedulesResponse();
-    message.schedules = object.schedules?.map((e) => Schedule.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -1987,17 +1746,6 @@ export const ChangeScheduleRequest: MessageFns<ChangeScheduleRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ChangeScheduleRequest>, I>>(base?: I): ChangeScheduleRequest {
-    return ChangeScheduleRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ChangeScheduleRequest>, I>>(object: I): ChangeScheduleRequest {
-    const message = createBaseChangeScheduleRequest();
-    message.name = object.name ?? "";
-    message.action = object.action ?? 0;
-    message.changeId = object.changeId ?? 0;
-    return message;
-  },
 };
 
 function createBaseChangeScheduleResponse(): ChangeScheduleResponse {
@@ -2043,17 +1791,6 @@ export const ChangeScheduleResponse: MessageFns<ChangeScheduleResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ChangeScheduleResponse>, I>>(base?: I): ChangeScheduleResponse {
-    return ChangeScheduleResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ChangeScheduleResponse>, I>>(object: I): ChangeScheduleResponse {
-    const message = createBaseChangeScheduleResponse();
-    message.schedule = (object.schedule !== undefined && object.schedule !== null)
-      ? Schedule.fromPartial(object.schedule)
-      : undefined;
-    return message;
   },
 };
 
@@ -2178,19 +1915,6 @@ export interface SchedulesServer extends UntypedServiceImplementation {
   cancelDelayedRecords: handleUnaryCall<CancelDelayedRecordsRequest, CancelDelayedRecordsResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -2205,6 +1929,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -94,17 +94,6 @@ export const CallRegistryRequest: MessageFns<CallRegistryRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CallRegistryRequest>, I>>(base?: I): CallRegistryRequest {
-    return CallRegistryRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CallRegistryRequest>, I>>(object: I): CallRegistryRequest {
-    const message = createBaseCallRegistryRequest();
-    message.method = object.method ?? "";
-    message.path = object.path ?? "";
-    message.body = object.body ?? "";
-    return message;
-  },
 };
 
 function createBaseCallRegistryResponse(): CallRegistryResponse {
@@ -173,17 +162,6 @@ export const CallRegistryResponse: MessageFns<CallRegistryResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<CallRegistryResponse>, I>>(base?: I): CallRegistryResponse {
-    return CallRegistryResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<CallRegistryResponse>, I>>(object: I): CallRegistryResponse {
-    const message = createBaseCallRegistryResponse();
-    message.status = object.status ?? 0;
-    message.body = object.body ?? "";
-    message.change = object.change ?? undefined;
-    return message;
-  },
 };
 
 /** The schema registry. */
@@ -213,22 +191,7 @@ export interface SchemasServer extends UntypedServiceImplementation {
   callRegistry: handleUnaryCall<CallRegistryRequest, CallRegistryResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

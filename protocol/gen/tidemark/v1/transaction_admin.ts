@@ -268,20 +268,6 @@ export const ListTransactionsRequest: MessageFns<ListTransactionsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListTransactionsRequest>, I>>(base?: I): ListTransactionsRequest {
-    return ListTransactionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListTransactionsRequest>, I>>(object: I): ListTransactionsRequest {
-    const message = createBaseListTransactionsRequest();
-    message.transactionalIds = object.transactionalIds?.map((e) => e) || [];
-    message.producerIds = object.producerIds?.map((e) => e) || [];
-    message.states = object.states?.map((e) => e) || [];
-    message.coordinatorPartitions = object.coordinatorPartitions?.map((e) => e) || [];
-    message.limit = object.limit ?? 0;
-    message.pageToken = object.pageToken ?? "";
-    return message;
-  },
 };
 
 function createBaseListTransactionsResponse(): ListTransactionsResponse {
@@ -349,17 +335,6 @@ export const ListTransactionsResponse: MessageFns<ListTransactionsResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListTransactionsResponse>, I>>(base?: I): ListTransactionsResponse {
-    return ListTransactionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListTransactionsResponse>, I>>(object: I): ListTransactionsResponse {
-    const message = createBaseListTransactionsResponse();
-    message.transactions = object.transactions?.map((e) => TransactionDescription.fromPartial(e)) || [];
-    message.nextPageToken = object.nextPageToken ?? "";
-    message.unavailable = object.unavailable?.map((e) => UnavailablePartitions.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -541,26 +516,6 @@ export const TransactionDescription: MessageFns<TransactionDescription> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TransactionDescription>, I>>(base?: I): TransactionDescription {
-    return TransactionDescription.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TransactionDescription>, I>>(object: I): TransactionDescription {
-    const message = createBaseTransactionDescription();
-    message.transactionalId = object.transactionalId ?? "";
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.owner = object.owner ?? "";
-    message.state = object.state ?? "";
-    message.ageMs = object.ageMs ?? 0;
-    message.timeoutMs = object.timeoutMs ?? 0;
-    message.participants = object.participants?.map((e) => ParticipantSet.fromPartial(e)) || [];
-    message.participantCount = object.participantCount ?? 0;
-    message.lastOutcome = object.lastOutcome ?? "";
-    message.lastCause = object.lastCause ?? "";
-    message.coordinatorId = object.coordinatorId ?? 0;
-    return message;
-  },
 };
 
 function createBaseUnavailablePartitions(): UnavailablePartitions {
@@ -617,18 +572,6 @@ export const UnavailablePartitions: MessageFns<UnavailablePartitions> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<UnavailablePartitions>, I>>(base?: I): UnavailablePartitions {
-    return UnavailablePartitions.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<UnavailablePartitions>, I>>(object: I): UnavailablePartitions {
-    const message = createBaseUnavailablePartitions();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    message.topics = object.topics?.map((e) => TopicPartitions.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -723,18 +666,6 @@ export const ListOpenTransactionsRequest: MessageFns<ListOpenTransactionsRequest
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ListOpenTransactionsRequest>, I>>(base?: I): ListOpenTransactionsRequest {
-    return ListOpenTransactionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListOpenTransactionsRequest>, I>>(object: I): ListOpenTransactionsRequest {
-    const message = createBaseListOpenTransactionsRequest();
-    message.topics = object.topics?.map((e) => TopicPartitions.fromPartial(e)) || [];
-    message.producerIds = object.producerIds?.map((e) => e) || [];
-    message.limit = object.limit ?? 0;
-    message.pageToken = object.pageToken ?? "";
-    return message;
-  },
 };
 
 function createBaseListOpenTransactionsResponse(): ListOpenTransactionsResponse {
@@ -802,17 +733,6 @@ export const ListOpenTransactionsResponse: MessageFns<ListOpenTransactionsRespon
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ListOpenTransactionsResponse>, I>>(base?: I): ListOpenTransactionsResponse {
-    return ListOpenTransactionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ListOpenTransactionsResponse>, I>>(object: I): ListOpenTransactionsResponse {
-    const message = createBaseListOpenTransactionsResponse();
-    message.transactions = object.transactions?.map((e) => PartitionTransaction.fromPartial(e)) || [];
-    message.nextPageToken = object.nextPageToken ?? "";
-    message.unavailable = object.unavailable?.map((e) => UnavailablePartitions.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -946,22 +866,6 @@ export const PartitionTransaction: MessageFns<PartitionTransaction> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<PartitionTransaction>, I>>(base?: I): PartitionTransaction {
-    return PartitionTransaction.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<PartitionTransaction>, I>>(object: I): PartitionTransaction {
-    const message = createBasePartitionTransaction();
-    message.topic = object.topic ?? "";
-    message.partition = object.partition ?? 0;
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.firstOffset = object.firstOffset ?? 0;
-    message.ageMs = object.ageMs ?? 0;
-    message.lastStableOffset = object.lastStableOffset ?? 0;
-    message.highWatermark = object.highWatermark ?? 0;
-    return message;
-  },
 };
 
 function createBaseAbortTransactionRequest(): AbortTransactionRequest {
@@ -1030,17 +934,6 @@ export const AbortTransactionRequest: MessageFns<AbortTransactionRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<AbortTransactionRequest>, I>>(base?: I): AbortTransactionRequest {
-    return AbortTransactionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AbortTransactionRequest>, I>>(object: I): AbortTransactionRequest {
-    const message = createBaseAbortTransactionRequest();
-    message.transactionalId = object.transactionalId ?? "";
-    message.producerId = object.producerId ?? undefined;
-    message.epoch = object.epoch ?? undefined;
-    return message;
-  },
 };
 
 function createBaseAbortTransactionResponse(): AbortTransactionResponse {
@@ -1097,18 +990,6 @@ export const AbortTransactionResponse: MessageFns<AbortTransactionResponse> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<AbortTransactionResponse>, I>>(base?: I): AbortTransactionResponse {
-    return AbortTransactionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<AbortTransactionResponse>, I>>(object: I): AbortTransactionResponse {
-    const message = createBaseAbortTransactionResponse();
-    message.aborted = object.aborted ?? false;
-    message.transaction = (object.transaction !== undefined && object.transaction !== null)
-      ? TransactionDescription.fromPartial(object.transaction)
-      : undefined;
-    return message;
   },
 };
 
@@ -1177,19 +1058,6 @@ export interface TransactionAdminServer extends UntypedServiceImplementation {
   abortTransaction: handleUnaryCall<AbortTransactionRequest, AbortTransactionResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -1204,6 +1072,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

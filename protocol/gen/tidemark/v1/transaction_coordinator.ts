@@ -182,19 +182,6 @@ export const TransactionMarker: MessageFns<TransactionMarker> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TransactionMarker>, I>>(base?: I): TransactionMarker {
-    return TransactionMarker.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TransactionMarker>, I>>(object: I): TransactionMarker {
-    const message = createBaseTransactionMarker();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.nextEpoch = object.nextEpoch ?? 0;
-    message.number = object.number ?? 0;
-    message.committed = object.committed ?? false;
-    return message;
-  },
 };
 
 function createBaseRegisterParticipantsRequest(): RegisterParticipantsRequest {
@@ -285,19 +272,6 @@ export const RegisterParticipantsRequest: MessageFns<RegisterParticipantsRequest
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RegisterParticipantsRequest>, I>>(base?: I): RegisterParticipantsRequest {
-    return RegisterParticipantsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RegisterParticipantsRequest>, I>>(object: I): RegisterParticipantsRequest {
-    const message = createBaseRegisterParticipantsRequest();
-    message.transactionalId = object.transactionalId ?? "";
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.participants = object.participants?.map((e) => ParticipantSet.fromPartial(e)) || [];
-    message.add = object.add ?? false;
-    return message;
-  },
 };
 
 function createBaseRegisterParticipantsResponse(): RegisterParticipantsResponse {
@@ -344,15 +318,6 @@ export const RegisterParticipantsResponse: MessageFns<RegisterParticipantsRespon
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<RegisterParticipantsResponse>, I>>(base?: I): RegisterParticipantsResponse {
-    return RegisterParticipantsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<RegisterParticipantsResponse>, I>>(object: I): RegisterParticipantsResponse {
-    const message = createBaseRegisterParticipantsResponse();
-    message.number = object.number ?? 0;
-    return message;
-  },
 };
 
 function createBaseResolveTransactionsRequest(): ResolveTransactionsRequest {
@@ -398,15 +363,6 @@ export const ResolveTransactionsRequest: MessageFns<ResolveTransactionsRequest> 
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ResolveTransactionsRequest>, I>>(base?: I): ResolveTransactionsRequest {
-    return ResolveTransactionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResolveTransactionsRequest>, I>>(object: I): ResolveTransactionsRequest {
-    const message = createBaseResolveTransactionsRequest();
-    message.inquiries = object.inquiries?.map((e) => TransactionInquiry.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -509,22 +465,6 @@ export const TransactionInquiry: MessageFns<TransactionInquiry> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TransactionInquiry>, I>>(base?: I): TransactionInquiry {
-    return TransactionInquiry.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TransactionInquiry>, I>>(object: I): TransactionInquiry {
-    const message = createBaseTransactionInquiry();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.participant = (object.participant !== undefined && object.participant !== null)
-      ? ParticipantSet.fromPartial(object.participant)
-      : undefined;
-    message.ageMs = object.ageMs ?? 0;
-    message.abandoned = object.abandoned ?? false;
-    message.principal = object.principal ?? undefined;
-    return message;
-  },
 };
 
 function createBaseResolveTransactionsResponse(): ResolveTransactionsResponse {
@@ -570,15 +510,6 @@ export const ResolveTransactionsResponse: MessageFns<ResolveTransactionsResponse
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ResolveTransactionsResponse>, I>>(base?: I): ResolveTransactionsResponse {
-    return ResolveTransactionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ResolveTransactionsResponse>, I>>(object: I): ResolveTransactionsResponse {
-    const message = createBaseResolveTransactionsResponse();
-    message.resolutions = object.resolutions?.map((e) => TransactionResolution.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -648,19 +579,6 @@ export const TransactionResolution: MessageFns<TransactionResolution> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TransactionResolution>, I>>(base?: I): TransactionResolution {
-    return TransactionResolution.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TransactionResolution>, I>>(object: I): TransactionResolution {
-    const message = createBaseTransactionResolution();
-    message.pending = object.pending ?? false;
-    message.marker = (object.marker !== undefined && object.marker !== null)
-      ? TransactionMarker.fromPartial(object.marker)
-      : undefined;
-    message.fenced = object.fenced ?? false;
-    return message;
-  },
 };
 
 function createBaseWriteMarkersRequest(): WriteMarkersRequest {
@@ -718,18 +636,6 @@ export const WriteMarkersRequest: MessageFns<WriteMarkersRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<WriteMarkersRequest>, I>>(base?: I): WriteMarkersRequest {
-    return WriteMarkersRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<WriteMarkersRequest>, I>>(object: I): WriteMarkersRequest {
-    const message = createBaseWriteMarkersRequest();
-    message.marker = (object.marker !== undefined && object.marker !== null)
-      ? TransactionMarker.fromPartial(object.marker)
-      : undefined;
-    message.participants = object.participants?.map((e) => ParticipantSet.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseWriteMarkersResponse(): WriteMarkersResponse {
@@ -776,15 +682,6 @@ export const WriteMarkersResponse: MessageFns<WriteMarkersResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<WriteMarkersResponse>, I>>(base?: I): WriteMarkersResponse {
-    return WriteMarkersResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<WriteMarkersResponse>, I>>(object: I): WriteMarkersResponse {
-    const message = createBaseWriteMarkersResponse();
-    message.results = object.results?.map((e) => MarkerResult.fromPartial(e)) || [];
-    return message;
-  },
 };
 
 function createBaseMarkerResult(): MarkerResult {
@@ -830,17 +727,6 @@ export const MarkerResult: MessageFns<MarkerResult> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<MarkerResult>, I>>(base?: I): MarkerResult {
-    return MarkerResult.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<MarkerResult>, I>>(object: I): MarkerResult {
-    const message = createBaseMarkerResult();
-    message.error = (object.error !== undefined && object.error !== null)
-      ? ErrorDetail.fromPartial(object.error)
-      : undefined;
-    return message;
   },
 };
 
@@ -893,19 +779,6 @@ export interface TransactionCoordinatorServer extends UntypedServiceImplementati
   writeMarkers: handleUnaryCall<WriteMarkersRequest, WriteMarkersResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -920,6 +793,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

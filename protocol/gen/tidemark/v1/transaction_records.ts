@@ -218,29 +218,6 @@ export const TransactionalProducerValue: MessageFns<TransactionalProducerValue> 
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TransactionalProducerValue>, I>>(base?: I): TransactionalProducerValue {
-    return TransactionalProducerValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TransactionalProducerValue>, I>>(object: I): TransactionalProducerValue {
-    const message = createBaseTransactionalProducerValue();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.owner = object.owner ?? undefined;
-    message.timeoutMs = object.timeoutMs ?? 0;
-    message.state = object.state ?? "";
-    message.number = object.number ?? 0;
-    message.participants = object.participants?.map((e) => ParticipantSet.fromPartial(e)) || [];
-    message.startedMs = object.startedMs ?? 0;
-    message.updatedMs = object.updatedMs ?? 0;
-    message.previous = (object.previous !== undefined && object.previous !== null)
-      ? ProducerEpochValue.fromPartial(object.previous)
-      : undefined;
-    message.outcome = (object.outcome !== undefined && object.outcome !== null)
-      ? TransactionOutcomeValue.fromPartial(object.outcome)
-      : undefined;
-    return message;
-  },
 };
 
 function createBaseProducerEpochValue(): ProducerEpochValue {
@@ -297,16 +274,6 @@ export const ProducerEpochValue: MessageFns<ProducerEpochValue> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<ProducerEpochValue>, I>>(base?: I): ProducerEpochValue {
-    return ProducerEpochValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ProducerEpochValue>, I>>(object: I): ProducerEpochValue {
-    const message = createBaseProducerEpochValue();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    return message;
   },
 };
 
@@ -376,35 +343,7 @@ export const TransactionOutcomeValue: MessageFns<TransactionOutcomeValue> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<TransactionOutcomeValue>, I>>(base?: I): TransactionOutcomeValue {
-    return TransactionOutcomeValue.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<TransactionOutcomeValue>, I>>(object: I): TransactionOutcomeValue {
-    const message = createBaseTransactionOutcomeValue();
-    message.marker = (object.marker !== undefined && object.marker !== null)
-      ? TransactionMarker.fromPartial(object.marker)
-      : undefined;
-    message.cause = object.cause ?? "";
-    message.next = (object.next !== undefined && object.next !== null)
-      ? ProducerEpochValue.fromPartial(object.next)
-      : undefined;
-    return message;
-  },
 };
-
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
 
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
@@ -420,6 +359,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

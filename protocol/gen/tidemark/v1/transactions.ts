@@ -133,16 +133,6 @@ export const InitTransactionsRequest: MessageFns<InitTransactionsRequest> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<InitTransactionsRequest>, I>>(base?: I): InitTransactionsRequest {
-    return InitTransactionsRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<InitTransactionsRequest>, I>>(object: I): InitTransactionsRequest {
-    const message = createBaseInitTransactionsRequest();
-    message.timeoutMs = object.timeoutMs ?? 0;
-    message.forRoute = object.forRoute ?? undefined;
-    return message;
-  },
 };
 
 function createBaseInitTransactionsResponse(): InitTransactionsResponse {
@@ -211,17 +201,6 @@ export const InitTransactionsResponse: MessageFns<InitTransactionsResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<InitTransactionsResponse>, I>>(base?: I): InitTransactionsResponse {
-    return InitTransactionsResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<InitTransactionsResponse>, I>>(object: I): InitTransactionsResponse {
-    const message = createBaseInitTransactionsResponse();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.coordinatorId = object.coordinatorId ?? 0;
-    return message;
-  },
 };
 
 function createBaseHeartbeatTransactionRequest(): HeartbeatTransactionRequest {
@@ -279,16 +258,6 @@ export const HeartbeatTransactionRequest: MessageFns<HeartbeatTransactionRequest
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<HeartbeatTransactionRequest>, I>>(base?: I): HeartbeatTransactionRequest {
-    return HeartbeatTransactionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<HeartbeatTransactionRequest>, I>>(object: I): HeartbeatTransactionRequest {
-    const message = createBaseHeartbeatTransactionRequest();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    return message;
-  },
 };
 
 function createBaseHeartbeatTransactionResponse(): HeartbeatTransactionResponse {
@@ -323,14 +292,6 @@ export const HeartbeatTransactionResponse: MessageFns<HeartbeatTransactionRespon
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<HeartbeatTransactionResponse>, I>>(base?: I): HeartbeatTransactionResponse {
-    return HeartbeatTransactionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<HeartbeatTransactionResponse>, I>>(_: I): HeartbeatTransactionResponse {
-    const message = createBaseHeartbeatTransactionResponse();
-    return message;
   },
 };
 
@@ -425,18 +386,6 @@ export const ParticipantSet: MessageFns<ParticipantSet> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<ParticipantSet>, I>>(base?: I): ParticipantSet {
-    return ParticipantSet.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<ParticipantSet>, I>>(object: I): ParticipantSet {
-    const message = createBaseParticipantSet();
-    message.group = object.group ?? "";
-    message.topic = object.topic ?? "";
-    message.topicId = object.topicId ?? "";
-    message.partitions = object.partitions?.map((e) => e) || [];
-    return message;
-  },
 };
 
 function createBaseEndTransactionRequest(): EndTransactionRequest {
@@ -515,18 +464,6 @@ export const EndTransactionRequest: MessageFns<EndTransactionRequest> = {
     } finally {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
-  },
-
-  create<I extends Exact<DeepPartial<EndTransactionRequest>, I>>(base?: I): EndTransactionRequest {
-    return EndTransactionRequest.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<EndTransactionRequest>, I>>(object: I): EndTransactionRequest {
-    const message = createBaseEndTransactionRequest();
-    message.producerId = object.producerId ?? 0;
-    message.epoch = object.epoch ?? 0;
-    message.commit = object.commit ?? false;
-    message.participants = object.participants?.map((e) => ParticipantSet.fromPartial(e)) || [];
-    return message;
   },
 };
 
@@ -607,18 +544,6 @@ export const EndTransactionResponse: MessageFns<EndTransactionResponse> = {
       (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
     }
   },
-
-  create<I extends Exact<DeepPartial<EndTransactionResponse>, I>>(base?: I): EndTransactionResponse {
-    return EndTransactionResponse.fromPartial(base ?? ({} as any));
-  },
-  fromPartial<I extends Exact<DeepPartial<EndTransactionResponse>, I>>(object: I): EndTransactionResponse {
-    const message = createBaseEndTransactionResponse();
-    message.nextEpoch = object.nextEpoch ?? 0;
-    message.complete = object.complete ?? false;
-    message.coordinatorId = object.coordinatorId ?? 0;
-    message.abortCause = object.abortCause ?? "";
-    return message;
-  },
 };
 
 /**
@@ -689,19 +614,6 @@ export interface TransactionsServer extends UntypedServiceImplementation {
   endTransaction: handleUnaryCall<EndTransactionRequest, EndTransactionResponse>;
 }
 
-type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;
-
-export type DeepPartial<T> = T extends Builtin ? T
-  : T extends globalThis.Array<infer U> ? globalThis.Array<DeepPartial<U>>
-  : T extends ReadonlyArray<infer U> ? ReadonlyArray<DeepPartial<U>>
-  : T extends { $case: string; value: unknown } ? { $case: T["$case"]; value?: DeepPartial<T["value"]> }
-  : T extends {} ? { [K in keyof T]?: DeepPartial<T[K]> }
-  : Partial<T>;
-
-type KeysOfUnion<T> = T extends T ? keyof T : never;
-export type Exact<P, I extends P> = P extends Builtin ? P
-  : P & { [K in keyof P]: Exact<P[K], I[K]> } & { [K in Exclude<keyof I, KeysOfUnion<P>>]: never };
-
 function longToNumber(int64: { toString(): string }): number {
   const num = globalThis.Number(int64.toString());
   if (num > globalThis.Number.MAX_SAFE_INTEGER) {
@@ -716,6 +628,4 @@ function longToNumber(int64: { toString(): string }): number {
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;
   decode(input: BinaryReader | Uint8Array, length?: number): T;
-  create<I extends Exact<DeepPartial<T>, I>>(base?: I): T;
-  fromPartial<I extends Exact<DeepPartial<T>, I>>(object: I): T;
 }

@@ -8,6 +8,7 @@ import { createTopics } from '../../../../controller/metadata/topics.ts'
 import { ReplicaFetchPartition, ReplicaFetchRequest } from '../../../../protocol/gen/tidemark/v1/replica.ts'
 import { createContext } from '../../../controller/fixtures.ts'
 import { batchOf } from '../../../log/support.ts'
+import { fromPartial } from '../../../support/partial-messages.ts'
 import { createRequestContext } from '../../records/operations/support.ts'
 import { ReplicaCluster } from './replica-cluster.ts'
 
@@ -155,7 +156,7 @@ describe('a leader', () => {
     const follower = { clusterId: view.image.clusterId, nodeId: 2, nodeEpoch: running(2).nodeEpoch, maxBytes: 1 }
     const ask = (stream: ReturnType<typeof createRequestContext>, changes: Partial<ReplicaFetchRequest>): Promise<string | boolean> =>
       new Promise((resolve) => {
-        const request = ReplicaFetchRequest.fromPartial({ ...follower, ...changes })
+        const request = fromPartial(ReplicaFetchRequest, { ...follower, ...changes })
         replicaFetch(stream, source, sessions, request, ({ error, hasSession }) => resolve(error?.code ?? hasSession))
       })
     return { ask, follower, stream: createRequestContext() }
@@ -177,7 +178,7 @@ describe('a leader', () => {
   it('ends a session that grows beyond its limits', async () => {
     const { ask, stream } = await asking(10)
     const position = (partition: number, topicId = 'unknown'): ReplicaFetchPartition =>
-      ReplicaFetchPartition.fromPartial({ topicId, partition })
+      fromPartial(ReplicaFetchPartition, { topicId, partition })
     const partitions = Array.from({ length: SESSION_PARTITIONS_MAX }, (_, at) => position(at))
     expect(await ask(stream, { sessionEpoch: 1, partitions })).toBe(true)
     expect(await ask(stream, { sessionEpoch: 2, partitions: [position(-1)] })).toBe('LIMIT_EXCEEDED')
