@@ -1,11 +1,12 @@
 /**
  * Builds the console's static files: `build.ts DIRECTORY`. Files get maximum compression, because they are built once and served often.
- * Only the Brotli files are kept; the node converts them for clients that do not accept Brotli.
+ * Only the Brotli files are kept; the node converts them for clients that do not accept Brotli. The license notices stay plain text.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { brotliCompressSync, constants } from 'node:zlib'
 import { build } from 'vite'
+import { licensesOf } from '../package/bundle.ts'
 import { root } from '../tools.ts'
 
 const output = resolve(process.argv[2] ?? 'dist/console')
@@ -18,7 +19,7 @@ const draft = `${output}-${process.pid}`
 
 // Force a production build, whatever NODE_ENV this process inherited from the tidemark node. A development build would be a third larger.
 process.env['NODE_ENV'] = 'production'
-await build({
+const built = await build({
   root: join(root, 'console'),
   base: './',
   configFile: false,
@@ -35,6 +36,8 @@ await build({
   },
 })
 for (const name of readdirSync(draft, { recursive: true, encoding: 'utf8' })) if (/\.\w+$/.test(name)) compress(join(draft, name))
+if (!('output' in built)) throw new Error('expected a single bundle from Vite')
+writeFileSync(join(draft, 'licenses.txt'), licensesOf(built.output.filter((file) => file.type === 'chunk')))
 mkdirSync(dirname(output), { recursive: true })
 try {
   renameSync(draft, output)

@@ -87,9 +87,24 @@ describe('the packed package', () => {
       expect(files).toContain(file)
     }
     const expected =
-      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|deploy\/.+|package\.json|dist\/.+\.(js|d\.c?ts|mjs|cjs)|dist\/(cli|library)\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.br|protocol\/proto\/.+\.(proto|yaml))$/
+      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png|svg)|examples\/.+\.(md|ts)|deploy\/.+|package\.json|dist\/.+\.(js|d\.c?ts|mjs|cjs)|dist\/(cli|console|library)\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.br|protocol\/proto\/.+\.(proto|yaml))$/
     expect(files.filter((file) => !expected.test(file))).toEqual([])
     expect((await stat(tarball)).size).toBeLessThan(PACKED_MAX_BYTES)
+  })
+
+  it.each([
+    ['tidemark', 'console', ['preact', 'uplot']],
+    ['tidemark', 'cli', ['commander']],
+    ['tidemark', 'library', ['@grpc/grpc-js', '@js-sdsl/ordered-map']],
+    ['tidemark-client', 'library', ['@grpc/grpc-js', '@js-sdsl/ordered-map']],
+  ])('has the versions and licenses of the packages that %s bundles in its %s', async (packed, part, names) => {
+    const args = ['-xzOf', `${packed}-${VERSION}.tgz`, `package/dist/${part}/licenses.txt`]
+    const { stdout } = await runOk('tar', args, { cwd: directory.path })
+    for (const name of names) {
+      const read = (file: string) => readFile(join(root, 'node_modules', name, file), 'utf8')
+      const { version, license } = JSON.parse(await read('package.json'))
+      expect(stdout).toContain(`${name} ${version} (${license})\n\n${await read('LICENSE')}`)
+    }
   })
 
   it('has no broken link in its pages', async () => {
