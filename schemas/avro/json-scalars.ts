@@ -10,7 +10,7 @@ export function scalarJson(type: Type, value: unknown): string {
   if (type instanceof LogicalType) return logicalJson(type, value)
   if (Buffer.isBuffer(value)) return `"${value.toString('base64')}"`
   if (!isFloatingPoint(type)) return typeof value === 'string' ? JSON.stringify(value) : String(value)
-  if (!Number.isFinite(value)) return `"${value}"`
+  if (!Number.isFinite(value)) return `"${value as number}"`
   return Object.is(value, -0) ? '-0' : String(type.typeName === 'float' ? shortestFloat(value as number) : value)
 }
 

@@ -68,7 +68,7 @@ export function conversionOf(schema: JsonObject): Conversion | undefined {
   if (logicalType === 'big-decimal' && type === 'bytes') return BIG_DECIMAL
   if (logicalType === 'uuid' && size === 16) return UUID
   if (logicalType === 'duration' && size === 12) return DURATION
-  return TIME_TYPES.test(`${type} ${logicalType}`) ? timeConversion(logicalType) : undefined
+  return TIME_TYPES.test(`${type as string} ${logicalType}`) ? timeConversion(logicalType) : undefined
 }
 
 function decimalConversion({ precision, scale = 0 }: JsonObject, size: number | undefined): Conversion | undefined {

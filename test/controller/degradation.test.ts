@@ -140,7 +140,7 @@ describe('a demotion', () => {
 
   it('changes thousands of partitions in several batches of one round', async () => {
     const rig = new Rig()
-    const topics = [...'abcde'].map((name) => ({ name, places: Array(1000).fill([1, 2, 3]), configs: {} }))
+    const topics = ['a', 'b', 'c', 'd', 'e'].map((name) => ({ name, places: Array(1000).fill([1, 2, 3]), configs: {} }))
     rig.commit(createTopics(rig.image, { topics, validateOnly: false }, createContext()).records)
     const sizes: number[] = []
     const decide = async (step: (image: MetadataImage) => readonly MetadataRecord[]): Promise<void> => {

@@ -55,10 +55,10 @@ function readableOf({ logical = '', readable }: Datum): unknown {
 export function explicitJson(datum: Datum): string {
   const { type, text, branch, members } = datum
   if (branch !== undefined) return branch.type === 'null' ? 'null' : `{"${branch.name}":${explicitJson(branch)}}`
-  if (type === 'array') return `[${members.map(([, item]) => explicitJson(item))}]`
-  if (text === undefined) return `{${members.map(([key, item]) => `${JSON.stringify(key)}:${explicitJson(item)}`)}}`
+  if (type === 'array') return `[${members.map(([, item]) => explicitJson(item)).join()}]`
+  if (text === undefined) return `{${members.map(([key, item]) => `${JSON.stringify(key)}:${explicitJson(item)}`).join()}}`
   const readable = readableOf(datum)
-  if (readable !== undefined) return datum.logical?.endsWith('decimal') ? String(readable) : JSON.stringify(readable)
+  if (readable !== undefined) return datum.logical?.endsWith('decimal') ? (readable as string) : JSON.stringify(readable)
   return /string|enum|bytes|fixed/.test(type) || /NaN|Infinity/.test(text) ? JSON.stringify(text) : text
 }
 
