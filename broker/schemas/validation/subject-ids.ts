@@ -73,6 +73,7 @@ export class SubjectIds {
     this.#isListing = true
     do {
       const pauseMs = this.#startedMs + (this.#isFailing ? FAILURE_BACKOFF_MS : source.intervalMs) - clock.monotonic()
+      // The pause rejects only at shutdown, which `#list` then reports to the waiters.
       if (pauseMs > 0) await sleep(Math.ceil(pauseMs), timers, closed).catch(() => {})
       const waiters = this.#waiters
       this.#waiters = new Set()

@@ -69,7 +69,7 @@ class Checks {
   }
 
   json(): void {
-    const [decode, encode] = [avroFormat.jsonDecoder(this.#case.writer, true), avroFormat.jsonEncoder?.(this.#case.writer)]
+    const [decode, encode] = [avroFormat.jsonDecoder(this.#case.writer, true), avroFormat.jsonEncoder(this.#case.writer)]
     for (const { datum, bytes } of this.#java.samples) {
       const [payload, json] = [this.#payload(bytes), explicitJson(datum)]
       this.#check(

@@ -10,7 +10,7 @@ interface DatumType {
 }
 
 export interface Datum extends DatumType {
-  /** Of a record, map or array. */
+  /** The fields of a record, the entries of a map, or the items of an array. */
   readonly members: readonly (readonly [string, Datum])[]
   readonly branches?: readonly DatumType[]
   readonly branch?: Datum

@@ -1,9 +1,8 @@
 /** Installs and runs Apache Avro for Java and fastavro. Each responds to a line of JSON with a line of JSON. */
-import { spawn } from 'node:child_process'
 import { cpSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { type Installable, installed, pipInstall, pythonCommand, run } from '../../kafka-clients/install.ts'
+import { startProcess } from '../peer-process.ts'
 import type { Datum } from './datum.ts'
 
 export interface Outcome<T = unknown> {
@@ -59,16 +58,7 @@ export async function startPeers(): Promise<{ java: Peer<JavaResult>; python: Pe
   }
 }
 
-function start<Result>([command = '', ...words]: readonly string[]): Peer<Result> {
-  const child = spawn(command, words, { stdio: ['pipe', 'pipe', 'inherit'] })
-  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]()
-  return {
-    async call(request) {
-      child.stdin.write(`${JSON.stringify(request)}\n`)
-      const { done, value } = await lines.next()
-      if (done) throw new Error(`${words.at(-1)} exited on the request ${JSON.stringify(request)}`)
-      return JSON.parse(value) as Result
-    },
-    stop: () => void child.stdin.end(),
-  }
+function start<Result>(command: readonly string[]): Peer<Result> {
+  const peer = startProcess(command)
+  return { call: async (request) => JSON.parse(await peer.request(JSON.stringify(request))) as Result, stop: peer.close }
 }

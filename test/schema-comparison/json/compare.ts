@@ -98,7 +98,7 @@ async function isValidInNewestDraft(peers: Peers, source: SchemaSource): Promise
 
 async function compareValues({ seed, values, peers, report }: Case, source: SchemaSource, verdicts: readonly boolean[]): Promise<void> {
   const codec = await jsonSerializer(source)
-  const [encode, decode, read] = [jsonFormat.jsonEncoder?.(source), jsonFormat.jsonDecoder(source), codec.decoderOf(source)]
+  const [encode, decode, read] = [jsonFormat.jsonEncoder(source), jsonFormat.jsonDecoder(source), codec.decoderOf(source)]
   for (const [at, text] of values.entries()) {
     const encoded = attempt(() => encode?.(decode(Buffer.from(text))).toString())
     const written = attempt(() => codec.encode(parseLossless(text), Buffer.alloc(0)).toString())

@@ -20,7 +20,7 @@ export async function comparePattern(seed: number, peers: Peers, report: Report)
   const start = choices.pick(['', '', '', '(?i)', '(?s)', '(?m)', '(?is)', '^(?i)']) + choices.pick(['', '^', '\\A'])
   const pattern = start + unsupported + body + choices.pick(['', '$', '\\z', '\\Z'])
   const values = choices.list(40, 40, () => choices.list(0, 3, () => choices.pick(CHARACTERS)).join(''))
-  const encode = attempt(() => jsonFormat.jsonEncoder?.({ type: 'JSON', text: JSON.stringify({ pattern }), dependencies: [] }))
+  const encode = attempt(() => jsonFormat.jsonEncoder({ type: 'JSON', text: JSON.stringify({ pattern }), dependencies: [] }))
   const expected = (await peers.match(pattern, values)).filter((verdicts) => verdicts !== undefined)
   // A mixture of both syntaxes has no meaning to compare with.
   if (expected.length === 0) return

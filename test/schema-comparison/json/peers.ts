@@ -1,9 +1,8 @@
 /** Runs Python's jsonschema, and the regular expressions of Python and Java. */
-import { spawn } from 'node:child_process'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import type { SchemaSource } from '../../../schemas/format.ts'
 import { installed, MissingTool, outputOf, pipInstall, pythonCommand } from '../../kafka-clients/install.ts'
+import { startProcess } from '../peer-process.ts'
 
 const PACKAGES = ['jsonschema==4.26.0', 'referencing==0.37.0', 'jsonschema-specifications==2025.9.1']
 
@@ -19,31 +18,23 @@ export interface Peers {
 export async function startPeers(): Promise<Peers> {
   if (outputOf('javac', '-version') === undefined) throw new MissingTool('needs a JDK')
   const directory = await installed({ name: 'jsonschema', version: PACKAGES.join(), install: (target) => pipInstall(target, ...PACKAGES) })
-  const python = start([...pythonCommand(directory), '-X', 'utf8', join(import.meta.dirname, 'peer.py')])
-  const java = start(['java', '-XX:TieredStopAtLevel=1', join(import.meta.dirname, 'Patterns.java')])
+  const python = startProcess([...pythonCommand(directory), '-X', 'utf8', join(import.meta.dirname, 'peer.py')])
+  const java = startProcess(['java', '-XX:TieredStopAtLevel=1', join(import.meta.dirname, 'Patterns.java')])
   return {
-    validate: (source, values) => python.request(JSON.stringify({ ...source, values })),
+    validate: (source, values) => python.request(JSON.stringify({ ...source, values })).then(verdictsOf),
     match: (pattern, values) =>
       Promise.all([
-        java.request([pattern, ...values].map(encodeURIComponent).join(' ')),
-        python.request(JSON.stringify({ pattern, values })),
+        java.request([pattern, ...values].map(encodeURIComponent).join(' ')).then(verdictsOf),
+        python.request(JSON.stringify({ pattern, values })).then(verdictsOf),
       ]),
     close() {
-      for (const { stdin } of [python, java]) stdin.end()
+      for (const peer of [python, java]) peer.close()
     },
   }
 }
 
-function start([command = '', ...words]: readonly string[]) {
-  const { stdin, stdout } = spawn(command, words, { stdio: ['pipe', 'pipe', 'inherit'] })
-  const lines = createInterface({ input: stdout })[Symbol.asyncIterator]()
-  async function request(line: string): Promise<Verdicts> {
-    stdin.write(`${line}\n`)
-    const { done, value } = await lines.next()
-    if (done) throw new Error(`${words.at(-1)} exited on the request ${line}`)
-    return value === 'refused' ? undefined : Array.from(value, (digit) => digit === '1')
-  }
-  return { stdin, request }
+function verdictsOf(line: string): Verdicts {
+  return line === 'refused' ? undefined : Array.from(line, (digit) => digit === '1')
 }
 
 /** Undefined if tidemark refuses the action, like the verdicts of a peer. */

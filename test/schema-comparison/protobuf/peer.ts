@@ -1,8 +1,7 @@
 /** Installs and calls `peer.py`. */
-import { spawn } from 'node:child_process'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { installed, pipInstall, pythonCommand } from '../../kafka-clients/install.ts'
+import { startProcess } from '../peer-process.ts'
 import type { Files } from './generator.ts'
 
 const PACKAGES = ['grpcio-tools==1.86.1', 'protobuf==7.37.1', 'confluent-kafka[protobuf]==2.16.2']
@@ -27,16 +26,13 @@ export interface Peer {
 
 export async function startPeer(): Promise<Peer> {
   const directory = await installed({ name: 'protoc', version: PACKAGES.join(), install: (target) => pipInstall(target, ...PACKAGES) })
-  const [command = '', ...words] = pythonCommand(directory)
-  const child = spawn(command, [...words, '-S', join(import.meta.dirname, 'peer.py')], { stdio: ['pipe', 'pipe', 'inherit'] })
-  const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
+  const peer = startProcess([...pythonCommand(directory), '-S', join(import.meta.dirname, 'peer.py')])
   return {
     async call(name, ...args) {
-      child.stdin.write(`${JSON.stringify([name, ...args])}\n`)
-      const { result, error } = JSON.parse((await lines.next()).value ?? '{"error":"it has exited"}')
+      const { result, error } = JSON.parse(await peer.request(JSON.stringify([name, ...args])))
       if (error !== undefined) throw new Error(`Python failed in ${name}: ${error}`)
       return result
     },
-    close: () => void child.stdin.end(),
+    close: peer.close,
   }
 }

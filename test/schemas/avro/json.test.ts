@@ -7,7 +7,7 @@ const PRICE = logical('bytes', 'decimal', { precision: 5, scale: 2 })
 const BIG_DECIMAL = logical('bytes', 'big-decimal')
 const TIMESTAMP = logical('long', 'timestamp-millis')
 const EVENTS = [record('Credited', field('n', 'int')), record('Debited', field('n', 'int'))]
-const encodeJson = (schema: unknown, json: string) => avroFormat.jsonEncoder?.(source(schema))(json)
+const encodeJson = (schema: unknown, json: string) => avroFormat.jsonEncoder(source(schema))(json)
 
 it.each<[string, unknown, unknown]>([
   ['{"@type":"Debited","n":1}', EVENTS, { Debited: { n: 1 } }],

@@ -7,7 +7,7 @@ import { DRAFT_4, DRAFT_2020, source } from './support.ts'
 const STRING = { type: 'string' }
 const NULLABLE = { ...STRING, nullable: true }
 const modern = (schema: object) => ({ $schema: DRAFT_2020, ...schema })
-const encode = (schema: unknown, text: string, references = {}) => jsonFormat.jsonEncoder?.(source(schema, references))(text).toString()
+const encode = (schema: unknown, text: string, references = {}) => jsonFormat.jsonEncoder(source(schema, references))(text).toString()
 const problems = (reader: unknown, writer: unknown) => jsonFormat.incompatibilities(source(reader), source(writer)).join('\n')
 
 describe('JSON Schema patterns', () => {
