@@ -78,6 +78,19 @@ export interface PassTask {
   readonly counts: CompactionCounts
 }
 
+interface CommittedBatch {
+  readonly record: RecordCursor
+  readonly plain: Buffer
+  readonly baseOffset: number
+  readonly end: BatchEnd
+}
+
+/** The byte position after a batch. */
+interface BatchEnd {
+  readonly sealed: SealedSegment
+  readonly position: number
+}
+
 export class CompactionPass {
   readonly #parts: CompactionParts
   readonly #plan: Cleanable
@@ -121,23 +134,28 @@ export class CompactionPass {
   async #buildKeyMap(keys: KeyOffsets, superseded: SupersededOffsets | undefined): Promise<number> {
     const { cleanOffset, endOffset } = this.#plan
     const { pace } = this.#limits
-    for await (const { record, plain, baseOffset } of this.#committedBatches(cleanOffset, endOffset))
+    let firstBatchEnd: BatchEnd | undefined
+    for await (const { record, plain, baseOffset, end } of this.#committedBatches(cleanOffset, endOffset))
       for (let index = 1; record.next(); index++) {
         if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(this.#signal)
         const offset = baseOffset + record.offsetDelta
         if (record.keyStart < 0 || offset < cleanOffset) continue
         while (!keys.put(plain, record.keyStart, record.keyEnd, offset, superseded)) {
-          if (superseded === undefined || !(await this.#markSuperseded(keys, superseded))) return offset
+          if (superseded === undefined || !(await this.#markSuperseded(keys, superseded, firstBatchEnd))) return offset
           keys.clear()
+          firstBatchEnd = end
         }
       }
     return endOffset
   }
 
-  /** Marks the records before the map's range that have a key in the map. Returns false if the bitmap has no room for them. */
-  async #markSuperseded(keys: KeyOffsets, superseded: SupersededOffsets): Promise<boolean> {
+  /**
+   * Marks the records before the map's range that have a key in the map. Returns false if the bitmap has no room for them. `end` is that of
+   * the batch with the map's first record, if known. It keeps the last read from extending into the map's range.
+   */
+  async #markSuperseded(keys: KeyOffsets, superseded: SupersededOffsets, end: BatchEnd | undefined): Promise<boolean> {
     const { pace } = this.#limits
-    for await (const { record, plain, baseOffset } of this.#committedBatches(0, keys.firstOffset)) {
+    for await (const { record, plain, baseOffset } of this.#committedBatches(0, keys.firstOffset, end)) {
       if (!superseded.isComplete) break
       for (let index = 1; record.next(); index++) {
         if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(this.#signal)
@@ -149,18 +167,16 @@ export class CompactionPass {
   }
 
   /** Yields the batches of committed records that overlap a range. Omits undecodable ones, which neither supersede nor are superseded. */
-  async *#committedBatches(
-    from: number,
-    upTo: number,
-  ): AsyncGenerator<{ readonly record: RecordCursor; readonly plain: Buffer; readonly baseOffset: number }> {
+  async *#committedBatches(from: number, upTo: number, end?: BatchEnd): AsyncGenerator<CommittedBatch> {
     for (const sealed of this.#plan.segments) {
       if (sealed.endOffset <= from || sealed.segment.baseOffset >= upTo) continue
-      for await (const { batch, isAborted } of this.#batchesOf(sealed)) {
+      for await (const { batch, position, isAborted } of this.#batchesOf(sealed, end?.sealed === sealed ? end.position : undefined)) {
         const baseOffset = readBaseOffset(batch)
         if (baseOffset >= upTo) return
         if (readLastOffset(batch) < from || isAborted || isControl(readAttributes(batch))) continue
         const plain = await readPlain(batch, this.#limits.pace, this.#signal)
-        if (plain !== undefined) yield { record: new RecordCursor(batch, plain), plain, baseOffset }
+        if (plain !== undefined)
+          yield { record: new RecordCursor(batch, plain), plain, baseOffset, end: { sealed, position: position + batch.length } }
       }
     }
   }

@@ -228,6 +228,19 @@ describe('compaction', () => {
     },
   )
 
+  it('reads only the earlier records again when the key map is full', async () => {
+    const { log, world } = await openFresh(compactedConfig({ segmentBytes: 1 << 20 }))
+    for (let offset = 0; offset < 2200; offset += 100)
+      await putKeyed(
+        log,
+        Array.from({ length: 100 }, (_, at) => [`k${offset + at}`, 'v'] as const),
+      )
+    await roll(log, world)
+    const { readBytes } = await compact(log, world, { memoryBytes: 16 * 1024 })
+    // The map holds just under a third of the keys. Two whole reads, and a third and two thirds for the full maps after the first.
+    expect(readBytes).toBeLessThan(3 * log.describe().sizeBytes)
+  })
+
   it('resumes where it stopped, scanning only newer records for keys', async () => {
     const { log, world, dir } = await filled('a=1', 'b=1', 'a=2')
     await compact(log, world)
