@@ -18,7 +18,7 @@ import {
 } from './test/suites.ts'
 
 /** The longest files. If they started last, one worker would run them while the others are idle. */
-const LONG = /(\w+-search|crash\/(crash|level)|integration\/cluster|e2e\/\w+)\.test\.ts$/
+const LONG = /(\w+-search|crash\/(crash|level)|cluster\/cluster|e2e\/\w+)\.test\.ts$/
 
 class LongFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {

@@ -13,7 +13,7 @@ export const UNIT = ['test/{architecture,broker,client,console,controller,log,pr
 
 /** The integration tests that `npm test` runs: each feature on real sockets, including secured three-node clusters and failover. */
 export const SMOKE = [
-  'test/integration/{topologies,produce-fetch,compaction,kafka-clients,kafka-groups,queue-dead-letters}.test.ts',
+  'test/integration/{cluster/topologies,records/produce-fetch,storage/compaction,kafka/{clients,groups},queues/queue-dead-letters}.test.ts',
   'test/integration/auth/{cluster,relayed-identity}.test.ts',
   'test/integration/dead-letters/failover.test.ts',
   'test/integration/http/exact-json.test.ts',
@@ -48,11 +48,11 @@ export const INTEGRATION = ['test/{integration,faults,chaos,compatibility,fuzz}/
 export const ISOLATED = [
   // These measure their own process, or change its environment or built-in modules.
   'test/{chaos,faults,fuzz}/**/*.test.ts',
-  'test/integration/{bad-input,request-memory,uninitialised}.test.ts',
+  'test/integration/{transport/bad-input,memory/request-memory,cluster/uninitialised}.test.ts',
   // This blocks its process while it mounts file systems.
-  'test/integration/power-cuts.test.ts',
+  'test/integration/storage/power-cuts.test.ts',
   // These need a process that does not trust the test CA by default. `test/integration/topologies.ts` makes its process trust it.
-  'test/integration/tls*.test.ts',
+  'test/integration/tls/*.test.ts',
   // `visit.ts` registers its hooks when it is loaded.
   'test/integration/console/*.test.ts',
 ]
@@ -65,7 +65,7 @@ export const ISOLATED = [
 export const CHAOS = ['test/chaos/{run,namespaces}.test.ts']
 
 /** Tests that call `vi.mock`, which needs Vite's module runner. */
-export const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']
+export const MOCKING = ['test/integration/transport/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']
 
 /** Minutes of pure computation in child processes. `.ci/run` runs them at low priority beside the other tests. */
 export const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 'test/crash/{crash,level}.test.ts']
@@ -84,15 +84,15 @@ export const EXTENDED = [
   // Upgrades from and to unreleased versions: `compatibility/{rolling-upgrade,mixed-versions,archive-upgrade}`.
   'test/compatibility/{upgrade-and-downgrade,transactions-upgrade}.test.ts',
   'test/faults/versions.test.ts',
-  // Killed processes: the chaos run, `applications-kill`, and the failover tests of each feature.
-  'test/integration/{group-cluster,table-kills,routes/kills,queues/latest-kills,queues/processes}.test.ts',
+  // Killed processes: the chaos run, `applications/kill`, and the failover tests of each feature.
+  'test/integration/{groups/cluster,tables/table-kills,routes/kills,queues/latest-kills,queues/processes}.test.ts',
   'test/integration/{forwarding/crashes,offset-stores/failures}.test.ts',
   // Membership changes under faults: the seeded simulation.
   'test/sim/scenarios/{joining,storms}.test.ts',
   // 57 nodes on three machines: `sim/scenarios/machines` and `controller/machines`.
   'test/sim/scenarios/large-machines.test.ts',
   // Large inputs and memory limits: `broker/limits/`, `log/read-memory` and `memory/budget`.
-  'test/integration/{read-memory,request-memory,table-memory,memory/small-heap,declarative/large}.test.ts',
+  'test/integration/{memory/{read-memory,request-memory,small-heap},tables/table-memory,declarative/large}.test.ts',
   // Accessibility, lag history and the overview: the other console tests.
   'test/integration/console/{pages,history,overview}.test.ts',
 ]

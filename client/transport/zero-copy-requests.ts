@@ -6,7 +6,7 @@
  * has received a response. Before the first response, grpc-js may still restart the call on another connection. grpc-js handles everything
  * else.
  *
- * If a new grpc-js version hides the stream, requests are copied again and test/integration/zero-copy.test.ts fails.
+ * If a new grpc-js version hides the stream, requests are copied again and test/integration/transport/zero-copy.test.ts fails.
  */
 import type { Writable } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'

@@ -2,7 +2,7 @@
  * All access to grpc-js internals.
  *
  * A new grpc-js version may change them. These functions then return undefined or false, and callers fall back to the public API, which is
- * slower or detects fewer failures. test/integration/grpc-inside.test.ts tests that fallback.
+ * slower or detects fewer failures. test/integration/transport/grpc-inside.test.ts tests that fallback.
  */
 import type { Writable } from 'node:stream'
 import { isMap } from 'node:util/types'

@@ -71,7 +71,7 @@ async function shutdown(server: grpc.Server, injectors: readonly grpc.Connection
 /*
  * The default HTTP/2 flow control window of 64 KiB per stream and per connection halves the throughput of large batches. grpc-js has
  * an option for clients (`grpc-node.flow_control_window`) but none for servers, so the next two functions use its internals. If a new
- * version changes them, the windows stay at their defaults and test/integration/flow-control.test.ts fails.
+ * version changes them, the windows stay at their defaults and test/integration/memory/flow-control.test.ts fails.
  */
 
 function widenStreamWindow(server: grpc.Server, windowBytes: number): void {
@@ -113,7 +113,7 @@ type StreamListener = (stream: http2.ServerHttp2Stream, ...rest: unknown[]) => v
  * those whose reset arrived together with their headers.
  *
  * grpc-js would respond to such a call if its method or content type is unknown. That throws an uncaught error, so any client could crash
- * the process. This function uses internals of the server. If they change, test/integration/bad-input.test.ts fails.
+ * the process. This function uses internals of the server. If they change, test/integration/transport/bad-input.test.ts fails.
  */
 function admitCalls(server: grpc.Server, slices: TimeSlices): void {
   for (const http2Server of http2ServersOf<http2.Http2Server>(server)) {

@@ -3,7 +3,7 @@
  *
  * grpc-js copies every message into a new buffer behind its frame header. For a fetch, that costs as much memory and time as reading the
  * batches. The buffers of a `ScatterMessage` are therefore written directly to the call's HTTP/2 stream, which produces the same bytes on
- * the wire. If a new version of grpc-js changes the internals used here, responses are copied again and test/integration/zero-copy.test.ts
+ * the wire. If a new version of grpc-js changes the internals used here, responses are copied again and test/integration/transport/zero-copy.test.ts
  * fails.
  */
 import type { Writable } from 'node:stream'
