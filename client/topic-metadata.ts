@@ -11,7 +11,6 @@ import type { DescribeTopicsRequest, DescribeTopicsResponse, TopicDescription } 
 import { FIELDS_MAX } from '../protocol/grpc/request-bounds.ts'
 import type { PartitionerName } from '../protocol/settings/topic-config.ts'
 import type { Clock } from '../runtime/runtime.ts'
-import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { formatAddress } from '../protocol/addresses.ts'
 import { batchRecordsMax } from '../protocol/jobs/backlog.ts'
 import { inRequests } from './transport/transport.ts'
@@ -88,7 +87,7 @@ export class TopicMetadata {
   /** Topics whose cached leaders are stale. Their other metadata is still valid. */
   readonly #stale = new Set<string>()
   /** Topics to request at the end of this event loop turn. */
-  #queued = new Map<string, Deferred<TopicInfo>>()
+  #queued = new Map<string, PromiseWithResolvers<TopicInfo>>()
   /** The topics that their queued or in-flight request may auto-create. */
   readonly #autoCreate = new Map<string, AutoCreate>()
   readonly #refreshes = new Map<string, Promise<TopicInfo>>()
@@ -126,7 +125,7 @@ export class TopicMetadata {
         return this.refresh(name, allowAutoCreate)
       })
     }
-    const queued = createDeferred<TopicInfo>()
+    const queued = Promise.withResolvers<TopicInfo>()
     if (this.#queued.size === 0) queueMicrotask(() => this.#sendQueued())
     this.#queued.set(name, queued)
     const refresh = queued.promise.finally(() => {
@@ -199,7 +198,7 @@ export class TopicMetadata {
     for (const [forQueue, queued] of byKind) this.#send(queued, forQueue)
   }
 
-  #send(queued: readonly [string, Deferred<TopicInfo>][], forQueue: boolean): void {
+  #send(queued: readonly [string, PromiseWithResolvers<TopicInfo>][], forQueue: boolean): void {
     const requestedAtMs = this.#clock.monotonic()
     for (const part of inRequests(queued, NAMES_MAX)) {
       const names = part.map(([name]) => name)

@@ -4,13 +4,12 @@
  * A heartbeat describes its node's whole state, so a newer one replaces one that is still waiting. Each node therefore has at most one
  * request in the controller's queue, however slow the commits are.
  */
-import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import type { Timers } from '../runtime/runtime.ts'
 import type { HeartbeatRequest } from './requests.ts'
 
 interface Waiting {
   readonly request: HeartbeatRequest
-  readonly decided: Deferred<void>
+  readonly decided: PromiseWithResolvers<void>
 }
 
 export class HeartbeatDecisions {
@@ -33,7 +32,7 @@ export class HeartbeatDecisions {
   /** Settles when the heartbeat, or one that replaced it, is decided. Resolves after `waitMs` at the latest, and the decision continues. */
   submit(request: HeartbeatRequest): Promise<void> {
     const { nodeId } = request
-    const waiting = { request, decided: this.#next.get(nodeId)?.decided ?? createDeferred<void>() }
+    const waiting = { request, decided: this.#next.get(nodeId)?.decided ?? Promise.withResolvers<void>() }
     if (this.isDeciding(nodeId)) this.#next.set(nodeId, waiting)
     else void this.#run(waiting)
     return new Promise((resolve, reject) => {

@@ -3,7 +3,6 @@ import { formatAddress } from '../protocol/addresses.ts'
 import { fromErrorDetail } from '../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { ControllerService, type FetchMetadataResponse } from '../protocol/gen/tidemark/v1/controller.ts'
-import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import type { MetadataView } from './metadata-view.ts'
 import type { PeerAddress, PeerChannels } from './peer-channels.ts'
@@ -32,7 +31,7 @@ export interface MetadataObserverParts {
 
 export class MetadataObserver {
   readonly #parts: MetadataObserverParts
-  readonly #failed: Deferred<Error> = createDeferred<Error>()
+  readonly #failed: PromiseWithResolvers<Error> = Promise.withResolvers<Error>()
   #voters: readonly QuorumVoter[] = []
   #controllerId = -1
   #contactIndex = 0
@@ -42,7 +41,7 @@ export class MetadataObserver {
   #abort = new AbortController()
   /** False from an abandoned poll until the next one has ended, so that a snapshot that takes long to download still arrives. */
   #mayAbandon = true
-  #wake: Deferred<void> | undefined
+  #wake: PromiseWithResolvers<void> | undefined
   #backoffTimer: Timer | undefined
   readonly #loop: Promise<void>
 
@@ -167,7 +166,7 @@ export class MetadataObserver {
   }
 
   async #sleep(ms: number): Promise<void> {
-    const wake = createDeferred<void>()
+    const wake = Promise.withResolvers<void>()
     this.#wake = wake
     this.#backoffTimer = this.#parts.runtime.timers.after(ms, () => wake.resolve())
     await wake.promise

@@ -7,7 +7,6 @@
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
-import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { applyBatch } from './metadata/apply.ts'
 import type { Decision } from './metadata/decision.ts'
 import type { MetadataImage } from './metadata/image.ts'
@@ -19,7 +18,7 @@ interface PendingRequest {
   readonly decide: (image: MetadataImage) => Decision<unknown>
   /** Aborted when the caller cancels the request. */
   readonly signal: AbortSignal | undefined
-  readonly result: Deferred<unknown>
+  readonly result: PromiseWithResolvers<unknown>
   /** The number of request groups that the batcher had completed when this request arrived. */
   readonly sinceTurn: number
 }
@@ -49,7 +48,7 @@ export class RequestBatcher {
    * with the response, which is ready at once if the request was committed together with an earlier one.
    */
   add<Response>(decide: (image: MetadataImage) => Decision<Response>, signal: AbortSignal | undefined): () => Promise<Response> {
-    const request = { decide, signal, result: createDeferred<unknown>(), sinceTurn: this.#turnCount }
+    const request = { decide, signal, result: Promise.withResolvers<unknown>(), sinceTurn: this.#turnCount }
     // Avoid an unhandled rejection. The function returned below passes the error to the sender later.
     request.result.promise.catch(() => {})
     this.#pending.push(request)

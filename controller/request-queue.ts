@@ -5,7 +5,6 @@
  * Without that priority, a burst of client requests could delay failovers and ISR changes.
  */
 import { TidemarkError } from '../protocol/errors.ts'
-import { createDeferred } from '../runtime/deferred.ts'
 
 /** Maximum number of queued requests per source (nodes or clients). At a few milliseconds each, the last one waits about a second. */
 export const WAITING_MAX = 256
@@ -37,7 +36,7 @@ export class RequestQueue {
   async enqueue<Result>(source: RequestSource, work: () => Promise<Result>): Promise<Result> {
     this.checkCapacity(source)
     const waiting = this.#waiting[source]
-    const { promise, resolve, reject } = createDeferred<Result>()
+    const { promise, resolve, reject } = Promise.withResolvers<Result>()
     waiting.push(() => work().then(resolve, reject))
     // Each request adds one step to the promise chain. That step runs whichever queued request has priority by then, not necessarily this
     // one.

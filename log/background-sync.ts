@@ -5,7 +5,7 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import { sleep } from '../protocol/retry.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
-import { forEachConcurrently } from '../runtime/concurrently.ts'
+import { mapConcurrently } from '../runtime/concurrently.ts'
 import type { PartitionLog } from './partition-log.ts'
 
 /** A log without `fsync` durability is synced this long after a write. */
@@ -70,7 +70,7 @@ export class BackgroundSync {
     this.#toFlush.clear()
     // Flush only up to the written offset: queued batches may be waiting for a file handle, which must not delay other logs. Errors are
     // ignored here because `DirectoryHealth` reports them.
-    void forEachConcurrently(due, CONCURRENCY, (log) => log.flush(log.writtenOffset).catch(() => {}))
+    void mapConcurrently(due, CONCURRENCY, (log) => log.flush(log.writtenOffset).catch(() => {}))
   }
 
   /** Stops the timers, and resolves once no checkpoint is in progress. */
@@ -87,11 +87,11 @@ export class BackgroundSync {
     this.#checkpointing = this.#checkpointing.then(() => this.#checkpointAll(due)).then(this.#checkpointed)
   }
 
-  #checkpointAll(logs: readonly PartitionLog[]): Promise<void> {
+  async #checkpointAll(logs: readonly PartitionLog[]): Promise<void> {
     const { clock, timers } = this.#runtime
     const startedMs = clock.monotonic()
     const stepMs = logs.length > CHECKPOINT_BURST_MAX ? CHECKPOINT_SPREAD_MS / logs.length : 0
-    return forEachConcurrently([...logs.entries()], CONCURRENCY, async ([at, log]) => {
+    await mapConcurrently([...logs.entries()], CONCURRENCY, async ([at, log]) => {
       const waitMs = Math.ceil(startedMs + at * stepMs - clock.monotonic())
       // The wait is rejected when the directory closes, which checkpoints every log itself.
       if (waitMs > 0) await sleep(waitMs, timers, this.#closed.signal).catch(() => {})

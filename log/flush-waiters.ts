@@ -1,7 +1,6 @@
 /** Promises that resolve when a log's data is durable up to their offsets. */
-import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 
-interface Waiter extends Deferred<void> {
+interface Waiter extends PromiseWithResolvers<void> {
   readonly offset: number
 }
 
@@ -13,7 +12,7 @@ export class FlushWaiters {
   }
 
   add(offset: number): Promise<void> {
-    const waiter = { ...createDeferred<void>(), offset }
+    const waiter = { ...Promise.withResolvers<void>(), offset }
     this.#waiters.push(waiter)
     return waiter.promise
   }

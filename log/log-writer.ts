@@ -15,7 +15,6 @@
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { isCompacted, type TopicConfig } from '../protocol/settings/topic-config.ts'
-import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { isOutOfFiles } from '../runtime/runtime.ts'
 import { asStorageError, isDiskBroken, isDiskFull, outOfFiles } from './directory/directory-health.ts'
 import { directoryName, LOG_SUFFIX, segmentName } from './file-names.ts'
@@ -81,7 +80,7 @@ export class LogWriter implements JournalSource {
   /** Set while appends are temporarily rejected because no file descriptor was available. */
   #backoff: { readonly error: TidemarkError; readonly endsMs: number } | undefined
   readonly #flushWaiters = new FlushWaiters()
-  #idleWaiters: Deferred<void>[] = []
+  #idleWaiters: PromiseWithResolvers<void>[] = []
 
   constructor(log: WriterOwner, parts: LogParts, segments: LogSegments, endOffset: number) {
     this.name = directoryName(log.directory)
@@ -207,7 +206,7 @@ export class LogWriter implements JournalSource {
   async #enqueue(job: () => Promise<void>): Promise<void> {
     const { health } = this.#parts
     const { directory } = this.#log
-    const done = createDeferred<void>()
+    const done = Promise.withResolvers<void>()
     const checked = async (): Promise<void> => {
       health.checkNotFailed()
       await job()
@@ -272,7 +271,7 @@ export class LogWriter implements JournalSource {
   /** Resolves when no work is pending and the file has been released. */
   async whenIdle(): Promise<void> {
     while (this.#isWriting || this.#file.isSyncing || this.#jobs.length > 0 || this.#queue.length > 0) {
-      const waiter = createDeferred<void>()
+      const waiter = Promise.withResolvers<void>()
       this.#idleWaiters.push(waiter)
       await waiter.promise
     }

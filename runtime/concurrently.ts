@@ -1,12 +1,27 @@
 /** Runs and awaits concurrent work. */
 
-/** Runs `work` for every item, at most `concurrency` at a time. */
-export async function forEachConcurrently<T>(items: readonly T[], concurrency: number, work: (item: T) => Promise<unknown>): Promise<void> {
-  const rest = items.values()
+/**
+ * Maps the items, at most `concurrency` at a time, and keeps their order. After a failure it starts no further item, waits for those in
+ * flight, and throws the first error.
+ */
+export async function mapConcurrently<Item, Result>(
+  items: readonly Item[],
+  concurrency: number,
+  map: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = []
+  const errors: unknown[] = []
+  const rest = items.entries()
   const worker = async (): Promise<void> => {
-    for (const item of rest) await work(item)
+    try {
+      for (const [at, item] of rest) if (errors.length === 0) results[at] = await map(item)
+    } catch (error) {
+      errors.push(error)
+    }
   }
   await Promise.all(Array.from({ length: Math.min(concurrency, items.length) }, worker))
+  if (errors.length > 0) throw errors[0]
+  return results
 }
 
 /** Like `Promise.all`, but waits for every promise to settle, so that no work is still running when the caller sees a failure. */

@@ -1,5 +1,5 @@
 /** Finds the subjects `TOPIC-key` and `TOPIC-value`. Their versions are fetched only when a record must be encoded. */
-import { forEachConcurrently } from '../runtime/concurrently.ts'
+import { mapConcurrently } from '../runtime/concurrently.ts'
 import { Lazy } from '../runtime/lazy.ts'
 import type { SubjectVersion } from './registry-api.ts'
 import { type RegistryClient, subjectPath } from './registry-client.ts'
@@ -36,9 +36,8 @@ function subjectOf(registry: RegistryClient, name: string): Subject {
     return { id, version, schemaType }
   }
   const readAll = async (): Promise<Version[]> => {
-    const versions: Version[] = []
     const numbers = (await registry.call<number[]>('GET', path)).slice(-VERSIONS_MAX)
-    await forEachConcurrently(numbers, 8, async (number) => void versions.push(await read(number)))
+    const versions = await mapConcurrently(numbers, 8, read)
     return versions.sort((a, b) => b.version - a.version)
   }
   return { name, latest: new Lazy(() => read('latest')), versions: new Lazy(readAll) }

@@ -12,6 +12,7 @@ import { type AccessChange, type AccessEntry, accessKey } from '../../controller
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, type ScramMechanism, saltPassword } from '../../protocol/scram.ts'
+import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { Login } from './access-control.ts'
@@ -79,7 +80,7 @@ export class Logins {
   /** API tokens and access keys, keyed by digest. Logins share the image's entry, which makes the revocation check an identity comparison. */
   readonly #tokens = new Map<string, TokenEntry>()
   /** Maps the digest of a verified user and password to the credential that it matched. */
-  readonly #verified = new Map<string, Secrets>()
+  readonly #verified = new BoundedCache<string, Secrets>(VERIFIED_MAX)
   /**
    * The rate limit on failed authentication attempts. Maps each IP address to the monotonic time at which its failure count has decayed to
    * zero.
@@ -138,7 +139,6 @@ export class Logins {
     if (!isCached) {
       const matches = await this.#check(mechanism, secrets ?? this.#decoySecrets(user, mechanism), password)
       if (!matches || secrets === undefined) throw wrongPassword()
-      if (this.#verified.size >= VERIFIED_MAX) this.#verified.clear()
       this.#verified.set(digest, secrets)
     }
     return { user, credential: this.#credentialOf(user, mechanism), expiresMs: undefined }

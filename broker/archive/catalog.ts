@@ -6,6 +6,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Manifest, ManifestTopic } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isUuid } from '../../protocol/ids.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { listDiverged } from './diverged.ts'
 import { readDocument } from './documents.ts'
 import {
@@ -19,9 +20,8 @@ import {
   topicsFolder,
 } from './layout.ts'
 import { describeTopic } from './manifest-writer.ts'
-import { inParallel } from './parallel.ts'
 import { readManifest } from './read-manifest.ts'
-import type { ObjectStore } from './store/object-store.ts'
+import { type ObjectStore, STORE_CONCURRENCY } from './store/object-store.ts'
 
 /** A live cluster deletes its older manifests and snapshots, so a read starts again if the listing has changed. */
 const READ_ATTEMPTS = 3
@@ -47,7 +47,7 @@ export interface NewestManifest {
 
 /** The clusters in a store, most recently written first. */
 export async function listClusters(store: ObjectStore, signal: AbortSignal): Promise<ArchivedCluster[]> {
-  const clusters = await inParallel((await store.listFolders('', signal)).filter(isUuid), async (clusterId) => {
+  const clusters = await mapConcurrently((await store.listFolders('', signal)).filter(isUuid), STORE_CONCURRENCY, async (clusterId) => {
     const snapshots = await Array.fromAsync(store.list(snapshotFolder(clusterId), signal))
     return { clusterId, archivedMs: Math.floor(Math.max(0, ...snapshots.map(({ modifiedMs }) => modifiedMs))) }
   })
@@ -107,7 +107,9 @@ export class Catalog {
     const topicIds = await store.listFolders(topicsFolder(this.clusterId), this.#signal)
     const unknownIds = topicIds.filter((id) => isUuid(id) && !image.topicNamesById.has(id))
     const diverged = new Set(unknownIds.length === 0 ? [] : await listDiverged(store, this.clusterId, this.#signal))
-    const described = (await inParallel(unknownIds, (id) => this.describeFromManifests(id))).flatMap((topic) => topic ?? [])
+    const described = (await mapConcurrently(unknownIds, STORE_CONCURRENCY, (id) => this.describeFromManifests(id))).flatMap(
+      (topic) => topic ?? [],
+    )
     // A topic that a rollback has removed from the metadata was not deleted, but yields to a known topic with the same name.
     const others = described.map((topic) =>
       diverged.has(topic.topicId) && topic.metadataVersion > 0

@@ -7,14 +7,14 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { AHEAD } from '../../controller/quorum/recover-quorum.ts'
 import { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { encodeDocument } from './documents.ts'
 import { divergedFolder, isRecordsKey, manifestFolder, partitionFolder } from './layout.ts'
 import { emptyManifest } from './manifest.ts'
 import { ManifestIndex } from './manifest-index.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
-import { inParallel } from './parallel.ts'
 import type { ArchiveServices } from './services.ts'
-import type { ObjectStore } from './store/object-store.ts'
+import { type ObjectStore, STORE_CONCURRENCY } from './store/object-store.ts'
 
 /** The longest interval between two listings while there are entries. */
 const REFRESH_MS = 60_000
@@ -87,7 +87,7 @@ export async function copyPartition(
   const store = await stores.at()
   const extents = await Array.fromAsync(new ManifestIndex(stored, stores).objects(from))
   // A missing object stays listed, so that its offsets are reported and not skipped.
-  const objects = await inParallel(extents, async (object) => {
+  const objects = await mapConcurrently(extents, STORE_CONCURRENCY, async (object) => {
     const key = folder + object.key.slice(object.key.lastIndexOf('/') + 1)
     if (!keys?.has(key) && isRecordsKey(object.key)) await store.copy(await stores.at(object.url), object.key, key, signal)
     return { ...object, key, url: '' }

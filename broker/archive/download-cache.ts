@@ -8,7 +8,6 @@
  * They are evicted last, and their total size stops further downloads ahead.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 
 /** Readers get a retriable error if a download takes longer. It is below the time that clients wait beyond a long poll. */
@@ -176,7 +175,7 @@ export class DownloadCache {
   }
 
   #add(download: Download<unknown>): Entry {
-    const { promise: result, ...settle } = createDeferred<unknown>()
+    const { promise: result, ...settle } = Promise.withResolvers<unknown>()
     // No reader may be waiting when it rejects.
     result.catch(() => {})
     const timer = this.#runtime.timers.after(WAIT_MS, () => this.#timedOut(entry))

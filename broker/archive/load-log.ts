@@ -9,11 +9,12 @@ import { patchProducer, readBaseOffset, readLastOffset } from '../../protocol/re
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { chunksOf } from './chunks.ts'
 import { retentionStartMs } from './manifest.ts'
 import { ManifestIndex } from './manifest-index.ts'
 import type { ManifestWriter } from './manifest-writer.ts'
-import { inParallel } from './parallel.ts'
+import { STORE_CONCURRENCY } from './store/object-store.ts'
 
 export function needsDownload({ partition }: ManifestWriter, state: ArchiveState): boolean {
   return isCompacted(partition.config) && !isTiered(state) && state.endOffset > state.startOffset
@@ -47,7 +48,7 @@ async function download(writer: ManifestWriter, { startOffset, endOffset }: Arch
   let isReset = false
   for await (const object of new ManifestIndex(manifest, services.stores).objects(startOffset)) {
     const refs = chunksOf(object).filter((ref) => ref.endOffset > startOffset)
-    const chunks = await inParallel(refs, (ref) => services.stores.chunk(ref))
+    const chunks = await mapConcurrently(refs, STORE_CONCURRENCY, (ref) => services.stores.chunk(ref))
     const batches = chunks.flatMap(({ batches: stored, aborted }) => withoutAborted({ batches: [stored], aborted })).flatMap(splitBatches)
     const retained = batches.filter((batch) => readLastOffset(batch) >= startOffset)
     // Keep the old log until the store has responded.

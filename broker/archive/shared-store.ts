@@ -5,9 +5,10 @@
 import type { NodeMetadata } from '../../controller/metadata/image.ts'
 import { allBrokers } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { nodeKey } from './layout.ts'
-import { inParallel } from './parallel.ts'
 import type { ArchiveServices } from './services.ts'
+import { STORE_CONCURRENCY } from './store/object-store.ts'
 
 /** The longest interval between checks while a broker's marker is missing. */
 const RETRY_MS = 2000
@@ -76,7 +77,7 @@ export class SharedStore {
     // Every check writes the marker, because the store may have lost it before the new broker has seen it.
     if (own !== undefined) await store.put(nodeKey(clusterId, own.nodeId), [Buffer.from(`${own.nodeEpoch}`)], stores.signal)
     this.#rereadAtMs = REREAD_AFTER_MS.map((ms) => node.runtime.clock.monotonic() + ms)
-    await inParallel(this.#unconfirmed, ({ nodeId }) => this.#read(nodeId))
+    await mapConcurrently(this.#unconfirmed, STORE_CONCURRENCY, ({ nodeId }) => this.#read(nodeId))
   }
 
   async #reread(): Promise<void> {

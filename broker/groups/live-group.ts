@@ -4,7 +4,6 @@
  * Heartbeats and session expiry are handled here because they use the sessions. Other operations need only the persistent state.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Decision, Entity, EntityKind } from '../coordinator/shard.ts'
 import { AssignmentThrottle } from './assignment-throttle.ts'
 import { ClassicGroup } from './classic-group.ts'
@@ -60,9 +59,9 @@ export class LiveGroup implements Entity<GroupRecord> {
   isClosed = false
   /** One entry for each producer in `state.pending`. */
   watches: ReadonlyMap<number, PendingWatch> = NO_WATCHES
-  #pendingChange: Deferred<void> | undefined
+  #pendingChange: PromiseWithResolvers<void> | undefined
   readonly #throttle = new AssignmentThrottle()
-  #deferredAssignment: Deferred<void> | undefined
+  #deferredAssignment: PromiseWithResolvers<void> | undefined
   /** The members whose records were applied since the last call of `changed`. */
   #changedIds: string[] = []
   #recordBytes = 0
@@ -109,7 +108,7 @@ export class LiveGroup implements Entity<GroupRecord> {
 
   /** Resolves when a pending record changes, or when the shard closes. */
   whenPendingChanges(): Promise<void> {
-    this.#pendingChange ??= createDeferred()
+    this.#pendingChange ??= Promise.withResolvers()
     return this.#pendingChange.promise
   }
 
@@ -161,7 +160,7 @@ export class LiveGroup implements Entity<GroupRecord> {
       throw inconsistentProtocolError(state.group, "has members that use Kafka's classic protocol")
     this.#recordTakeoverAttempt(beat, monotonicMs)
     const isThrottled = this.#deferredAssignment !== undefined || this.#throttle.isThrottled(monotonicMs)
-    const defer = isThrottled ? () => void (this.#deferredAssignment ??= createDeferred()) : undefined
+    const defer = isThrottled ? () => void (this.#deferredAssignment ??= Promise.withResolvers()) : undefined
     const records = heartbeat(state, beat, { ...context, knownEpoch: sessions.knownEpoch(memberId), defer })
     if (records.length > 0 && defer === undefined && (memberEpoch === 0 || beat.intent !== 'stay')) this.#countAssignment(monotonicMs)
     // Renew the session now, because writing the records may fail.

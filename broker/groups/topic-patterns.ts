@@ -5,6 +5,7 @@
  * The RE2 engine is loaded on first use.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import { thrownMessage } from '../../runtime/identity.ts'
 import { invariant } from '../../runtime/invariant.ts'
 
@@ -29,8 +30,8 @@ interface Matcher {
 
 export class TopicPatterns {
   #engine: Engine | undefined
-  /** The compiled patterns, least recently used first. */
-  readonly #matchers = new Map<string, Matcher>()
+  /** The compiled patterns. */
+  readonly #matchers = new BoundedCache<string, Matcher>(PATTERNS_MAX)
 
   /** Loads the RE2 engine. Must be awaited before `check` or `matches`. */
   async load(): Promise<void> {
@@ -55,10 +56,7 @@ export class TopicPatterns {
   #matcher(pattern: string): Matcher {
     const present = this.#matchers.get(pattern)
     const matcher = present ?? this.#compile(pattern)
-    this.#matchers.delete(pattern)
-    this.#matchers.set(pattern, matcher)
-    const [oldest] = this.#matchers.keys()
-    if (this.#matchers.size > PATTERNS_MAX && oldest !== undefined) this.#matchers.delete(oldest)
+    if (present === undefined) this.#matchers.set(pattern, matcher)
     return matcher
   }
 

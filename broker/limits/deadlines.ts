@@ -4,6 +4,7 @@
  * The deadlines form a binary heap, and the timer is armed for the earliest. Removal is lazy: an entry stays in the heap until it reaches
  * the top, or until more than half of the entries are removed ones.
  */
+import { MinHeap } from '../../runtime/min-heap.ts'
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 
 export interface Deadline {
@@ -15,13 +16,14 @@ export interface Deadline {
 
 interface Entry {
   readonly deadline: Deadline
+  readonly order: number
   removed: boolean
 }
 
 export class Deadlines {
   readonly #clock: Clock
   readonly #timers: Timers
-  #heap: Entry[] = []
+  readonly #heap = new MinHeap<Entry>()
   readonly #entries = new Map<Deadline, Entry>()
   #timer: Timer | undefined
   /** When the timer fires, or infinity if it is not armed. */
@@ -37,10 +39,9 @@ export class Deadlines {
   }
 
   add(deadline: Deadline): void {
-    const entry = { deadline, removed: false }
+    const entry = { deadline, order: deadline.atMs, removed: false }
     this.#entries.set(deadline, entry)
-    this.#heap.push(entry)
-    siftUp(this.#heap, this.#heap.length - 1)
+    this.#heap.add(entry)
     if (deadline.atMs < this.#armedForMs) this.#arm(deadline.atMs)
   }
 
@@ -49,13 +50,12 @@ export class Deadlines {
     if (entry === undefined) return
     entry.removed = true
     this.#entries.delete(deadline)
-    if (this.#heap.length > 64 && this.#entries.size * 2 < this.#heap.length) this.#sweep()
+    if (this.#heap.size > 64 && this.#entries.size * 2 < this.#heap.size) this.#heap.retain(({ removed }) => !removed)
     if (this.#entries.size === 0) this.#disarm()
   }
 
   close(): void {
     this.#disarm()
-    this.#heap = []
     this.#entries.clear()
   }
 
@@ -69,60 +69,20 @@ export class Deadlines {
     this.#timer?.cancel()
     this.#timer = undefined
     this.#armedForMs = Number.POSITIVE_INFINITY
-    this.#heap = []
+    this.#heap.clear()
   }
 
   #fire(): void {
     this.#timer = undefined
     this.#armedForMs = Number.POSITIVE_INFINITY
     const nowMs = this.#clock.monotonic()
-    for (let first = this.#heap[0]; first !== undefined && (first.removed || first.deadline.atMs <= nowMs); first = this.#heap[0]) {
-      popTop(this.#heap)
+    for (let first = this.#heap.first; first !== undefined && (first.removed || first.deadline.atMs <= nowMs); first = this.#heap.first) {
+      this.#heap.removeFirst()
       if (first.removed) continue
       this.#entries.delete(first.deadline)
       first.deadline.expired()
     }
-    const next = this.#heap[0]
+    const next = this.#heap.first
     if (next !== undefined && next.deadline.atMs < this.#armedForMs) this.#arm(next.deadline.atMs)
   }
-
-  #sweep(): void {
-    // A sorted array is a valid binary heap, so sorting rebuilds the heap.
-    this.#heap = this.#heap.filter((entry) => !entry.removed).sort((a, b) => a.deadline.atMs - b.deadline.atMs)
-  }
-}
-
-function siftUp(heap: Entry[], start: number): void {
-  for (let child = start; child > 0; ) {
-    const parent = (child - 1) >> 1
-    if (timeAt(heap, parent) <= timeAt(heap, child)) return
-    swap(heap, parent, child)
-    child = parent
-  }
-}
-
-function popTop(heap: Entry[]): void {
-  const last = heap.pop()
-  if (last === undefined || heap.length === 0) return
-  heap[0] = last
-  for (let parent = 0; ; ) {
-    const left = 2 * parent + 1
-    const right = left + 1
-    let smallest = parent
-    if (left < heap.length && timeAt(heap, left) < timeAt(heap, smallest)) smallest = left
-    if (right < heap.length && timeAt(heap, right) < timeAt(heap, smallest)) smallest = right
-    if (smallest === parent) return
-    swap(heap, parent, smallest)
-    parent = smallest
-  }
-}
-
-function timeAt(heap: readonly Entry[], index: number): number {
-  return (heap[index] as Entry).deadline.atMs
-}
-
-function swap(heap: Entry[], a: number, b: number): void {
-  const entry = heap[a] as Entry
-  heap[a] = heap[b] as Entry
-  heap[b] = entry
 }

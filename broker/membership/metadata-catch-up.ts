@@ -7,7 +7,6 @@ import { topicById } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { CATCH_UP_MS } from '../../controller/node-conditions.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 
 /** A partition identified in a request. The topic id, if present, takes precedence over the name. */
@@ -87,7 +86,7 @@ export class MetadataCatchUp {
 
   #start(): Promise<boolean> {
     this.#next = undefined
-    const timedOut = createDeferred<boolean>()
+    const timedOut = Promise.withResolvers<boolean>()
     const timer = this.#timers.after(CATCH_UP_MS, () => timedOut.resolve(false))
     this.#inFlight = Promise.race([this.#catchUp(), timedOut.promise]).finally(() => {
       timer.cancel()

@@ -10,7 +10,6 @@ import type { ActiveController } from '../../controller/active-controller.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { HeartbeatResponse, LogReport, RegisterNodeRequest, ReplicaState } from '../../controller/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { ClusterTime } from './cluster-time.ts'
 import { MetadataLease } from './metadata-lease.ts'
@@ -58,7 +57,7 @@ export interface RegistrationParts {
 
 export class Registration {
   readonly #parts: RegistrationParts
-  readonly #failed: Deferred<Error> = createDeferred<Error>()
+  readonly #failed: PromiseWithResolvers<Error> = Promise.withResolvers<Error>()
   readonly #lease: MetadataLease
   #nodeEpoch = 0
   #isFenced = true
@@ -71,7 +70,7 @@ export class Registration {
   #retryCause: TidemarkError | undefined
   #timer: Timer | undefined
   #heartbeatInFlight: Promise<void> | undefined
-  #changed: Deferred<void> = createDeferred<void>()
+  #changed: PromiseWithResolvers<void> = Promise.withResolvers<void>()
   #mayShutDown = false
   /** Whether the last heartbeat failed with an error that a retry cannot fix. */
   #isRejected = false
@@ -279,7 +278,7 @@ export class Registration {
 
   #notify(): void {
     const changed = this.#changed
-    this.#changed = createDeferred<void>()
+    this.#changed = Promise.withResolvers<void>()
     changed.resolve()
   }
 }

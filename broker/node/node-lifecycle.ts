@@ -34,7 +34,6 @@ import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { VERSION } from '../../protocol/version.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/node-config.ts'
@@ -88,7 +87,7 @@ export class NodeLifecycle {
   /** A random id that distinguishes this run of the process from earlier runs of the same node. */
   readonly #incarnationId: string
   readonly #options: LifecycleOptions
-  readonly #failed: Deferred<Error> = createDeferred<Error>()
+  readonly #failed: PromiseWithResolvers<Error> = Promise.withResolvers<Error>()
   #controllerNode: ControllerNode | undefined
   #detectors: readonly (CrashDetector | StallDetector)[] = []
   #links: LinkMonitor | undefined
@@ -104,7 +103,7 @@ export class NodeLifecycle {
   readonly #closing = new AbortController()
   /** Aborts all waits when the node closes or must stop. */
   readonly #stopSignal: AbortSignal
-  readonly #stopped: Deferred<void> = createDeferred<void>()
+  readonly #stopped: PromiseWithResolvers<void> = Promise.withResolvers<void>()
 
   constructor(config: NodeConfig, runtime: Runtime, identity: DataDirIdentity, options: LifecycleOptions) {
     this.#config = config
@@ -440,7 +439,7 @@ export class NodeLifecycle {
     const hasLeader = (): boolean =>
       log.leadership.isActive || (log.leadership.leaderId >= 0 && log.leadership.leaderId !== this.#config.nodeId)
     if (hasLeader()) return
-    const leaderKnown = createDeferred<void>()
+    const leaderKnown = Promise.withResolvers<void>()
     const stop = log.onLeadership(() => {
       if (hasLeader()) leaderKnown.resolve()
     })

@@ -18,7 +18,6 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Dial } from '../../protocol/grpc/grpc-dial.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { VERSION } from '../../protocol/version.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { type Log, type Runtime, systemCodeOf } from '../../runtime/runtime.ts'
 import type { Guard } from '../access/guard.ts'
 import type { NodeSecret } from '../access/node-secret.ts'
@@ -146,7 +145,7 @@ class Node implements RunningNode {
   readonly #options: StartOptions
   readonly #network: NodeNetwork
   readonly #time: ClusterTime
-  readonly #failed = createDeferred<Error>()
+  readonly #failed = Promise.withResolvers<Error>()
   #dataDir: DataDir | undefined
   #cluster: NodeLifecycle | undefined
   #broker: Broker | undefined

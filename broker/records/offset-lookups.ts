@@ -7,6 +7,7 @@ import type { TimedOffset } from '../../log/segments/time-lookup.ts'
 import { codecOf, readAttributes, readLastOffset } from '../../protocol/records/batch-header.ts'
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
+import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import { Lazy } from '../../runtime/lazy.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
@@ -31,7 +32,7 @@ export class OffsetLookups {
    * Caches the lookups of `recordAt`, oldest first. It holds lookups in progress and completed ones whose result cannot change. Compacted
    * topics are not cached.
    */
-  readonly #results = new Map<string, Lookup>()
+  readonly #results = new BoundedCache<string, Lookup>(RESULTS_MAX)
 
   constructor(memory: ReadMemory) {
     this.#memory = memory
@@ -61,7 +62,6 @@ export class OffsetLookups {
       timestampMs === undefined ? (partition.download(from)?.then(read) ?? read()) : { offset: from, timestampMs }
     const lookup = partition.indexedTimestamp(from)?.then(readArchived) ?? read()
     this.#results.set(key, lookup)
-    if (this.#results.size > RESULTS_MAX) this.#results.delete(this.#results.keys().next().value as string)
     let found: TimedOffset | undefined
     try {
       found = await lookup

@@ -20,6 +20,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { countOffsets, stepBack } from '../../protocol/offset-gaps.ts'
 import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
+import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { READ_STEP_BYTES } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -76,8 +77,8 @@ type RunLimited = <Result>(lookUp: () => Promise<Result>) => Promise<Result>
 export class TransactionalLookups {
   readonly #memory: ReadMemory
   readonly #runLimited: RunLimited
-  /** The counts by start offset, least recently used first. With them, repeated lag lookups read a long aborted range only once. */
-  readonly #tallies = new Map<string, Promise<Tally>>()
+  /** The counts by start offset. With them, repeated lag lookups read a long aborted range only once. */
+  readonly #tallies = new BoundedCache<string, Promise<Tally>>(TALLIES_MAX)
 
   constructor(memory: ReadMemory, runLimited: RunLimited) {
     this.#memory = memory
@@ -96,9 +97,7 @@ export class TransactionalLookups {
       const valid = isCompacted(partition.config) ? tallyAt(last.found?.offset ?? last.nextOffset) : last
       return isComplete(valid, endOffset) ? valid : this.#runLimited(() => this.#continueTally(view, valid))
     })
-    this.#tallies.delete(key)
     this.#tallies.set(key, tally)
-    if (this.#tallies.size > TALLIES_MAX) this.#tallies.delete(this.#tallies.keys().next().value as string)
     const { found, recordCount, nextOffset } = await tally
     return { found, recordCount: recordCount + countOffsets(partition.gaps, nextOffset, endOffset) }
   }

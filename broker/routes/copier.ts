@@ -7,7 +7,6 @@ import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep, waitAtMost } from '../../protocol/retry.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import { accessOfOwner } from '../access/owner-access.ts'
 import type { RequestContext } from '../access/request-context.ts'
@@ -63,7 +62,7 @@ export class Copier {
   #areKeysCurrent = false
   #roundBytes = WINDOW_BYTES
   #committedAtMs = Number.NEGATIVE_INFINITY
-  #woken = createDeferred<void>()
+  #woken = Promise.withResolvers<void>()
 
   constructor(broker: RouteServices, route: StoredRoute, onCommitted: (counts: RouteCounts) => void) {
     this.route = route
@@ -100,7 +99,7 @@ export class Copier {
     const { signal } = this.#stopped
     for (let failures = 0; !signal.aborted; ) {
       try {
-        this.#woken = createDeferred()
+        this.#woken = Promise.withResolvers()
         await this.#step()
         failures = 0
       } catch (caught) {

@@ -13,7 +13,7 @@ import type { RuleMode } from '../../schemas/rules.ts'
 import type { Access } from '../access/access.ts'
 import type { DecodeOptions } from '../records/framed-records.ts'
 import { THIS_NODE } from '../records/router.ts'
-import { BoundedCache } from './bounded-cache.ts'
+import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import { callRegistry, type RegistryDeps } from './operations/registry.ts'
 
 const CACHE_BYTES = 32 * 1024 * 1024

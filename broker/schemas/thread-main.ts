@@ -4,7 +4,7 @@ import type { ErrorCode } from '../../protocol/errors.ts'
 import type { PreparedSchema, SchemaFormat, SchemaSource } from '../../schemas/format.ts'
 import { checkLimits, type DecodedPayload, decodingError, loadFormat, type PayloadDecoder, payloadDecoder } from '../../schemas/formats.ts'
 import { type EncodedPayload, encodePayload, type JsonEncoder, type PayloadInput } from '../../schemas/payload-encoding.ts'
-import { BoundedCache } from './bounded-cache.ts'
+import { BoundedCache } from '../../runtime/bounded-cache.ts'
 
 /** The total size of the schemas whose decoders or encoders are kept. Each is many times as large as its schema. */
 const DECODERS_SIZE_MAX = 4 * 1024 * 1024

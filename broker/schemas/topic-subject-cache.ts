@@ -9,7 +9,7 @@ import { needsEncoding } from '../../schemas/record-encoder.ts'
 import { findSubjects, SUBJECTS_WAIT_MS, type TopicSubjects } from '../../schemas/topic-subjects.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { READ_SCHEMA_WAIT_MS } from '../records/framed-records.ts'
-import { BoundedCache } from './bounded-cache.ts'
+import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import type { RegistryDeps } from './operations/registry.ts'
 import { registryOfNode } from './schema-cache.ts'
 

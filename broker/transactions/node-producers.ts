@@ -4,7 +4,6 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { LIBRARY_PRODUCER_EXPIRY_MS, TRANSACTION_EPOCH_MAX } from '../../protocol/transactions.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { ProducerEpoch } from './markers.ts'
 
@@ -95,7 +94,7 @@ export class NodeProducers {
         outcome: 'failed',
       })
     if (waiting.size >= WAITING_MAX) throw busy()
-    const { promise, resolve, reject } = createDeferred<void>()
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
     const admit = (): void => {
       waiting.delete(admit)
       timer.cancel()

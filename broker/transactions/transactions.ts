@@ -2,7 +2,6 @@
 import { enableFeature } from '../../controller/enable-feature.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { type Target, THIS_NODE } from '../records/router.ts'
@@ -23,7 +22,7 @@ const INQUIRIES_MAX = 1000
 
 interface WaitingInquiry {
   readonly inquiry: Inquiry
-  readonly resolution: Deferred<Resolution>
+  readonly resolution: PromiseWithResolvers<Resolution>
 }
 
 export class Transactions {
@@ -95,7 +94,7 @@ export class Transactions {
 
   /** Asks the coordinator about an open transaction, in one attempt. */
   inquire(inquiry: Inquiry): Promise<Resolution> {
-    const resolution = createDeferred<Resolution>()
+    const resolution = Promise.withResolvers<Resolution>()
     if (this.#waiting.push({ inquiry, resolution }) === 1) this.#broker.runtime.timers.nextTurn(() => this.#sendInquiries())
     return resolution.promise
   }

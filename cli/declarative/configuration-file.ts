@@ -4,7 +4,7 @@ import { readConfiguration } from '../../client/admin/declarative/desired-state.
 import { ConfigurationError } from '../../client/admin/declarative/errors.ts'
 import type { Admin, Configuration, ConfigurationProblem, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { decodeText } from '../../protocol/text-files.ts'
 import { encoderOf } from '../schemas/schema-options.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -66,7 +66,7 @@ async function warnAboutSubjects(tm: Tidemark, { schedules }: Configuration): Pr
   const topics = new Set(
     Object.values(schedules ?? {}).flatMap((one) => (typeof one?.to === 'string' && one.encoding !== 'base64' ? one.to : [])),
   )
-  await forEachConcurrently([...topics], 32, async (topic) => (await encoderOf(tm, topic, {}))?.warnIfSubject('a schedule in a file'))
+  await mapConcurrently([...topics], 32, async (topic) => (await encoderOf(tm, topic, {}))?.warnIfSubject('a schedule in a file'))
 }
 
 /** A function of its own, so that the parsed resources can be garbage-collected before the plan is made. */

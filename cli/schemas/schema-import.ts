@@ -1,6 +1,6 @@
 /** Copies another registry into the built-in one. Every step is idempotent and no mode is changed, so an interrupted import can be repeated. */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { SchemaReference, SubjectVersion } from '../../schemas/registry-api.ts'
 import { type RegistryClient, subjectPath } from '../../schemas/registry-client.ts'
 import { type StatusLine, startStatusLine } from '../terminal/progress.ts'
@@ -67,7 +67,7 @@ async function readRegistry(source: RegistryClient, status: StatusLine) {
   if (!Array.isArray(subjects)) throw new TidemarkError('REGISTRY_UNAVAILABLE', 'the response to GET /subjects is not a list')
   const stored = new Map<string, readonly SubjectVersion[]>()
   const configs = new Map([['/config', await source.find<Config>('GET', '/config')]])
-  await forEachConcurrently(subjects, 4, async (subject) => {
+  await mapConcurrently(subjects, 4, async (subject) => {
     status.update(`read ${stored.size} of ${subjects.length} subjects`)
     stored.set(subject, await readVersions(source, subject))
     const path = `/config/${encodeURIComponent(subject)}`

@@ -3,7 +3,7 @@ import { type Command, Option } from 'commander'
 import { elementSources, memberSources } from '../../protocol/json/json-source.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
 import { printable } from '../../protocol/printable.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { httpTransport } from '../../schemas/http-transport.ts'
 import type { RegistrySchema, SubjectVersion } from '../../schemas/registry-api.ts'
 import { RegistryClient, subjectPath } from '../../schemas/registry-client.ts'
@@ -69,7 +69,7 @@ function list(prefix: string, options: Options): Promise<void> {
   return withRegistry(options, async (registry) => {
     const subjects = (await registry.call<string[]>('GET', `/subjects${query}`)).filter((subject) => subject.startsWith(prefix)).sort()
     const rows: Row[] = subjects.map((subject) => ({ subject }))
-    await forEachConcurrently([...subjects.entries()], 32, async ([at, subject]) => {
+    await mapConcurrently([...subjects.entries()], 32, async ([at, subject]) => {
       const path = `${subjectPath(subject)}/versions/latest${query}`
       const latest = await registry.find<SubjectVersion>('GET', path).catch((error: unknown) => {
         // Listing a subject needs only `describe`.

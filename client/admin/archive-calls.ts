@@ -4,7 +4,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import { linkAbort } from '../../runtime/abort.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { CallControl, ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
@@ -140,7 +140,7 @@ export async function verifyArchive(client: ClusterClient, options: VerifyArchiv
     if (options.topics !== undefined || TidemarkError.from(error).code !== 'UNKNOWN_TOPIC') throw error
   }
   try {
-    await forEachConcurrently(parts, VERIFY_CONCURRENCY, (part) => verify(part).catch(ignoreDeleted))
+    await mapConcurrently(parts, VERIFY_CONCURRENCY, (part) => verify(part).catch(ignoreDeleted))
   } finally {
     abort.abort(new TidemarkError('CANCELLED'))
     abort.release()

@@ -7,7 +7,6 @@ import { readLastOffset, readLeaderEpoch } from '../../protocol/records/batch-he
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { RecordScanner } from '../../protocol/records/record-scanner.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { BACKOFF_MAX_MS, cancelled, untilAborted } from '../../protocol/retry.ts'
 import { summaryOf } from '../reason.ts'
@@ -60,7 +59,7 @@ export class Reader<K, V> {
   readonly #fetcher: Fetcher
   /** The partitions being read, in round-robin order. */
   #partitions: PartitionFetch[] = []
-  #arrival: Deferred<void> | undefined
+  #arrival: PromiseWithResolvers<void> | undefined
   #failure: TidemarkError | undefined
   #isClosed = false
   #isHeld = false
@@ -141,7 +140,7 @@ export class Reader<K, V> {
         // Let the fetcher exceed its memory budget only if the application could accept a partition that has no buffered data. While all
         // handlers are busy, it accepts none.
         if (this.#partitions.some((candidate) => candidate.buffered.length === 0 && canAccept(candidate))) this.#fetcher.starve()
-        this.#arrival ??= createDeferred<void>()
+        this.#arrival ??= Promise.withResolvers<void>()
         await this.#arrival.promise
       }
     } finally {

@@ -5,7 +5,6 @@
 import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { CommitOffsetsRequest, OffsetTransaction } from '../../protocol/gen/tidemark/v1/groups.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { Attempts } from '../admin/changes.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { inRequests, PARTITIONS_PER_REQUEST_MAX } from '../transport/transport.ts'
@@ -42,7 +41,7 @@ interface PendingCommit extends OffsetCommit {
   readonly assigned: PartitionState
   /** The value of `PartitionState.rewoundFrom` when the commit was requested. It is recorded as confirmed if the commit succeeds. */
   readonly overruled: number
-  readonly done: Deferred<void>
+  readonly done: PromiseWithResolvers<void>
 }
 
 export interface CommitsParts {
@@ -79,7 +78,7 @@ export class Commits {
     if (commit.mayGoBack) assigned.requestExplicit(commit.offset)
     else assigned.requested = Math.max(assigned.requested, commit.offset)
     if (queued !== undefined && commit.offset < queued.offset && !commit.mayGoBack) return queued.done.promise
-    const done = queued?.done ?? createDeferred<void>()
+    const done = queued?.done ?? Promise.withResolvers<void>()
     if (queued === undefined) done.promise.catch(() => {})
     const mayGoBack = commit.mayGoBack || (queued?.mayGoBack ?? false)
     this.#queued.set(assigned, { ...commit, mayGoBack, assigned, overruled: assigned.rewoundFrom, done })

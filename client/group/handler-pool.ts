@@ -3,7 +3,6 @@
  *
  * The pool does not limit the number of waiting tasks. Callers apply backpressure by checking `waitingCount` or `keyCount`.
  */
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { TimeSlice } from '../time-slice.ts'
 
 /** A unit of work for the pool. Its promise must never reject. */
@@ -32,7 +31,7 @@ export class HandlerPool {
   #isYielding = false
   #waitingCount = 0
   #activeCount = 0
-  #idle: Deferred<void> | undefined
+  #idle: PromiseWithResolvers<void> | undefined
   #isPaused = false
 
   /** With `slice`, tasks keep waiting while the time slice is spent. */
@@ -83,7 +82,7 @@ export class HandlerPool {
   /** Resolves when no task is running or waiting. */
   idle(): Promise<void> {
     if (this.#isIdle) return Promise.resolve()
-    this.#idle ??= createDeferred<void>()
+    this.#idle ??= Promise.withResolvers<void>()
     return this.#idle.promise
   }
 

@@ -1,6 +1,5 @@
 /** The client-side state of one assigned partition: its in-flight work, its seeks, and its requested and confirmed commits. */
 import type { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { Claim } from '../offset-stores/claim.ts'
 import type { AssignedPartition } from './types.ts'
@@ -79,7 +78,7 @@ export class PartitionState implements MemberPartition {
   lastHealthy: { readonly committed: number; readonly atMs: number } = { committed: -1, atMs: 0 }
   readonly #abort = new AbortController()
   #inFlightCount = 0
-  #drained: Deferred<void> | undefined
+  #drained: PromiseWithResolvers<void> | undefined
 
   constructor({ key, topic, topicId, partition, epoch }: MemberPartition) {
     this.key = key
@@ -247,7 +246,7 @@ export class PartitionState implements MemberPartition {
   /** Resolves when the partition has no work in flight. */
   drained(): Promise<void> {
     if (this.#inFlightCount === 0) return Promise.resolve()
-    this.#drained ??= createDeferred<void>()
+    this.#drained ??= Promise.withResolvers<void>()
     return this.#drained.promise
   }
 }

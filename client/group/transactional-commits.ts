@@ -8,7 +8,6 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, type RetryRuntime, sleep } from '../../protocol/retry.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import { placeOf } from '../serialization.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
@@ -67,7 +66,7 @@ export class TransactionalCommits {
   #isSending = false
   /** True from a transaction with an unknown outcome until the next one commits. */
   #isOutcomeUnknown = false
-  #progress: Deferred<void> | undefined
+  #progress: PromiseWithResolvers<void> | undefined
 
   constructor(parts: TransactionalCommitsParts) {
     this.#parts = parts
@@ -106,7 +105,7 @@ export class TransactionalCommits {
   async whenCommitted(assigned: PartitionState, offset: number): Promise<boolean> {
     this.request(assigned)
     while (assigned.committed < offset && !this.#dropped.has(assigned) && this.failure === undefined)
-      await (this.#progress ??= createDeferred()).promise
+      await (this.#progress ??= Promise.withResolvers()).promise
     return assigned.committed >= offset
   }
 

@@ -9,7 +9,6 @@
  * the leader detect duplicates.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import { DelayedRecords } from './delayed-records.ts'
@@ -41,7 +40,7 @@ export interface AccumulatorEvents {
 interface Flush {
   /** For each queue, the `order` (batch number) of the first batch that this flush does not wait for. */
   readonly until: Map<PartitionQueue, number>
-  readonly done: Deferred<void>
+  readonly done: PromiseWithResolvers<void>
 }
 
 export class Accumulator {
@@ -171,7 +170,7 @@ export class Accumulator {
   async #batchesFlushed(signal: AbortSignal | undefined): Promise<void> {
     const until = new Map([...this.busy].map((queue) => [queue, queue.nextOrder]))
     if (until.size === 0) return
-    const flush: Flush = { until, done: createDeferred<void>() }
+    const flush: Flush = { until, done: Promise.withResolvers<void>() }
     this.#flushes.add(flush)
     for (const queue of [...until.keys()]) this.#advanceFlushes(queue)
     try {

@@ -8,7 +8,6 @@ import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/delays.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { DelayedRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { sequenceAfter } from '../../protocol/records/batch-header.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { EncodedRecord } from './record-encoding.ts'
@@ -46,7 +45,7 @@ interface TopicDelays {
   producer: { readonly id: number; nextSequence: number } | undefined
   addedCount: number
   settledCount: number
-  readonly flushes: { readonly untilCount: number; readonly done: Deferred<void> }[]
+  readonly flushes: { readonly untilCount: number; readonly done: PromiseWithResolvers<void> }[]
 }
 
 export interface DelayedRecordsEvents {
@@ -84,7 +83,7 @@ export class DelayedRecords {
   async flushed(signal: AbortSignal | undefined): Promise<void> {
     const busy = [...this.#topics.values()].filter(({ addedCount, settledCount }) => settledCount < addedCount)
     const flushes = busy.map(({ addedCount, flushes }) => {
-      const done = createDeferred<void>()
+      const done = Promise.withResolvers<void>()
       flushes.push({ untilCount: addedCount, done })
       return done.promise
     })

@@ -6,7 +6,6 @@
  * fail, and so do batches that must not be split.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import type { Accumulator } from './accumulator.ts'
 import type { PartitionQueue, ProducerBatch } from './partition-queue.ts'
@@ -17,7 +16,7 @@ export class RecreatedTopics {
   readonly #accumulator: Accumulator
   /** The last observed metadata of each topic. */
   readonly #known = new Map<string, TopicInfo>()
-  readonly #held = new Map<string, Deferred<void>>()
+  readonly #held = new Map<string, PromiseWithResolvers<void>>()
 
   constructor(client: ClusterClient, accumulator: Accumulator) {
     this.#client = client
@@ -58,7 +57,7 @@ export class RecreatedTopics {
     // partition to one in-flight batch again.
     for (const { identity } of this.#accumulator.queuesOf(name)) if (identity !== undefined) identity.isKnown = false
     if (known.partitions.length === partitions.length || this.#held.has(name)) return
-    this.#held.set(name, createDeferred<void>())
+    this.#held.set(name, Promise.withResolvers<void>())
     this.#redistributeIfIdle(name)
   }
 

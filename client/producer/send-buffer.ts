@@ -1,6 +1,5 @@
 /** Backpressure for a producer: limits the total size of its unacknowledged records. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 import { cancelled } from '../../protocol/retry.ts'
 
@@ -9,7 +8,7 @@ interface Waiter {
   readonly bytes: number
   /** Whether to reserve the space, or only wait until it is available. */
   readonly isTaking: boolean
-  readonly granted: Deferred<void>
+  readonly granted: PromiseWithResolvers<void>
 }
 
 /** The producer's memory budget. Waiters are served in FIFO order, to preserve the order of sends. */
@@ -82,7 +81,7 @@ export class SendBuffer {
 
   async #wait(bytes: number, isTaking: boolean, waitMs: number, signal: AbortSignal | undefined): Promise<void> {
     if (signal?.aborted) throw cancelled(signal, 'failed')
-    const waiter: Waiter = { bytes, isTaking, granted: createDeferred<void>() }
+    const waiter: Waiter = { bytes, isTaking, granted: Promise.withResolvers<void>() }
     const leave = (error: TidemarkError): void => {
       const at = this.#waiters.indexOf(waiter)
       if (at < 0) return

@@ -1,5 +1,4 @@
 /** Decides when the leased jobs of a work session start. The default is in this file; `batches.ts` and `priorities.ts` have the others. */
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Lease } from './lease.ts'
 import type { Worker } from './worker.ts'
 
@@ -29,7 +28,7 @@ export interface DispatchedSession {
 export function inOrder({ worker, handle }: DispatchedSession, concurrency: number): Dispatcher {
   const waiting: Lease[] = []
   let activeCount = 0
-  let drained: Deferred<void> | undefined
+  let drained: PromiseWithResolvers<void> | undefined
   const runSlot = async (first: Lease): Promise<void> => {
     activeCount++
     for (let lease: Lease | undefined = first; lease !== undefined; lease = waiting.shift()) {
@@ -40,7 +39,7 @@ export function inOrder({ worker, handle }: DispatchedSession, concurrency: numb
     drained?.resolve()
     drained = undefined
   }
-  const idle = (): Promise<void> => (activeCount === 0 ? Promise.resolve() : (drained ??= createDeferred<void>()).promise)
+  const idle = (): Promise<void> => (activeCount === 0 ? Promise.resolve() : (drained ??= Promise.withResolvers<void>()).promise)
   return {
     capacity: () => concurrency - activeCount - waiting.length,
     add: (lease) => void (activeCount < concurrency ? runSlot(lease) : waiting.push(lease)),

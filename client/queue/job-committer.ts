@@ -6,7 +6,6 @@
  */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../protocol/retry.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 import type { TransactionBuffer } from '../transactions/buffer.ts'
@@ -48,7 +47,7 @@ export class JobCommitter {
   #waiting: FinishedJob[] = []
   #waitingBytes = 0
   /** Resolves when a transaction has taken the waiting jobs. */
-  #taken: Deferred<void> | undefined
+  #taken: PromiseWithResolvers<void> | undefined
   #running: Promise<void> | undefined
 
   constructor(parts: JobCommitterParts) {
@@ -65,7 +64,7 @@ export class JobCommitter {
     this.#waitingBytes += job.output.sizeBytes
     this.#running ??= this.#run()
     if (this.#waiting.length < WAITING_JOBS_MAX && this.#waitingBytes < WAITING_BYTES_MAX) return
-    this.#taken ??= createDeferred<void>()
+    this.#taken ??= Promise.withResolvers<void>()
     await this.#taken.promise
   }
 

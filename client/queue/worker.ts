@@ -12,7 +12,6 @@ import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { JobOutcome, type JobTransaction, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { validJobHeaders } from '../../protocol/jobs/job-headers.ts'
 import { fromRecordMessage } from '../../protocol/records/record-message.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { BlockDetector } from '../block-detector.ts'
 import type { ClusterClient } from '../cluster-client.ts'
@@ -208,7 +207,7 @@ export class Worker {
       lease.endError ??= () => new TidemarkError('CLOSED', `${jobName(this.#settings, lease)}: the worker is closed`)
     if (lease.endError !== undefined) return Promise.reject(lease.endError())
     if (endsLease(outcome)) this.#endLease(lease, () => this.#leaseError(lease, 'was already settled'))
-    const { promise, resolve, reject } = createDeferred<void>()
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
     const nowMs = this.#client.runtime.clock.monotonic()
     const deadlineMs = Math.max(nowMs + timeoutMs, lease.untilMs)
     const settlement = {
@@ -283,7 +282,7 @@ export class Worker {
    * leases.
    */
   drained(isForLeases = false): Promise<void> {
-    const { promise, resolve } = createDeferred<void>()
+    const { promise, resolve } = Promise.withResolvers<void>()
     this.#waiters.add({ isForLeases, resolve })
     this.schedule()
     return this.#requests.state === 'ended' ? Promise.resolve() : promise

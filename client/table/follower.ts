@@ -3,7 +3,6 @@ import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { backoffMs, cancelled, untilAborted, waitAtMost } from '../../protocol/retry.ts'
 import { observeAbort, unobserveAbort } from '../../runtime/abort.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Admin } from '../admin/admin.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { summaryOf } from '../reason.ts'
@@ -56,8 +55,8 @@ export class Follower {
   /** The non-retriable error that has interrupted reading. A successful load clears it. */
   #failure: TidemarkError | undefined
   /** Resolves when the next load has succeeded or failed. */
-  #nextLoad = createDeferred<void>()
-  #endBackoff: Deferred<void> | undefined
+  #nextLoad = Promise.withResolvers<void>()
+  #endBackoff: PromiseWithResolvers<void> | undefined
   /** The number of consecutive loads that became obsolete before they finished. */
   #abandonedCount = 0
   /** If the topic has grown since the table opened: the ends of its former partitions at the last load. */
@@ -78,7 +77,7 @@ export class Follower {
 
   /** Resolves when the first load has finished, and rejects if it fails. Reading continues until `stop`. */
   start(): Promise<void> {
-    const opened = createDeferred<void>()
+    const opened = Promise.withResolvers<void>()
     void this.#run(opened)
     return opened.promise
   }
@@ -125,7 +124,7 @@ export class Follower {
     if (signal?.aborted) throw cancelled(signal, 'indeterminate')
     if (this.#reader?.hasPassed(partition, offset)) return
     const waiters = this.#waiters.get(partition) ?? new Set()
-    const { promise, resolve, reject } = createDeferred<void>()
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
     const settle = (error?: TidemarkError): void => {
       waiters.delete(waiter)
       timer.cancel()
@@ -142,7 +141,7 @@ export class Follower {
     return promise
   }
 
-  async #run(opened: Deferred<void>): Promise<void> {
+  async #run(opened: PromiseWithResolvers<void>): Promise<void> {
     const { client, sink } = this.#parts
     const { signal } = this.#stop
     for (let attempt = 0; !signal.aborted; attempt++) {
@@ -163,7 +162,7 @@ export class Follower {
         sink.abandonLoad()
       }
       if (attempt === 0 || signal.aborted) continue
-      this.#endBackoff = createDeferred<void>()
+      this.#endBackoff = Promise.withResolvers<void>()
       await waitAtMost(client.runtime.timers, backoffMs(attempt, client.runtime.random, 0, RELOAD_BACKOFF_MAX_MS), this.#endBackoff.promise)
     }
     if (this.#reader === undefined) opened.reject(signal.reason)
@@ -250,7 +249,7 @@ export class Follower {
 
   #notifyLoadEnded(): void {
     this.#nextLoad.resolve()
-    this.#nextLoad = createDeferred<void>()
+    this.#nextLoad = Promise.withResolvers<void>()
   }
 
   #settleWaiters(reader: LogReader, partition: number): void {

@@ -11,7 +11,6 @@ import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { RecordScanner } from '../../protocol/records/record-scanner.ts'
 import { cancelled, untilAborted } from '../../protocol/retry.ts'
 import { linkAbort, type LinkedAbort } from '../../runtime/abort.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { Fetcher } from '../consumer/fetcher.ts'
@@ -55,7 +54,7 @@ export class LogReader {
   #isLoaded = false
   #isObsolete = false
   #failure: TidemarkError | undefined
-  #arrival: Deferred<void> | undefined
+  #arrival: PromiseWithResolvers<void> | undefined
   /** The oldest probe whose end offsets have not been reached. */
   #pendingProbe: Probe | undefined
   #latestProbe: Probe
@@ -168,7 +167,7 @@ export class LogReader {
       if (this.#isObsolete || isDone()) return
       const ready = this.#partitions.filter(({ buffered }) => buffered.length > 0)
       if (ready.length === 0) {
-        this.#arrival = createDeferred<void>()
+        this.#arrival = Promise.withResolvers<void>()
         await this.#arrival.promise
       }
       for (const partition of ready) {

@@ -4,7 +4,6 @@
 import { asBuffer, detachSlice } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
@@ -76,7 +75,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   readonly #proposals = new PendingProposals()
   readonly #reads: ReadBarriers
   readonly #listeners = new Set<(leadership: Leadership) => void>()
-  readonly #failed: Deferred<Error> = createDeferred<Error>()
+  readonly #failed: PromiseWithResolvers<Error> = Promise.withResolvers<Error>()
   /** The leadership as of the last completed write. */
   #leadership: Leadership = { leaderId: -1, epoch: 0, isActive: false }
   #firstCampaign: Timer | undefined
@@ -168,7 +167,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
 
   /** Transfers leadership to another voter. Resolves once this node is no longer the leader, or after an election timeout. */
   async transferLeadership(nodeId: number): Promise<void> {
-    const { promise, resolve } = createDeferred<void>()
+    const { promise, resolve } = Promise.withResolvers<void>()
     const stop = this.onLeadership(({ isActive }) => {
       if (!isActive) resolve()
     })
@@ -307,7 +306,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
 
 /** Proposals waiting to be committed, by entry index. */
 class PendingProposals {
-  readonly #waiting = new Map<number, { readonly term: number; readonly decided: Deferred<number> }>()
+  readonly #waiting = new Map<number, { readonly term: number; readonly decided: PromiseWithResolvers<number> }>()
 
   get count(): number {
     return this.#waiting.size
@@ -315,7 +314,7 @@ class PendingProposals {
 
   /** Registers a proposal. Resolves with its offset in the metadata log once it is committed and applied. */
   add(index: number, term: number): Promise<number> {
-    const decided = createDeferred<number>()
+    const decided = Promise.withResolvers<number>()
     // This proposal overwrites any proposal of an earlier term at the same index.
     this.#waiting.get(index)?.decided.reject(notCommitted())
     this.#waiting.set(index, { term, decided })
@@ -342,7 +341,7 @@ function notCommitted(): TidemarkError {
 }
 
 interface WaitingRead {
-  readonly done: Deferred<void>
+  readonly done: PromiseWithResolvers<void>
   readonly timeout: Timer
   /** The index that must be applied first. Undefined until the quorum has confirmed the read. */
   index: number | undefined
@@ -369,7 +368,7 @@ class ReadBarriers {
    */
   add(onTimeout: () => TidemarkError): { readonly isDone: Promise<void>; readonly context: string } {
     const context = `${this.#prefix}-${++this.#count}`
-    const done = createDeferred<void>()
+    const done = Promise.withResolvers<void>()
     if (this.#waiting.size >= READS_MAX)
       done.reject(new TidemarkError('BUSY', `${READS_MAX} metadata reads are already waiting`, { retryAfterMs: 100 }))
     else {

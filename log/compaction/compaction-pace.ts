@@ -1,7 +1,6 @@
 /**
  * Throttles compaction: limits the bytes read and written per second, and yields to the event loop every few milliseconds.
  */
-import { createDeferred } from '../../runtime/deferred.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { nextTurn } from '../../runtime/turns.ts'
 
@@ -53,7 +52,7 @@ export class CompactionPace {
   }
 
   async #wait(delayMs: number, signal: AbortSignal): Promise<void> {
-    const { promise, resolve } = createDeferred<void>()
+    const { promise, resolve } = Promise.withResolvers<void>()
     const stop = (): void => resolve()
     const timer = this.#runtime.timers.after(delayMs, stop)
     signal.addEventListener('abort', stop, { once: true })

@@ -19,7 +19,7 @@ import type { DirectoryLock, Files, Runtime } from '../../runtime/runtime.ts'
 import { ownTime, type SharedTime } from '../../runtime/shared-time.ts'
 import { AppendDecompressor } from '../append-decompressor.ts'
 import { BackgroundSync } from '../background-sync.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { withStorageErrors, makeDurableDirectory } from './data-dir-files.ts'
 import { DirectoryHealth } from './directory-health.ts'
 import { DirectoryNames } from './directory-names.ts'
@@ -364,7 +364,7 @@ export class DataDir {
     const note = (error: unknown): void => void failures.push(error)
     await this.#background.close()
     await this.#journal.close().catch(note)
-    await forEachConcurrently([...this.#logs.values()], CONCURRENCY, (log) => log.close().catch(note))
+    await mapConcurrently([...this.#logs.values()], CONCURRENCY, (log) => log.close().catch(note))
     this.#noteEndOffsets()
     await this.inventory.close()
     this.salvage.close()

@@ -8,7 +8,6 @@
  * - A lease holder never waits for a second file, so every lease is eventually released.
  * - A log keeps its lease after a write until the fsync. It registers a callback with `keep`, which the pool calls to reclaim the slot.
  */
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import { type FileHandle, type Files, isOutOfFiles, type OpenMode } from '../../runtime/runtime.ts'
 
@@ -41,7 +40,7 @@ export class FilePool {
   /** Slots in use: files that are open, opening or closing, plus slots granted to waiting requests. */
   #takenCount = 0
   readonly #closing = new Set<Promise<void>>()
-  readonly #waiting: Deferred<void>[] = []
+  readonly #waiting: PromiseWithResolvers<void>[] = []
   /** The idle leases held through `FileLease.keep`, oldest first, each with the callback that asks its holder to release it. */
   readonly #kept = new Map<FileLease, () => void>()
 
@@ -131,7 +130,7 @@ export class FilePool {
       this.#takenCount++
       return
     }
-    const slot = createDeferred<void>()
+    const slot = Promise.withResolvers<void>()
     this.#waiting.push(slot)
     if (!this.#closeOldest()) this.#reclaimKeptLease()
     await slot.promise

@@ -9,7 +9,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { encodeUuid } from '../../protocol/ids.ts'
 import type { Files, Runtime } from '../../runtime/runtime.ts'
 import { replaceFile } from '../../runtime/atomic-file.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { jsonFile, parseJsonFile, readLogFile, whyUnreadable } from './data-dir-files.ts'
 import type { DirectoryHealth } from './directory-health.ts'
 import { asideName, DELETED_SUFFIX, LOG_SUFFIX, PARTITION_FILE, STRAY_SUFFIX } from '../file-names.ts'
@@ -80,7 +80,7 @@ export async function readPartitionFile(files: Files, directory: string): Promis
 export async function findPresentLogs({ files, log }: Pick<Runtime, 'files' | 'log'>, topics: string): Promise<PresentLog[]> {
   const names = (await files.list(topics)).filter((name) => !name.endsWith(DELETED_SUFFIX))
   const found: PresentLog[] = []
-  await forEachConcurrently(names, CONCURRENCY, async (name) => {
+  await mapConcurrently(names, CONCURRENCY, async (name) => {
     try {
       const present = await readPartitionFile(files, `${topics}/${name}`)
       if (present !== undefined) found.push({ topic: present.topic, partition: present.partition, topicId: present.topicId })

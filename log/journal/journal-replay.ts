@@ -15,7 +15,7 @@ import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { readSmallFile } from '../../runtime/atomic-file.ts'
 import type { FileHandle, Files, Runtime } from '../../runtime/runtime.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import { isDiskFull } from '../directory/directory-health.ts'
 import type { DirectoryOwner } from '../directory/directory-owner.ts'
 import { LOG_SUFFIX, segmentName } from '../file-names.ts'
@@ -94,14 +94,14 @@ async function replayFiles({ files, log }: Runtime, options: ReplayOptions, foun
   }
   const selection = new JournalSelection(decoded, names)
   const segments: { partition: string; file: string; records: SegmentRecord[] }[] = []
-  await forEachConcurrently(selection.names, CONCURRENCY, async (name) => {
+  await mapConcurrently(selection.names, CONCURRENCY, async (name) => {
     const partition = `${topics}/${name}`
     const selected = selection.select(name, await readLogId(files, partition))
     for (const [file, records] of Map.groupBy(selected, (record) => record.file)) segments.push({ partition, file, records })
   })
   let { damage } = selection
   const failures: unknown[] = []
-  await forEachConcurrently(segments, CONCURRENCY, async ({ partition, file, records }) => {
+  await mapConcurrently(segments, CONCURRENCY, async ({ partition, file, records }) => {
     try {
       if (!(await writeRecords(files, partition, file, records))) damage ??= `the journal had outdated records for ${partition}`
     } catch (error) {

@@ -9,9 +9,8 @@
  */
 import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
-import { allOf, forEachConcurrently } from '../../runtime/concurrently.ts'
+import { allOf, mapConcurrently } from '../../runtime/concurrently.ts'
 import { makeDurableDirectory, withStorageErrors } from '../directory/data-dir-files.ts'
 import type { DirectoryHealth } from '../directory/directory-health.ts'
 import type { DirectoryOwner } from '../directory/directory-owner.ts'
@@ -145,7 +144,7 @@ export class Journal {
       if (this.#isClosed) throw new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
       await this.#open()
     }
-    const { promise, resolve, reject } = createDeferred<void>()
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
     const barrier = { target: name, position: 0, data: [], written: () => this.syncSoon(), synced: resolve, failed: reject }
     // Replay skips a corrupt record. With a second copy, the loss of a single record never removes a barrier.
     this.#current.file.append({ ...barrier, synced() {} })
@@ -247,7 +246,7 @@ export class Journal {
     const ended = `${this.#directory}/${ENDED_FILE}`
     for (let oldest = this.#generations[0]; oldest?.sealed !== undefined; oldest = this.#generations[0]) {
       await oldest.sealed
-      await forEachConcurrently([...oldest.sources], concurrency, (source) => source.release())
+      await mapConcurrently([...oldest.sources], concurrency, (source) => source.release())
       health.checkNotFailed()
       const isReused = this.#current !== undefined && !this.#hasSpare && this.#opening === undefined
       const kept = isReused ? spare : this.#generations.length === 1 ? ended : undefined

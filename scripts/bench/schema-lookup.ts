@@ -1,7 +1,7 @@
 /** The cost of a lookup in a large schema registry, compared with a small one. */
 import type { Tidemark } from '../../client/index.ts'
 import { registryOf } from '../../client/schemas/registry.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../runtime/concurrently.ts'
 import type { RegistryClient } from '../../schemas/registry-client.ts'
 import { type Case, cpuSeconds, median, type Result, ratioResult, residentMib, timed, withNode } from './harness.ts'
 
@@ -49,10 +49,10 @@ function register(registry: RegistryClient, number: number): Promise<unknown> {
 }
 
 /** The prime step spreads the requests over all schemas. */
-function repeat(tm: Tidemark, schemaCount: number, requestCount: number, lookup: Lookup): Promise<void> {
+async function repeat(tm: Tidemark, schemaCount: number, requestCount: number, lookup: Lookup): Promise<void> {
   const registry = registryOf(tm)
   const numbers = Array.from({ length: requestCount }, (_, at) => (at * 7919) % schemaCount)
-  return forEachConcurrently(numbers, 16, (number) => lookup(registry, number))
+  await mapConcurrently(numbers, 16, (number) => lookup(registry, number))
 }
 
 async function costOf(pid: number, work: () => Promise<void>): Promise<number> {

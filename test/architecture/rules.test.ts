@@ -37,7 +37,7 @@ describe('imports', () => {
     ['controller/raft/raft.ts', "import { x } from '../../protocol/ids.ts'", /may import only its own files/],
     ['controller/raft/raft.ts', "import { hash } from 'node:crypto'", /may import only its own files/],
     ['controller/metadata/image.ts', "import { x } from 'node:net'", /sans-I\/O/],
-    ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../../runtime/deferred.ts'", /sans-I\/O/],
+    ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../../runtime/semaphore.ts'", /sans-I\/O/],
     ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../../log/partition-log.ts'", /sans-I\/O/],
     [
       'broker/records/operations/fetch.ts',

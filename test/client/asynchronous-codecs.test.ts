@@ -2,7 +2,6 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { type Codec, type Tidemark, topic } from '../../client/index.ts'
 import { untilAborted } from '../../protocol/retry.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { clientOf, codeOf } from './support.ts'
 
@@ -56,7 +55,7 @@ it('an asynchronous decode error is not an unhandled rejection when another fiel
 })
 
 it('a record is sent as it was when `send` was called, however long its codec takes', async () => {
-  const encoded = createDeferred<void>()
+  const encoded = Promise.withResolvers<void>()
   const slow: Codec<string> = { encode: (value) => encoded.promise.then(() => Buffer.from(value)), decode: String }
   const record = { key: Buffer.from('before'), value: 'v', headers: { h: Buffer.from('before') }, timestamp: 1 }
   const sent = tm.producer().send(topic('t', { key: 'bytes', value: slow }), record)
@@ -83,7 +82,7 @@ it('bytes that an asynchronous codec returns unchanged are sent as they were whe
 })
 
 it('a failure after the signal was aborted is not an unhandled rejection', async () => {
-  const work = createDeferred<void>()
+  const work = Promise.withResolvers<void>()
   const waited = codeOf(untilAborted(work.promise, AbortSignal.abort()))
   work.reject(new Error('late'))
   expect(await waited).toBe('CANCELLED')

@@ -3,7 +3,6 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Producer, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { batchOf, clientOf, codeOf, numbers, patientClientOf, until } from './support.ts'
 
@@ -110,7 +109,7 @@ describe('after partitions are added', () => {
   it('a producer can send to a new partition while an older metadata request is in flight', async () => {
     await using steady = clientOf(broker)
     await steady.producer().send('t', { value: 'x' })
-    const held = createDeferred<void>()
+    const held = Promise.withResolvers<void>()
     broker.holdCall = () => held.promise
     const before = describes()
     const older = steady.admin.offsets('t')
@@ -145,7 +144,7 @@ it('a record whose partition is deleted while it waits for buffer space reserves
   broker.createTopic('other')
   const small = tm.producer({ bufferBytes: 2000 })
   await small.send('other', { value: 'known' })
-  const held = createDeferred<void>()
+  const held = Promise.withResolvers<void>()
   broker.produceFault = () => ({ until: held.promise })
   const filling = small.send('other', { value: 'x'.repeat(1900) })
   const waiting = codeOf(small.send('t', { value: 'x'.repeat(900), partition: 1 }))

@@ -3,7 +3,6 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { connect, type Message, type Tidemark } from '../../client/index.ts'
 import type { RetryRuntime } from '../../protocol/retry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { clientOf, failureOf, fastRuntime, numbers, patientClientOf, until } from './support.ts'
 
@@ -164,7 +163,7 @@ describe('a producer', () => {
   it('keeps using a slow node while it is the leader', async () => {
     const producer = tm.producer({ requestTimeout: '10m', deliveryTimeout: '15m' })
     await producer.send('t', { value: 'a' })
-    const answer = createDeferred<void>()
+    const answer = Promise.withResolvers<void>()
     broker.produceFault = () => ({ until: answer.promise })
     const sent = producer.send('t', { value: 'b' })
     const before = describes()

@@ -2,7 +2,6 @@ import { getEventListeners } from 'node:events'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type Tidemark, topic } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { clientOf, codeOf, failureOf, numbers, until } from './support.ts'
 
@@ -22,7 +21,7 @@ afterEach(async () => {
 
 /** Withholds all produce responses until `release` is called. */
 function holdAnswers(): { release(): void } {
-  const held = createDeferred<void>()
+  const held = Promise.withResolvers<void>()
   broker.produceFault = () => ({ until: held.promise })
   return {
     release() {
@@ -295,7 +294,7 @@ describe('flush', () => {
     await producer.ready({ topic: 't' })
     producer.enqueue('t', { value: 'known' })
     await producer.flush()
-    const [early, late] = [createDeferred<void>(), createDeferred<void>()]
+    const [early, late] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     broker.produceFault = ([attempt]) => ({ until: attempt?.baseSequence === 1 ? early.promise : late.promise })
     broker.refuse = ({ baseSequence }) => (baseSequence === 1 ? new TidemarkError('BUSY') : undefined)
     producer.enqueue('t', { value: 'refused' })
@@ -405,7 +404,7 @@ describe('close', () => {
   it('of the client flushes every producer, even if another one has failed', async () => {
     broker.createTopic('bad')
     broker.refuse = ({ topic: name }) => (name === 'bad' ? new TidemarkError('INVALID_RECORD') : undefined)
-    const held = createDeferred<void>()
+    const held = Promise.withResolvers<void>()
     broker.produceFault = ([attempt]) => (attempt?.topic === 't' ? { until: held.promise } : undefined)
     const failing = tm.producer({})
     await failing.ready({ topic: 'bad' })

@@ -4,7 +4,6 @@ import { PartitionQueue } from '../../client/producer/partition-queue.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import type { RetryRuntime } from '../../protocol/retry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { clientOf, codeOf, failureOf, fastRuntime, numbers, patientClientOf, until } from './support.ts'
 
@@ -55,7 +54,7 @@ describe('a batch that is rejected', () => {
   it('temporarily is retried with the same sequence after all in-flight requests have completed', async () => {
     const producer = tm.producer({ batchBytes: 120, maxInFlight: 5 })
     await producer.send('t', { value: 'first' })
-    const answered = createDeferred<void>()
+    const answered = Promise.withResolvers<void>()
     refuseOnce(1, new TidemarkError('BUSY'))
     broker.produceFault = (attempts) => (attempts[0]?.baseSequence === 1 ? undefined : { until: answered.promise })
     const sent = producer.send('t', records(numbers(40)))
@@ -83,8 +82,8 @@ describe('a batch that is rejected', () => {
     const producer = steady.producer()
     await producer.send('t', { value: 'known' })
     await producer.send('two', { value: 'known', partition: 0 })
-    const answered = createDeferred<void>()
-    const described = createDeferred<void>()
+    const answered = Promise.withResolvers<void>()
+    const described = Promise.withResolvers<void>()
     refuseOnce(1, new TidemarkError('BUSY', undefined, { retryAfterMs: 300 }))
     broker.produceFault = ([attempt]) => (attempt?.baseSequence === 1 ? { until: answered.promise } : undefined)
     const refused = producer.send('two', { value: 'a', partition: 0 })
@@ -319,7 +318,7 @@ describe('batches', () => {
     const producer = tm.producer()
     await producer.send('t', { value: 'alone' })
     expect(broker.produced).toHaveLength(1)
-    const late = createDeferred<void>()
+    const late = Promise.withResolvers<void>()
     broker.produceFault = () => ({ until: late.promise })
     const first = producer.send('t', { value: 'under way' })
     await until(() => broker.produced.length === 2)

@@ -12,7 +12,6 @@ import {
   type TopicLike,
   type TopicRef,
 } from '../../client/index.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { clientOf, codeOf, failureOf } from './support.ts'
 
@@ -72,7 +71,7 @@ it('a produced value is validated and stored untransformed, and the schema trans
 })
 
 it('an asynchronous schema that returns any thenable validates the value as it was when it was sent', async () => {
-  const checked = createDeferred<void>()
+  const checked = Promise.withResolvers<void>()
   const Orders = topic('t', {
     value: json<Read, Sent>({
       '~standard': {

@@ -7,17 +7,16 @@ import { snapshotFromBytes } from '../../controller/quorum/quorum-codec.ts'
 import { makeMessage, type Message } from '../../controller/raft/messages.ts'
 import type { RaftChange } from '../../controller/quorum/raft-store.ts'
 import { QuorumSnapshot } from '../../protocol/gen/tidemark/v1/quorum.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { idOf, partsOf, requestOf } from './fixtures.ts'
 import { activeOf, batchOf, followNames, Hub, senderOf, start, voter } from './quorum-fixtures.ts'
 
 /** A store whose writes can be stalled. */
 class SlowStore extends MemoryRaftStore {
-  #stall: Deferred<void> | undefined
+  #stall: PromiseWithResolvers<void> | undefined
 
   /** Blocks writes until the returned function is called. */
   stall(): () => void {
-    const stall = createDeferred<void>()
+    const stall = Promise.withResolvers<void>()
     this.#stall = stall
     return () => stall.resolve()
   }

@@ -5,7 +5,6 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataBatch } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { Leadership, LogFollower, MetadataLog, Unfollow } from '../../controller/metadata-log.ts'
 import type { MetadataStore } from './metadata-store.ts'
 
@@ -20,7 +19,7 @@ const ALWAYS_ACTIVE: Leadership = { leaderId: 0, epoch: 1, isActive: true }
 interface Proposal {
   readonly batch: MetadataBatch
   readonly entry: Buffer
-  readonly committed: Deferred<number>
+  readonly committed: PromiseWithResolvers<number>
 }
 
 /** Opens a metadata log on `store`. The log takes ownership of the store and closes it. */
@@ -43,7 +42,7 @@ class SingleVoterLog implements MetadataLog {
   /** The committed batches, by offset. All are durable. Every follower has received all of them, except the one that is being delivered. */
   readonly #committed: MetadataBatch[]
   readonly #followers = new Set<LogFollower>()
-  readonly #failed = createDeferred<Error>()
+  readonly #failed = Promise.withResolvers<Error>()
   #waiting: Proposal[] = []
   /**
    * The promise of the running write loop. The loop picks up new proposals, so it must clear this field in the same step in which it finds
@@ -75,7 +74,7 @@ class SingleVoterLog implements MetadataLog {
     if (entry.length > BATCH_BYTES_MAX) {
       throw new TidemarkError('LIMIT_EXCEEDED', `a metadata batch of ${entry.length} bytes, at most ${BATCH_BYTES_MAX} are allowed`)
     }
-    const proposal = { batch, entry, committed: createDeferred<number>() }
+    const proposal = { batch, entry, committed: Promise.withResolvers<number>() }
     this.#waiting.push(proposal)
     this.#writing ??= this.#write()
     return proposal.committed.promise

@@ -1,7 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { patchBatch, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
-import { createDeferred } from '../../runtime/deferred.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchOf, configOf, contentOf, crashed, createWorld, NOW, openDir, openOrders, PARTITION, put, readWhole } from './support.ts'
 
@@ -185,7 +184,7 @@ describe('durability', () => {
     let syncing = Promise.resolve()
     const world = createWorld(new MemoryFiles({ pause: (operation) => (operation === 'datasync' ? syncing : Promise.resolve()) }))
     const log = await openOrders(await openDir(world))
-    const synced = createDeferred<void>()
+    const synced = Promise.withResolvers<void>()
     syncing = synced.promise
     for (const end of [1, 2]) {
       log.append(batchOf(['x']), { leaderEpoch: 0 })

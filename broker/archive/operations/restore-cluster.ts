@@ -17,18 +17,19 @@ import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
 import type { RequestOf } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic, SCHEDULED_TOPIC, SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { listDiverged } from '../diverged.ts'
 import { divergedFolder } from '../layout.ts'
-import { inParallel } from '../parallel.ts'
 import { correctionFor, restoredEnd } from '../restore/corrections.ts'
 import type { PointSource } from '../restore/point-source.ts'
 import { type PreparedTopic, prepareTopic, type RestoredTopicInfo } from '../restore/prepare-topic.ts'
 import { clusterPoint, noteClusterPoint, type PointChoice } from '../restore/select-point.ts'
 import type { ArchiveServices } from '../services.ts'
+import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
 
 /** One call restores whole topics until it has reached this many partitions. */
@@ -210,7 +211,7 @@ function firstStep(topics: readonly ArchivedTopic[]): ArchivedTopic[] {
 
 async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[]): Promise<PreparedTopic[]> {
   const { context, services, catalog, point, archived, replicasMax } = restore
-  const prepared = await inParallel(topics, async (topic) => {
+  const prepared = await mapConcurrently(topics, STORE_CONCURRENCY, async (topic) => {
     const stored = await catalog.withPartitions(topic)
     const source = point === undefined ? stored : { ...stored, partitions: topic.partitions, hasGrown: topic.hasGrown }
     const { name, topicId } = source

@@ -2,11 +2,12 @@
 import { anyTopic, existingPartition } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { chunksOf } from '../chunks.ts'
 import { manifestFolder, partitionFolder } from '../layout.ts'
 import { type ArchiveLoader, ManifestIndex } from '../manifest-index.ts'
-import { inParallel } from '../parallel.ts'
+import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import { type ArchiveOperationDeps, beginOperation } from './source.ts'
 import { readManifest } from '../read-manifest.ts'
 
@@ -75,7 +76,7 @@ async function verifyFrom(manifest: Manifest, from: number, loader: ArchiveLoade
     })
   let [verifiedBytes, count] = [0, 0]
   for await (const object of new ManifestIndex(manifest, { page, chunk: (ref) => loader.chunk(ref) }).objects(from)) {
-    const found = await inParallel(chunksOf(object), (ref) =>
+    const found = await mapConcurrently(chunksOf(object), STORE_CONCURRENCY, (ref) =>
       loader.chunk(ref).then(
         () => [],
         (error: unknown) => [problemOf(error, ref.baseOffset, ref.endOffset)],

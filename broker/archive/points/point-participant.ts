@@ -8,7 +8,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PointPartition } from '../../../protocol/gen/tidemark/v1/archive_records.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import { type LinkedAbort, linkAbort } from '../../../runtime/abort.ts'
-import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { POINT_NUMBER_MAX } from '../layout.ts'
@@ -176,11 +176,15 @@ export class PointParticipant {
     attempt.timer = runtime.timers.after(WRITE_TIMEOUT_MS, () => this.abandon())
     const written: PointPartition[] = []
     try {
-      await forEachConcurrently(cuts, WRITES_MAX, async ({ archive, cut, releaseCompaction }) => {
+      await mapConcurrently(cuts, WRITES_MAX, async ({ archive, cut, releaseCompaction }) => {
         try {
           written.push(entryOf(archive, cut, await archive.writePoint(number, cut, abort.signal)))
         } catch (error) {
-          if (!allowsPartial || !archive.hasEnded) throw error
+          if (!allowsPartial || !archive.hasEnded) {
+            // Abort the other writes, which would delay the failure.
+            if (this.#attempt === attempt) this.abandon()
+            throw error
+          }
         }
         releaseCompaction()
       })

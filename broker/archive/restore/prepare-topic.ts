@@ -11,14 +11,15 @@ import { type Extent, Manifest } from '../../../protocol/gen/tidemark/v1/archive
 import type { RestoredPartition, RestoredTopic } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import { countOffsets, skipGap } from '../../../protocol/offset-gaps.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { type ArchivedTopic, type Catalog, type NewestManifest, newestEpoch } from '../catalog.ts'
 import { ObjectBuilder } from '../chunks.ts'
 import { corruptObject, encodeDocument, ifCorrupt } from '../documents.ts'
 import { manifestFolder, manifestName, objectName, partitionFolder, RESTORE_MANIFEST_NUMBER } from '../layout.ts'
 import { emptyManifest, summarize } from '../manifest.ts'
 import { ManifestIndex } from '../manifest-index.ts'
-import { inParallel } from '../parallel.ts'
 import type { ArchiveServices } from '../services.ts'
+import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import { type Correction, correctingBatches } from './corrections.ts'
 import { cutAt, type WriteObject } from '../cut.ts'
 import { cutAtPoint } from './cut-at-point.ts'
@@ -93,7 +94,7 @@ export async function prepareTopic(services: ArchiveServices, restore: TopicRest
   if (restore.skipsOffsets) await enableFeature(services.node, 'offset-gaps', restore.signal)
   const nowMs = Math.ceil(services.node.time.atMost())
   const numbers = Array.from({ length: restore.source.partitions }, (_, partition) => partition)
-  const partitions = await inParallel(numbers, (partition) =>
+  const partitions = await mapConcurrently(numbers, STORE_CONCURRENCY, (partition) =>
     preparePartition(services, restore, partition, nowMs).catch((error: unknown) => rethrow(error, restore, partition)),
   )
   const cuts = partitions.flatMap(({ cutMs }) => cutMs ?? [])

@@ -2,12 +2,13 @@
 import { readLastOffset, readRecordCount } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { countOffsets } from '../../../protocol/offset-gaps.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { type PointName, pointKey, restoredFromKey } from '../layout.ts'
 import { ManifestIndex } from '../manifest-index.ts'
-import { inParallel } from '../parallel.ts'
 import { listPoints } from '../points/series.ts'
 import type { ArchiveServices } from '../services.ts'
+import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import { outsidePoints, PointSource, timeText } from './point-source.ts'
 
 /** The content of the `restored-from` object if the newest records are restored. Otherwise it is the key of the point. */
@@ -84,9 +85,13 @@ export async function tableSource(
   const open = async (name: PointName | undefined): Promise<PointSource | undefined> => name && openPoint(services, catalog, name, signal)
   const before = await open(points[at])
   const numbers = Array.from({ length: topic.partitions }, (_, partition) => partition)
-  const bases = await inParallel(numbers, async (partition) => (await before?.partition(topic.topicId, partition))?.manifest)
+  const bases = await mapConcurrently(
+    numbers,
+    STORE_CONCURRENCY,
+    async (partition) => (await before?.partition(topic.topicId, partition))?.manifest,
+  )
   const hasState = async (point: PointSource | undefined): Promise<boolean> => {
-    const results = await inParallel(numbers, async (partition) => {
+    const results = await mapConcurrently(numbers, STORE_CONCURRENCY, async (partition) => {
       const { manifest } = (await (point?.partition(topic.topicId, partition) ?? catalog.manifest(topic.topicId, partition))) ?? {}
       const base = bases[partition]
       // A restored topic has the gaps of its source.

@@ -5,11 +5,12 @@
 import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { isRestorable } from '../../../controller/metadata/removed-topics.ts'
 import type { RestorableTopic } from '../../../protocol/gen/tidemark/v1/metadata.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
 import { copyPartition } from '../diverged.ts'
 import { manifestName, partitionFolder } from '../layout.ts'
-import { inParallel } from '../parallel.ts'
 import type { ArchiveServices } from '../services.ts'
+import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import type { TopicRestore } from './prepare-topic.ts'
 
 /** An undeletion must reach the coordinators before they discard the topic's state. */
@@ -32,7 +33,7 @@ export async function keepLaterRecords(
   topicId: string,
   offsets: readonly number[],
 ): Promise<void> {
-  await inParallel([...source.storedPartitions], async (partition) => {
+  await mapConcurrently([...source.storedPartitions], STORE_CONCURRENCY, async (partition) => {
     const newest = await catalog.manifest(source.topicId, partition)
     if (newest === undefined) return
     const target = { folder: partitionFolder(catalog.clusterId, topicId, partition), name: manifestName(newest.leaderEpoch, 1) }

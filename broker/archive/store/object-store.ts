@@ -54,3 +54,6 @@ export interface StoreOptions extends Partial<Pick<ArchiveSettings, 'addressing'
 }
 
 export type OpenStore = (options: StoreOptions) => Promise<ObjectStore>
+
+/** The number of requests that one operation sends to a store at a time. */
+export const STORE_CONCURRENCY = 16

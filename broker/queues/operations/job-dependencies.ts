@@ -7,7 +7,7 @@ import { isDelayedToken, parseJobId, partitionOfId, queueOfId, timeOfToken } fro
 import type { PreparedJobs } from '../../../protocol/jobs/job-options.ts'
 import { DESCRIBED_JOBS_MAX } from '../../../protocol/jobs/job-results.ts'
 import { missingResultError } from '../../../protocol/jobs/job-states.ts'
-import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import { mayReadQueue } from '../leader/leader-options.ts'
@@ -63,7 +63,7 @@ export async function prepareJobs(
   }
   const needed = queuesOf(all.filter(isValid))
   await broker.catchUp.ensureTopics(needed.map((queue) => queue.topic))
-  await forEachConcurrently(
+  await mapConcurrently(
     needed.filter((queue) => broker.view.image.topics.has(queue.topic)),
     CONCURRENT_LOOKUPS,
     (dependency) => router.retry(context, router.failoverMs, () => queues.holds.place(dependency, queueId, longestMs)),
@@ -104,7 +104,7 @@ async function describeAll(
   const byPartition = [...Map.groupBy(new Set(ids), partitionOfId).values()]
   // One request to the controller covers all unknown partitions.
   await router.retry(context, router.failoverMs, () => catchUp.ensureAll(byPartition.map(([id]) => parseJobId(id))))
-  await forEachConcurrently(byPartition, CONCURRENT_LOOKUPS, async (all) => {
+  await mapConcurrently(byPartition, CONCURRENT_LOOKUPS, async (all) => {
     for (let at = 0; at < all.length; at += DESCRIBED_JOBS_MAX) {
       const attempt = () => queues.jobs.describeIds(all.slice(at, at + DESCRIBED_JOBS_MAX), 0, context.signal, true)
       for (const status of await router.retry(context, router.failoverMs, attempt)) statuses.set(status.id as string, status)

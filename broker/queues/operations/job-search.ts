@@ -9,7 +9,6 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { memoryOf } from '../../../protocol/records/record-scanner.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { routineAbort } from '../../../runtime/abort.ts'
-import { createDeferred } from '../../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { DeliveredJob, JobResponse } from '../leader/job-request.ts'
 
@@ -68,7 +67,7 @@ export class JobSearch {
   readonly #keepsExpired: boolean
   readonly #held: HeldJob[] = []
   readonly #over = new AbortController()
-  readonly #ended = createDeferred<void>()
+  readonly #ended = Promise.withResolvers<void>()
   #holdTimer: Timer | undefined
   #error: TidemarkError | undefined
   /** The number of long polls in progress. */

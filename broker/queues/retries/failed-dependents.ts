@@ -7,7 +7,7 @@
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { parseJobId, partitionOfId } from '../../../protocol/jobs/job-ids.ts'
-import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { chunksOf, nextTurn } from '../../../runtime/turns.ts'
 import type { FailingTasks } from '../../limits/failing-tasks.ts'
 import type { LiveQueue } from '../coordinator/live-queue.ts'
@@ -107,7 +107,7 @@ export class FailedDependents {
     const nowMs = this.#broker.runtime.clock.monotonic()
     if (nowMs >= this.#polls.untilMs) this.#polls = { untilMs: nowMs + POLL_MS / 2, counts: new Map() }
     const counts = new Map<string, number>()
-    await forEachConcurrently([...causes.bySource], CONCURRENT_LOOKUPS, async ([key, offsets]) => {
+    await mapConcurrently([...causes.bySource], CONCURRENT_LOOKUPS, async ([key, offsets]) => {
       const cause = causes.get(offsets.values().next().value ?? -1)
       if (cause === undefined) return
       const poll = this.#polls.counts.get(key) ?? this.#retryCountOf(cause)
@@ -161,7 +161,7 @@ export class FailedDependents {
       const found = new Map(jobs.map((job) => [job.id, job]))
       for (const [offset, cause] of some) statuses.set(offset, statusOfCause(cause, found.get(cause.id), hasRetries))
     }
-    await forEachConcurrently([...groups.values()], CONCURRENT_LOOKUPS, (some) => lookUpGroup(some).catch(onError))
+    await mapConcurrently([...groups.values()], CONCURRENT_LOOKUPS, (some) => lookUpGroup(some).catch(onError))
     return statuses
   }
 

@@ -6,7 +6,6 @@ import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { stepBack } from '../../../protocol/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
-import { createDeferred } from '../../../runtime/deferred.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -290,7 +289,7 @@ export async function deleteRecords(
 
 /** Resolves when every in-sync replica has deleted the records. Without this wait, deleted records could reappear after a failover. */
 function waitForReplicasToDelete({ runtime }: LogsDeps, partition: Partition, logStartOffset: number): Promise<void> {
-  const { promise, resolve, reject } = createDeferred<void>()
+  const { promise, resolve, reject } = Promise.withResolvers<void>()
   partition.when('deleted', logStartOffset, runtime.clock.monotonic() + DELETE_TIMEOUT_MS, (error) => (error ? reject(error) : resolve()))
   return promise
 }

@@ -1,6 +1,6 @@
 /** Lists the ids and GUIDs of a subject's versions, from the built-in registry or the one at `schema_registry_url`. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { SchemaId } from '../../../schemas/framing.ts'
 import { httpTransport } from '../../../schemas/http-transport.ts'
 import type { SubjectVersion } from '../../../schemas/registry-api.ts'
@@ -58,9 +58,9 @@ function externalSource({ config, runtime: { clock } }: RegistryDeps, path: stri
       if (!Array.isArray(versions) || !versions.every(Number.isInteger)) throw unexpected(path)
       for (const deleted of new Set(cache.keys()).difference(new Set(versions))) cache.delete(deleted)
       const cached = versions.filter((version) => cache.has(version))
-      await forEachConcurrently(cached.slice(-NEWEST_VERSIONS), EXTERNAL_CONCURRENCY, fetchVersion)
+      await mapConcurrently(cached.slice(-NEWEST_VERSIONS), EXTERNAL_CONCURRENCY, fetchVersion)
       const outdated = versions.filter((version) => (cache.get(version)?.untilMs ?? 0) <= clock.monotonic())
-      await forEachConcurrently(outdated, EXTERNAL_CONCURRENCY, fetchVersion)
+      await mapConcurrently(outdated, EXTERNAL_CONCURRENCY, fetchVersion)
       return { ids: versions.flatMap((version) => cache.get(version)?.ids ?? []) }
     },
   }

@@ -1,12 +1,14 @@
 /** Compares a configuration with a cluster, and applies the differences. `Admin` loads this file on first use. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { cancelled } from '../../../protocol/retry.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { ClusterClient } from '../../cluster-client.ts'
 import { checkKnown } from '../../known-options.ts'
+import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import { planAcls } from './acls.ts'
 import { readConfiguration } from './desired-state.ts'
 import { ApplyError, ConfigurationError } from './errors.ts'
-import { isDenial, mapConcurrently, Planner, type Stage, type Step } from './planner.ts'
+import { isDenial, Planner, type Stage, type Step } from './planner.ts'
 import { planQuotas } from './quotas.ts'
 import { planRoutes } from './routes.ts'
 import { planSchedules } from './schedules.ts'
@@ -47,7 +49,7 @@ export async function apply(client: ClusterClient, configuration: Configuration,
     }
   }
   try {
-    for (const stage of stages) await mapConcurrently(stage, run)
+    for (const stage of stages) await mapConcurrently(stage, CONCURRENT_CHANGES_MAX, run)
   } catch (error) {
     throw new ApplyError(TidemarkError.from(error), report())
   }

@@ -3,12 +3,14 @@ import { fromErrorDetail } from '../../../protocol/grpc/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { AccessRule } from '../../../protocol/gen/tidemark/v1/access.ts'
 import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { ClusterClient } from '../../cluster-client.ts'
 import { checkKnown } from '../../known-options.ts'
 import { metadataRequest } from '../../topic-metadata.ts'
 import { ruleOf, wireFilter } from '../acl-admin.ts'
 import { formatRule } from '../acl-text.ts'
 import type { AdminCall } from '../admin-call.ts'
+import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import { QuotaAdmin } from '../quota-admin.ts'
 import { RouteAdmin } from '../route-admin.ts'
 import { PushAdmin } from '../webhook-admin.ts'
@@ -16,7 +18,7 @@ import { isExpressible } from './acls.ts'
 import { aclSpec, quotaSpec, routeSpec, scheduleSpec, topicSpec, webhookSpec } from './export-specs.ts'
 import type { ExportedConfiguration, ExportOptions } from './export-types.ts'
 import { inRequests } from '../../transport/transport.ts'
-import { BATCH_SIZE, isDenial, mapConcurrently } from './planner.ts'
+import { BATCH_SIZE, isDenial } from './planner.ts'
 import { currentSettings, currentTopics, isDerived } from './topic-state.ts'
 import type { AclSpec, ScheduleSpec, TopicSpec } from './types.ts'
 
@@ -144,7 +146,7 @@ class Exporter {
       this.#client.call('listSubscriptions', { name }, this.#call).catch((error: unknown) => {
         if (TidemarkError.from(error).code !== 'UNKNOWN_SUBSCRIPTION') throw error
       })
-    await mapConcurrently(namesOf('group'), lookUp).catch((error: unknown) =>
+    await mapConcurrently(namesOf('group'), CONCURRENT_CHANGES_MAX, lookUp).catch((error: unknown) =>
       this.#omit('any webhooks and routes that you may not describe', error),
     )
   }

@@ -1,10 +1,8 @@
 /** The state and helpers that the planners of all resource kinds share. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { nearestName } from '../../../protocol/nearest-name.ts'
-import { forEachConcurrently } from '../../../runtime/concurrently.ts'
 import type { ClusterClient } from '../../cluster-client.ts'
 import type { AdminCall } from '../admin-call.ts'
-import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import type { Field } from './field.ts'
 import type { ConfigurationExtra, ConfigurationProblem, PlannedChange } from './types.ts'
 
@@ -116,22 +114,6 @@ export class Planner {
 
 export function isDenial(code: string | undefined): boolean {
   return code?.endsWith('_AUTHORIZATION_FAILED') === true
-}
-
-/** Maps items with bounded concurrency. After a failure it starts no further item, waits for those in flight, and throws. */
-export async function mapConcurrently<T, Result>(items: readonly T[], map: (item: T) => Promise<Result>): Promise<Result[]> {
-  const results: Result[] = []
-  const errors: unknown[] = []
-  await forEachConcurrently([...items.entries()], CONCURRENT_CHANGES_MAX, async ([at, item]) => {
-    if (errors.length > 0) return
-    try {
-      results[at] = await map(item)
-    } catch (error) {
-      errors.push(error)
-    }
-  })
-  if (errors.length > 0) throw errors[0]
-  return results
 }
 
 /** The plan entry for a setting, or none if `to` is undefined or equals `from`. */

@@ -6,8 +6,10 @@ import { BATCH_HEADER_BYTES } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Schedule } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { fromRecordMessage, type RecordContent, toRecordMessage } from '../../../protocol/records/record-message.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
+import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import { ScheduleAdmin } from '../schedule-admin.ts'
-import { difference, mapConcurrently, ownerWarning, pausedDifference, type Planner, type Stage, type Step } from './planner.ts'
+import { difference, ownerWarning, pausedDifference, type Planner, type Stage, type Step } from './planner.ts'
 import type { DesiredSchedule } from './schedule-specs.ts'
 import type { PlannedChange } from './types.ts'
 
@@ -19,7 +21,7 @@ export async function planSchedules(planner: Planner, desired: readonly DesiredS
   if (desired.length === 0) return []
   const { schedules } = await planner.client.call('listSchedules', {}, planner.call)
   const current = new Map(schedules.map((schedule) => [schedule.name, schedule]))
-  const steps = await mapConcurrently(desired, (schedule) => stepOf(planner, schedule, current.get(schedule.name)))
+  const steps = await mapConcurrently(desired, CONCURRENT_CHANGES_MAX, (schedule) => stepOf(planner, schedule, current.get(schedule.name)))
   return [steps.filter((step) => step !== undefined)]
 }
 

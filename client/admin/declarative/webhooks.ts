@@ -3,18 +3,10 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PushDescription, PushSubscription, ValidateSubscriptionResponse } from '../../../protocol/gen/tidemark/v1/push.ts'
 import { formatDuration } from '../../../protocol/units.ts'
 import { WEBHOOK_DEFAULTS } from '../../../protocol/webhook-defaults.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
+import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import { PushAdmin } from '../webhook-admin.ts'
-import {
-  difference,
-  filterDifference,
-  isDenial,
-  mapConcurrently,
-  ownerWarning,
-  pausedDifference,
-  type Planner,
-  type Stage,
-  type Step,
-} from './planner.ts'
+import { difference, filterDifference, isDenial, ownerWarning, pausedDifference, type Planner, type Stage, type Step } from './planner.ts'
 import type { PlannedChange } from './types.ts'
 import type { DesiredWebhook } from './webhook-specs.ts'
 
@@ -35,7 +27,7 @@ export async function planWebhooks(planner: Planner, desired: readonly DesiredWe
   if (desired.length === 0) return []
   const { subscriptions } = await planner.client.call('listSubscriptions', { name: '' }, planner.call)
   const current = new Map(subscriptions.map((webhook) => [webhook.subscription?.name, webhook]))
-  const steps = await mapConcurrently(desired, (webhook) => {
+  const steps = await mapConcurrently(desired, CONCURRENT_CHANGES_MAX, (webhook) => {
     const existing = current.get(webhook.name)
     return existing === undefined ? creationStep(planner, webhook) : updateStep(planner, webhook, existing)
   })

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Tidemark } from '../../../client/index.ts'
-import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { ClusterProcess } from '../../../test/support/cluster-process.ts'
 import type { NodeProcess } from '../../../test/support/node-process.ts'
 import { root } from '../../tools.ts'
@@ -102,8 +102,8 @@ export class Lab {
   }
 }
 
-export function times(count: number, concurrency: number, work: (at: number) => Promise<unknown>): Promise<void> {
-  return forEachConcurrently([...Array(count).keys()], concurrency, work)
+export async function times(count: number, concurrency: number, work: (at: number) => Promise<unknown>): Promise<void> {
+  await mapConcurrently([...Array(count).keys()], concurrency, work)
 }
 
 export async function until(what: string, isTrue: () => boolean | Promise<boolean>, everyMs: number = RETRY_MS): Promise<void> {

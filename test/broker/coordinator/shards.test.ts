@@ -7,14 +7,13 @@ import { FailingTasks } from '../../../broker/limits/failing-tasks.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import type { MetadataListener, MetadataView } from '../../../controller/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
 import { silentLog } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 import { type Counter, type CounterRecord, COUNTERS } from './counters.ts'
 
 /** A log whose reads complete under the control of the test. */
 class HeldLog implements ShardLog {
-  readonly read: Deferred<void> = createDeferred<void>()
+  readonly read: PromiseWithResolvers<void> = Promise.withResolvers<void>()
   readonly epoch: number
   isOver: () => boolean = () => false
   onCommitted: ((error: TidemarkError | undefined) => void) | undefined

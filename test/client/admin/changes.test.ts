@@ -1,7 +1,6 @@
 /** Many concurrent admin changes from one client. */
 import { expect, it } from 'vitest'
 import { ChangeQueue, CONCURRENT_CHANGES_MAX } from '../../../client/admin/change-queue.ts'
-import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
 import { settle } from '../../controller/fixtures.ts'
 
 const TIMEOUT_MS = 1000
@@ -9,10 +8,10 @@ const TIMEOUT_MS = 1000
 function setUp() {
   const clock = { nowMs: 0, now: () => 0, monotonic: () => clock.nowMs }
   const line = new ChangeQueue(clock, TIMEOUT_MS)
-  const begun: Deferred<void>[] = []
+  const begun: PromiseWithResolvers<void>[] = []
   const change = (signal?: AbortSignal): Promise<void> =>
     line.run(() => {
-      const answer = createDeferred<void>()
+      const answer = Promise.withResolvers<void>()
       begun.push(answer)
       return answer.promise
     }, signal)

@@ -4,7 +4,6 @@ import type { GroupCalls } from '../../../client/group-calls.ts'
 import { PartitionState } from '../../../client/group/partition-state.ts'
 import { Commits, type OffsetCommit } from '../../../client/group/commits.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { createDeferred } from '../../../runtime/deferred.ts'
 import { codeOf, fastRuntime } from '../support.ts'
 
 function reading(partition: number): PartitionState {
@@ -14,7 +13,7 @@ function reading(partition: number): PartitionState {
 }
 
 it('a partition that is lost before its commit is sent settles without waiting for the commits of other partitions', async () => {
-  const answer = createDeferred<{ partitions: object[] }>()
+  const answer = Promise.withResolvers<{ partitions: object[] }>()
   const calls = { group: 'billing', call: () => answer.promise } as unknown as GroupCalls
   const commits = new Commits({
     calls,
@@ -40,8 +39,8 @@ it('a partition that is lost before its commit is sent settles without waiting f
 })
 
 it('an explicit commit of a lower offset stays in effect when an earlier commit fails', async () => {
-  const answers = [createDeferred<{ partitions: object[] }>(), createDeferred<{ partitions: object[] }>()]
-  const sent = createDeferred<void>()
+  const answers = [Promise.withResolvers<{ partitions: object[] }>(), Promise.withResolvers<{ partitions: object[] }>()]
+  const sent = Promise.withResolvers<void>()
   let count = 0
   const call = (): Promise<{ partitions: object[] }> | undefined => {
     sent.resolve()

@@ -1,6 +1,5 @@
 /** A node whose disk hangs, on three secured nodes. The simulation covers the other faults and the timing. */
 import { expect, it } from 'vitest'
-import { createDeferred } from '../../../runtime/deferred.ts'
 import { send, type TestNode } from '../cluster-support.ts'
 import { eventually, SECURED_CLUSTER } from '../topologies.ts'
 
@@ -20,7 +19,7 @@ function interceptSyncs({ files }: TestNode, hung: () => Promise<void> | undefin
 
 it('a leader whose disk hangs is bypassed, reported by every node, and rejoins after a restart', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
-  const hang = createDeferred<void>()
+  const hang = Promise.withResolvers<void>()
   const hanging = new Set<TestNode>()
   for (const node of cluster.nodes) interceptSyncs(node, () => (hanging.has(node) ? hang.promise : undefined))
   await cluster.createTopic('orders', { partitions: 1 })

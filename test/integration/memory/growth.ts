@@ -1,7 +1,7 @@
 /** Ways to grow each kind of state until a node refuses it, for the tests of `limits.state_memory`. */
 import { expect } from 'vitest'
 import type { Tidemark } from '../../../client/index.ts'
-import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { Chance } from '../../support/random.ts'
 import { startWorker, textQueue, times } from '../jobs/job-support.ts'
 
@@ -90,7 +90,7 @@ export const GROWTHS: Readonly<Record<string, Growth>> = {
       const working = queue.workBatch(() => {}, { size: 1000, concurrency: 2, signal: stop.signal })
       const count = stepOf(target, 64)
       const add = (step: number) =>
-        forEachConcurrently(
+        mapConcurrently(
           times(count, (at) => `${step}-${at}`),
           2000,
           async (dedupe) => void (await queue.add(Buffer.from('v'), { dedupe })),

@@ -1,6 +1,5 @@
 /** Workers that use the gRPC API directly, with one stream each and no client library. */
 import type * as grpc from '@grpc/grpc-js'
-import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
 import { JobOutcome, QueuesService, type Settlement, WorkRequest, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
 import { dial, type GrpcTarget } from '../grpc-support.ts'
@@ -13,7 +12,7 @@ export class StreamWorker {
   readonly name: string
   readonly #client: grpc.Client
   readonly #stream: grpc.ClientDuplexStream<WorkRequest, WorkResponse>
-  readonly #waiting = new Map<number, Deferred<WorkResponse>>()
+  readonly #waiting = new Map<number, PromiseWithResolvers<WorkResponse>>()
   #lastId = 0
 
   constructor(target: GrpcTarget, name: string) {
@@ -34,7 +33,7 @@ export class StreamWorker {
 
   ask(request: PartialWorkRequest): Promise<WorkResponse> {
     const correlationId = ++this.#lastId
-    const answer = createDeferred<WorkResponse>()
+    const answer = Promise.withResolvers<WorkResponse>()
     this.#waiting.set(correlationId, answer)
     this.#stream.write(fromPartial(WorkRequest, { worker: this.name, ...request, correlationId }))
     return answer.promise

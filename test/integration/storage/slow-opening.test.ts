@@ -3,14 +3,13 @@ import { afterEach, expect, it } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import { memoryQuorum, startNode } from '../../../broker/node/server.ts'
 import { connect } from '../../../client/index.ts'
-import { createDeferred } from '../../../runtime/deferred.ts'
 import { nodeRuntime, silentLog } from '../../../runtime/node.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { GroupCalls, TestMember } from '../group-support.ts'
 
 class SlowFiles extends MemoryFiles {
-  readonly begun = createDeferred<void>()
-  readonly released = createDeferred<void>()
+  readonly begun = Promise.withResolvers<void>()
+  readonly released = Promise.withResolvers<void>()
 
   override async makeDirectory(path: string): Promise<void> {
     if (path.includes('/slow-')) {

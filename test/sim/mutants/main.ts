@@ -3,6 +3,7 @@
  * selects mutants. The same tests and seeds must first pass on the unmodified code. Fails if a mutant survives or its result is
  * inconclusive.
  */
+import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { commitThatRuns, noteFigures } from '../../support/figures.ts'
 import { flagsOf, countOf, knownOf } from '../../../scripts/flags.ts'
 import { readPublishedResults, writePublishedResults } from './published-results.ts'
@@ -36,7 +37,7 @@ const commit = values.publish ? commitThatRuns() : ''
 const startedMs = performance.now()
 if (!values['skip-baseline'] && !(await baselinePasses())) process.exit(1)
 const notKilled: string[] = []
-await inParallel(selected, async (mutant) => {
+await mapConcurrently(selected, jobCount, async (mutant) => {
   const mutantStartedMs = performance.now()
   const outcome = await testMutant(mutant)
   const seconds = secondsSince(mutantStartedMs)
@@ -77,14 +78,6 @@ function publish({ id, what, file }: Mutant, outcome: Outcome, seconds: number):
   const others = readPublishedResults().killed.filter((one) => one.id !== id && MUTANTS.some((mutant) => mutant.id === one.id))
   const killed = outcome.kind === 'failed' ? [{ id, what, file, noticedBy: outcome.where, how: outcome.what, seconds, commit }] : []
   writePublishedResults({ killed: [...others, ...killed] })
-}
-
-async function inParallel<Item>(items: readonly Item[], work: (item: Item) => Promise<void>): Promise<void> {
-  const queue = [...items]
-  const worker = async (): Promise<void> => {
-    for (let item = queue.shift(); item !== undefined; item = queue.shift()) await work(item)
-  }
-  await Promise.all(Array.from({ length: jobCount }, worker))
 }
 
 function secondsSince(sinceMs: number): number {

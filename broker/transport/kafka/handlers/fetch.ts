@@ -10,7 +10,6 @@
 import { abortedForKafka } from '../../../../log/transactions/committed-reads.ts'
 import { freeRead } from '../../../../log/read-memory.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
-import { createDeferred } from '../../../../runtime/deferred.ts'
 import { type FetchPartition, type FetchResponse, type FetchResult, fetch, type PendingFetch } from '../../../records/operations/fetch.ts'
 import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
@@ -57,7 +56,7 @@ export function handleFetch(call: KafkaCall, request: Request): PendingResponse<
   const hasTopicIds = call.version >= TOPIC_IDS_SINCE
   const session = call.fetchSessions.accept(call.context, { sessionId, sessionEpoch, hasTopicIds, partitions, forgotten })
   if (typeof session === 'number') return { response: Promise.resolve({ errorCode: session, responses: [] }) }
-  const response = createDeferred<Response>()
+  const response = Promise.withResolvers<Response>()
   let hasResponded = false
   let sent: FetchResponse = { results: [], bytes: 0 }
   const respond = (fetched: FetchResponse): void => {

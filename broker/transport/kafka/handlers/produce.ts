@@ -19,7 +19,6 @@ import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
 import { type RecordSelector, scanBatch } from '../../../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../../../protocol/settings/topic-config.ts'
-import { createDeferred, type Deferred } from '../../../../runtime/deferred.ts'
 import type { Timer } from '../../../../runtime/runtime.ts'
 import type { RequestContext } from '../../../access/request-context.ts'
 import type { ByteBudget } from '../../../limits/backpressure.ts'
@@ -73,8 +72,8 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
       return { topic: name, topicId: undefined, partition: index, leaderEpoch: undefined, batch: detachSlice(records ?? NO_BATCH) }
     }),
   )
-  const response = createDeferred<Response | undefined>()
-  const started = createDeferred<void>()
+  const response = Promise.withResolvers<Response | undefined>()
+  const started = Promise.withResolvers<void>()
   const respond = (results: readonly ProduceResult[]): void => {
     const throttleTimeMs = call.throttle('producer_byte_rate')
     if (request.acks === 0) completeWithoutResponse(response, results)
@@ -157,7 +156,7 @@ function checked(request: Request): { readonly acks: Acks; readonly timeoutMs: n
 }
 
 /** Completes a request with acks=0. It has no response, so an error is signalled by closing the connection. */
-function completeWithoutResponse(response: Deferred<Response | undefined>, results: readonly ProduceResult[]): void {
+function completeWithoutResponse(response: PromiseWithResolvers<Response | undefined>, results: readonly ProduceResult[]): void {
   const failed = results.find(({ error }) => error !== undefined)?.error
   if (failed === undefined) response.resolve(undefined)
   else response.reject(failed)

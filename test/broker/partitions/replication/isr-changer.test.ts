@@ -4,7 +4,6 @@ import { IsrChanger, type IsrPartition } from '../../../../broker/partitions/rep
 import type { IsrProposal } from '../../../../broker/partitions/replication/leader-state.ts'
 import type { AlterPartitionResult, AlterPartitionsResponse } from '../../../../controller/requests.ts'
 import { type ErrorCode, TidemarkError } from '../../../../protocol/errors.ts'
-import { createDeferred } from '../../../../runtime/deferred.ts'
 import { createWorld, TOPIC_ID } from '../../../log/support.ts'
 
 const PROPOSAL: IsrProposal = { leaderEpoch: 4, partitionEpoch: 7, isr: [{ nodeId: 1, nodeEpoch: 0 }] }
@@ -17,7 +16,7 @@ class Rig {
   readonly asked: number[] = []
   readonly partition: IsrPartition
   readonly changer: IsrChanger
-  #next = createDeferred<AlterPartitionsResponse>()
+  #next = Promise.withResolvers<AlterPartitionsResponse>()
 
   constructor() {
     this.partition = {
@@ -37,7 +36,7 @@ class Rig {
       controller: {
         send: (async (_name: string, request: { partitions: readonly unknown[] }) => {
           this.asked.push(request.partitions.length)
-          this.#next = createDeferred()
+          this.#next = Promise.withResolvers()
           return this.#next.promise
         }) as never,
       },

@@ -16,14 +16,14 @@ export class BoundedCache<Key, Value> {
     return entry.value
   }
 
-  set(key: Key, value: Value, size: number): void {
-    this.#delete(key)
+  set(key: Key, value: Value, size = 1): void {
+    this.delete(key)
     this.#size += size
-    while (this.#size > this.#sizeMax && this.#entries.size > 0) this.#delete(this.#entries.keys().next().value as Key)
+    while (this.#size > this.#sizeMax && this.#entries.size > 0) this.delete(this.#entries.keys().next().value as Key)
     this.#entries.set(key, { value, size })
   }
 
-  #delete(key: Key): void {
+  delete(key: Key): void {
     this.#size -= this.#entries.get(key)?.size ?? 0
     this.#entries.delete(key)
   }
