@@ -1,5 +1,5 @@
 /**
- * Tests the tables of docs/guarantees.md: which records a member's crash repeats or loses, by delivery mode and by the time of the crash.
+ * Tests docs/concepts/delivery-guarantees.md: which records a member's crash repeats or loses, by delivery mode and time of the crash.
  * Runs on virtual time, where a crashed process is one that receives no more events.
  */
 import { describe, expect, it } from 'vitest'

@@ -8,7 +8,7 @@ import { type Example, type Installation, ROOT, Terminal } from './terminal.ts'
 /** Text that the examples of each page must print. */
 const EXPECTED_OUTPUT = {
   'README.md': ['greeting -> hello, world', 'committed', 'c1 9 0n', '"value":{"total":9}'],
-  'docs/http.md': ['"written":100000', '"value":{"total":9}', 'id: ', '{"settled":1}', '"openapi":"3.1.0"', '"name":"orders"'],
+  'docs/clients/http.md': ['"written":100000', '"value":{"total":9}', 'id: ', '{"settled":1}', '"openapi":"3.1.0"', '"name":"orders"'],
 }
 
 export interface Target {
@@ -28,11 +28,13 @@ const STARTS_NODES = /^(npm start|\.\/tidemark dev|docker compose)\b/m
 const curlVersion = Number(/^curl (\d+\.\d+)/.exec(spawnSync('curl', ['--version'], { encoding: 'utf8' }).stdout ?? '')?.[1] ?? 0)
 const hasKcat = spawnSync('kcat', ['-V']).status === 0
 
-function examplesOf(path: string): Example[] {
+export function codeBlocksOf(path: string): Example[] {
   const blocks = readFileSync(path, 'utf8').matchAll(/^ *```(\w*)\n(.*?)^ *```$/gms)
-  return [...blocks]
-    .map(([, language = '', code = '']) => ({ language, code }))
-    .filter(({ language, code }) => !NOT_CODE.includes(language) && !STARTS_NODES.test(code))
+  return [...blocks].map(([, language = '', code = '']) => ({ language, code }))
+}
+
+function examplesOf(path: string): Example[] {
+  return codeBlocksOf(path).filter(({ language, code }) => !NOT_CODE.includes(language) && !STARTS_NODES.test(code))
 }
 
 export async function runExamples(context: TestContext, page: keyof typeof EXPECTED_OUTPUT, target: Target): Promise<void> {

@@ -22,10 +22,22 @@ const ENDLESS: readonly (readonly [code: RegExp, output: RegExp])[] = [
   [/\.(run|work)\(/, /\n/],
 ]
 
+/** An example must not use a default port, where an unrelated node may be listening. */
+const DEFAULT_PORT = /\b909\d\b/
+
 /** A project that has installed the package, and the Node.js binary to run it with. */
 export interface Installation {
   readonly project: string
   readonly node: string
+}
+
+/** A script that runs in the background. */
+export interface Running {
+  /** The standard output so far. */
+  output(): string
+  /** Presses Ctrl-C, and waits for the script to exit. */
+  stop(): Promise<Finished>
+  readonly exited: Promise<Finished>
 }
 
 export class Terminal {
@@ -55,8 +67,7 @@ export class Terminal {
   /** Runs an example against the node at `address` instead of the default address. Resolves with its standard output. */
   async run({ language, code }: Example, address: string): Promise<string> {
     const text = code.replaceAll('127.0.0.1:9092', address)
-    // The example must not use a default port, where an unrelated node may be listening.
-    expect(text).not.toMatch(/\b909\d\b/)
+    expect(text).not.toMatch(DEFAULT_PORT)
     const child = this.#start(language === 'ts' ? this.#commandFor(text) : text, { TIDEMARK_BOOTSTRAP: address })
     const awaited = ENDLESS.find(([pattern]) => pattern.test(code))?.[1]
     if (awaited !== undefined) {
@@ -69,6 +80,28 @@ export class Terminal {
     return stdout
   }
 
+  /** Starts a shell script without waiting for it. Its commands connect to `bootstrap`. */
+  launch(script: string, bootstrap: string): Running {
+    expect(script).not.toMatch(DEFAULT_PORT)
+    const child = this.#start(script, { TIDEMARK_BOOTSTRAP: bootstrap })
+    const exited = this.#started.get(child) as Promise<Finished>
+    let output = ''
+    child.stdout?.on('data', (chunk: Buffer) => {
+      output += chunk.toString()
+    })
+    const stop = (): Promise<Finished> => {
+      interrupt(child)
+      return exited
+    }
+    return { output: () => output, stop, exited }
+  }
+
+  /** Saves a file in the terminal's directory. */
+  save(name: string, program: string): void {
+    expect(program).not.toMatch(DEFAULT_PORT)
+    writeFileSync(join(this.#directory, name), this.#installation === undefined ? importingSources(program) : program)
+  }
+
   /** Stops everything that is still running, and removes the directory. */
   async close(): Promise<void> {
     for (const child of this.#started.keys()) interrupt(child)
@@ -78,7 +111,7 @@ export class Terminal {
 
   /** Saves a TypeScript example to a file and returns the shell command that runs it. */
   #commandFor(program: string): string {
-    writeFileSync(join(this.#directory, 'example.mts'), this.#installation === undefined ? importingSources(program) : program)
+    this.save('example.mts', program)
     return 'exec node --experimental-strip-types --disable-warning=ExperimentalWarning example.mts'
   }
 

@@ -1,4 +1,4 @@
-/** Compares the outcome of the jobs workload with the promises of `docs/jobs.md` and `docs/workers.md`. */
+/** Compares the outcome of the jobs workload with the promises of the pages in `docs/jobs/`. */
 import type { Verdict } from '../verdict.ts'
 import { type JobsOutcome, LEASE_MS, PAUSE_MS, type Submission } from './outcome.ts'
 import type { JobsPlan, QueuePlan } from './plan.ts'
