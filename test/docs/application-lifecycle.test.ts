@@ -32,7 +32,7 @@ function valuesOf(tm: Tidemark, topic: string): Promise<string[]> {
 }
 
 it.for(['Start a node', 'Advance the time'])('the test under "%s" passes', async (heading) => {
-  const { lines, ended } = start(exampleOf('testing.md', heading))
+  const { lines, ended } = start(exampleOf('clients/testing.md', heading))
   expect(await ended, lines.join('\n')).toEqual([0, null])
   expect(lines).toContain('# pass 1')
 })
@@ -42,7 +42,7 @@ it('the shutdown example finishes its handler, commits, leaves the group and exi
   const tm = await node.connect()
   for (const name of ['orders', 'invoices']) await tm.admin.createTopic(name, { partitions: 1 })
   await tm.producer().send('orders', { value: 'a' })
-  const { child, ended } = start(exampleOf('client.md', 'Graceful shutdown'), node.address)
+  const { child, ended } = start(exampleOf('clients/connecting.md', 'Graceful shutdown'), node.address)
   await once(child.stdout, 'data')
   child.kill('SIGTERM')
   expect(await ended).toEqual([0, null])
@@ -57,7 +57,7 @@ it('the serverless example writes each record once if its connections are closed
   const tm = await node.connect()
   await tm.admin.createTopic('orders', { partitions: 1 })
   const platform = 'for await (const body of process.stdin) console.log((await handler({ body: String(body) })).body)'
-  const { child, lines } = start(exampleOf('client.md', 'Serverless functions') + platform, node.address)
+  const { child, lines } = start(exampleOf('clients/connecting.md', 'Serverless functions') + platform, node.address)
   child.stdin.write('a')
   await expect.poll(() => lines).toEqual(['0'])
   child.kill('SIGSTOP')

@@ -109,7 +109,7 @@ describe('the packed package', () => {
 
   it('has no broken link in its pages', async () => {
     const pages = (await readdir(installed, { recursive: true })).filter((path) => /^([^/]+|(docs|examples|deploy)\/.+)\.md$/.test(path))
-    expect(pages).toContain('docs/client.md')
+    expect(pages).toContain('docs/clients/connecting.md')
     const isPacked = (path: string): boolean => existsSync(join(installed, path))
     for (const page of pages) expect(checkLinks(page, await readFile(join(installed, page), 'utf8'), isPacked)).toEqual([])
   })

@@ -186,7 +186,7 @@ export function describeToolchains(packed: () => Packed): void {
       })
 
       it('installs with the pnpm command of the install guide', async () => {
-        const guide = await readFile(join(root, 'docs/client.md'), 'utf8')
+        const guide = await readFile(join(root, 'docs/start/installation.md'), 'utf8')
         const flags = name === 'tidemark' ? (/`pnpm add (--.+?) TARBALL`/.exec(guide)?.[1]?.split(' ') ?? []) : []
         const project = `pnpm-${name}`
         const pnpm = (...args: readonly string[]) =>

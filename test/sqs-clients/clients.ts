@@ -41,7 +41,7 @@ const celery: SqsClient = {
   },
 }
 
-/** The minimum versions of Celery, kombu and boto3 that `docs/sqs.md` names. */
+/** The minimum versions of Celery, kombu and boto3 that `docs/clients/sqs.md` names. */
 const oldestCelery: SqsClient = {
   ...python('celery', OLDEST_REQUIREMENTS),
   name: 'celery-oldest',

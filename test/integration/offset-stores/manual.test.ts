@@ -1,4 +1,4 @@
-/** Runs the programs of docs/offset-stores.md. */
+/** Runs the programs of docs/streams/offsets-in-a-database.md. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { openDatabase } from './databases.ts'
 import { POSTGRES_MISSING, startPostgres } from './postgres-server.ts'
 
 const root = join(import.meta.dirname, '../../..')
-const page = readFileSync(join(root, 'docs/offset-stores.md'), 'utf8')
+const page = readFileSync(join(root, 'docs/streams/offsets-in-a-database.md'), 'utf8')
 const programs = [...page.matchAll(/^```[jt]s\n(.*?)^```$/gms)].map(([, code = '']) => code)
 
 it.for([

@@ -82,7 +82,8 @@ class Program:
                 producer.produce(target, key=message.key(), value=message.value())
             ends = {message.partition(): message.offset() + 1 for message in messages}
             offsets = [TopicPartition(source, partition, offset) for partition, offset in ends.items()]
-            # Without a timeout, librdkafka can wait forever for a group coordinator that has failed; see docs/kafka.md.
+            # Without a timeout, librdkafka can wait forever for a group coordinator that has failed.
+            # See docs/clients/kafka-client-issues.md.
             producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), 15)
             print("written", flush=True)
             producer.commit_transaction()

@@ -1,4 +1,4 @@
-/** The differences that docs/schema-avro.md lists. */
+/** The differences that docs/streams/schema-interoperability.md lists. */
 import { isDeepStrictEqual } from 'node:util'
 import { isJsonObject } from '../../../schemas/exact-json.ts'
 import type { Case } from './generator.ts'

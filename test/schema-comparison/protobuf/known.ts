@@ -1,4 +1,4 @@
-/** The differences in acceptance that docs/schema-protobuf.md lists. */
+/** The differences in acceptance that docs/streams/schema-interoperability.md lists. */
 
 /** protoc's errors for schemas that the registry accepts. */
 const TOLERATED: Readonly<Record<string, readonly RegExp[]>> = {
