@@ -4,9 +4,9 @@
 #   docker run -e TIDEMARK_INSECURE=true -p 127.0.0.1:9092:9092 -v tidemark:/data tidemark
 #
 # The node listens on all container interfaces, so it refuses to start without either TIDEMARK_INSECURE or TLS with authentication. Publish
-# the port only on a trusted network, or see docs/security.md.
+# the port only on a trusted network, or see docs/operations/authentication.md.
 #
-# To use more than two cores, set TIDEMARK_CORES=all and TIDEMARK_ADVERTISE, and publish one port per node: see docs/cores.md.
+# To use more than two cores, set TIDEMARK_CORES=all and TIDEMARK_ADVERTISE, and publish one port per node: see docs/operations/cores.md.
 
 # The package is platform-independent, so it is built on the native platform even when the image targets another.
 FROM --platform=$BUILDPLATFORM node:24-bookworm-slim AS pack

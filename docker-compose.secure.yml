@@ -9,7 +9,7 @@
 # The files are mounted individually, so that certs/ca.key and certs/admin.key stay on the host. A container does not see a mounted file
 # being replaced: after renewing the certificates, restart the nodes one at a time.
 #
-# The monitoring profile needs a token for Prometheus in certs/prometheus.token first; see docs/monitoring.md.
+# The monitoring profile needs a token for Prometheus in certs/prometheus.token first; see docs/operations/monitoring.md.
 x-settings: &settings
   TIDEMARK_INSECURE: "false"
   TIDEMARK_TLS_CA: /certs/ca.pem

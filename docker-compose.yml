@@ -8,7 +8,7 @@
 # Both work unchanged, including with Kafka clients: each node has one listener per network and advertises the matching addresses.
 # There is no authentication. docker-compose.secure.yml adds TLS, authentication and ACLs.
 #
-# The monitoring profile adds Prometheus (http://localhost:9090) and Grafana (http://localhost:3000); see docs/monitoring.md.
+# The monitoring profile adds Prometheus (http://localhost:9090) and Grafana (http://localhost:3000); see docs/operations/monitoring.md.
 #
 #   docker compose --profile monitoring up --build --wait
 name: tidemark

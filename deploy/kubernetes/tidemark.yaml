@@ -1,7 +1,7 @@
 # A three-node tidemark cluster with TLS and required authentication, for Kubernetes 1.28 or newer.
 #
-# Before you apply this file, build the image and create the namespace and two Secrets: see docs/deployment.md. The namespace is not defined
-# here, so that `kubectl delete -f` does not delete the volumes with it.
+# Before you apply this file, build the image and create the namespace and two Secrets: see docs/operations/kubernetes.md. The namespace is
+# not defined here, so that `kubectl delete -f` does not delete the volumes with it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -124,7 +124,7 @@ spec:
             - name: TIDEMARK_ADVERTISE
               value: tidemark-$(TIDEMARK_NODE_ID).tidemark-nodes.tidemark.svc:9092
             # In a cluster with several zones, uncomment this to spread replicas across the zones and let consumers read in their own.
-            # Pods have this label since Kubernetes 1.35. For older versions, see "Zones" in docs/deployment.md.
+            # Pods have this label since Kubernetes 1.35. For older versions, see "Zones" in docs/operations/kubernetes.md.
             # - name: TIDEMARK_RACK
             #   valueFrom:
             #     fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }

@@ -1,4 +1,4 @@
-# Prometheus alerting rules for tidemark; see docs/monitoring.md.
+# Prometheus alerting rules for tidemark; see docs/operations/monitoring.md.
 #
 # The scrape configuration must give every node the labels job="tidemark" and cluster="<a name for the cluster>".
 # Each runbook_url starts with the external label tidemark_docs_url, which prometheus.yml explains.
@@ -15,7 +15,7 @@ groups:
           severity: critical
         annotations:
           summary: "Prometheus cannot scrape node {{ $labels.instance }}."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#node-down"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#node-down"
 
       # Under-replication and degradation also make a node unhealthy, but have their own alerts.
       - alert: TidemarkNodeUnhealthy
@@ -25,7 +25,7 @@ groups:
           severity: critical
         annotations:
           summary: "Node {{ $labels.instance }} reports {{ $labels.code }}."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#node-unhealthy"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#node-unhealthy"
 
       - alert: TidemarkNodeDegraded
         expr: max by (cluster, node, cause) (tidemark_cluster_degraded_node) == 1
@@ -34,7 +34,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.node }} is degraded ({{ $labels.cause }}), and the other nodes do its work."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#degraded-node"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#degraded-node"
 
       - alert: TidemarkPartitionsOffline
         expr: max by (cluster) (tidemark_cluster_offline_partitions) > 0
@@ -43,7 +43,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions have no leader."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#offline-partitions"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#offline-partitions"
 
       - alert: TidemarkRecordsLost
         expr: tidemark_partitions_with_lost_records > 0
@@ -51,7 +51,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions on node {{ $labels.instance }} may have lost records to disk damage."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#lost-records"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#lost-records"
 
       - alert: TidemarkRecordsSalvaged
         expr: tidemark_salvaged_files > 0
@@ -59,7 +59,7 @@ groups:
           severity: critical
         annotations:
           summary: "Node {{ $labels.instance }} has {{ $value }} files with records that a leader lacks."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#salvaged-records"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#salvaged-records"
 
       - alert: TidemarkPartitionsUnderMinIsr
         expr: sum by (cluster) (tidemark_node_under_min_isr_partitions) > 0
@@ -68,7 +68,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions have too few in-sync replicas to accept writes."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#partitions-below-the-minimum-isr"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#partitions-below-the-minimum-isr"
 
       - alert: TidemarkPartitionsUnderReplicated
         expr: sum by (cluster) (tidemark_node_under_replicated_partitions) > 0
@@ -77,7 +77,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} partitions are under-replicated."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#under-replicated-partitions"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#under-replicated-partitions"
 
       - alert: TidemarkDiskSpaceLow
         expr: tidemark_storage_free_bytes / tidemark_storage_total_bytes < 0.15
@@ -86,7 +86,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space free."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#low-disk-space"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#low-disk-space"
 
       - alert: TidemarkReplicaCorrupted
         expr: increase(tidemark_replica_damaged_total[1h]) > 0
@@ -94,7 +94,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.instance }} has detected a corrupt replica within the last hour."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#corrupt-replica"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#corrupt-replica"
 
       - alert: TidemarkEventLoopSlow
         expr: tidemark_nodejs_eventloop_lag_p99_seconds > 0.1
@@ -103,7 +103,7 @@ groups:
           severity: warning
         annotations:
           summary: "The p99 event loop delay of node {{ $labels.instance }} is {{ $value | humanizeDuration }}."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#slow-event-loop"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#slow-event-loop"
 
       - alert: TidemarkSlowQuorumStore
         # Metadata changes can be rare, and the warning ends a minute after the last one.
@@ -113,7 +113,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.instance }} takes more than a second to write to its Raft store."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#slow-quorum-store"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#slow-quorum-store"
 
       - alert: TidemarkCertificateWarning
         expr: tidemark_node_certificate_warnings > 0
@@ -122,7 +122,7 @@ groups:
           severity: warning
         annotations:
           summary: "A certificate of node {{ $labels.instance }} expires soon or is invalid."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#expiring-or-invalid-certificate"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#expiring-or-invalid-certificate"
 
       - alert: TidemarkClockSkew
         expr: tidemark_node_warning{code="CLOCK_OFF"} == 1
@@ -131,7 +131,7 @@ groups:
           severity: warning
         annotations:
           summary: "The clock of node {{ $labels.instance }} differs from those of the other nodes."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#clock-skew"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#clock-skew"
 
       - alert: TidemarkNoClusterTime
         expr: max by (cluster) (tidemark_node_warning{code="NO_CLUSTER_TIME"}) == 1
@@ -140,7 +140,7 @@ groups:
           severity: warning
         annotations:
           summary: "Time-based retention is suspended, because too few nodes report their clocks."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#no-cluster-time"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#no-cluster-time"
 
       - alert: TidemarkMachineAwaitsUpgrade
         expr: max by (cluster) (tidemark_node_warning{code="MACHINE_AWAITS_UPGRADE"}) == 1
@@ -149,7 +149,7 @@ groups:
           severity: warning
         annotations:
           summary: "The additional nodes of --cores cannot join until every node is upgraded."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#machine-that-awaits-an-upgrade"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#machine-that-awaits-an-upgrade"
 
       - alert: TidemarkAmbiguousDuration
         expr: max by (cluster) (tidemark_node_warning{code="AMBIGUOUS_DURATION"}) == 1
@@ -158,7 +158,7 @@ groups:
           severity: warning
         annotations:
           summary: "A setting has the duration unit M, which is read as minutes, not months."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#ambiguous-duration"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#ambiguous-duration"
 
       - alert: TidemarkLimitNear
         expr: max by (cluster, limit) (tidemark_limit_used / tidemark_limit_max) >= 0.7
@@ -167,7 +167,7 @@ groups:
           severity: warning
         annotations:
           summary: "The limit {{ $labels.limit }} is {{ $value | humanizePercentage }} used."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#limit-nearly-reached"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#limit-nearly-reached"
 
       # The nodes compare the archive lag with their own archive.every.
       - alert: TidemarkArchiveBehind
@@ -177,7 +177,7 @@ groups:
           severity: warning
         annotations:
           summary: "Uploads to the archive are failing or behind."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#archive-lag"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#archive-lag"
 
       - alert: TidemarkRestorePointOld
         expr: max by (cluster) (tidemark_node_warning{code="RESTORE_POINT_OLD"}) == 1
@@ -186,7 +186,7 @@ groups:
           severity: warning
         annotations:
           summary: "The newest restore point is much older than archive.every."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#old-restore-point"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#old-restore-point"
 
       - alert: TidemarkArchiveDiverged
         expr: max by (cluster) (tidemark_node_warning{code="ARCHIVE_DIVERGED"}) == 1
@@ -194,7 +194,7 @@ groups:
           severity: critical
         annotations:
           summary: "The archive has data that the cluster has lost in a rollback."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#diverged-archive"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#diverged-archive"
 
       - alert: TidemarkTransactionBlocking
         expr: max by (cluster) (tidemark_transactions_oldest_seconds) > 120
@@ -203,7 +203,7 @@ groups:
           severity: warning
         annotations:
           summary: "A transaction has been open for {{ $value | humanizeDuration }} and blocks consumers."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocking-transaction"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#blocking-transaction"
 
   - name: tidemark-consumers
     rules:
@@ -216,7 +216,7 @@ groups:
           severity: critical
         annotations:
           summary: "Group {{ $labels.group }} has unread records in {{ $labels.topic }} and has not committed for {{ $value | humanizeDuration }}."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#stalled-consumer-group"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stalled-consumer-group"
 
       - alert: TidemarkGroupLagging
         expr: |
@@ -227,7 +227,7 @@ groups:
           severity: warning
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#consumer-lag"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#consumer-lag"
 
       # increase() of a counter would miss the first dead letter, because the series starts at 1.
       - alert: TidemarkDeadLetters
@@ -236,7 +236,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.topic }} has received dead letters within the last 15 minutes."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#new-dead-letters"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#new-dead-letters"
 
       # The queue on a dead-letter topic only tracks which dead letters are resolved, and has no workers.
       - alert: TidemarkQueueBacklog
@@ -248,7 +248,7 @@ groups:
           severity: warning
         annotations:
           summary: "The oldest unfinished job of {{ $labels.group }} in {{ $labels.topic }} is {{ $value | humanizeDuration }} old."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-backlog"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#queue-backlog"
 
       - alert: TidemarkQueueLimitReached
         expr: |
@@ -259,7 +259,7 @@ groups:
           severity: warning
         annotations:
           summary: "Jobs of {{ $labels.group }} in {{ $labels.topic }} are waiting because of a queue limit."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-limit-reached"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#queue-limit-reached"
 
       - alert: TidemarkQueueJobsBlocked
         expr: |
@@ -270,7 +270,7 @@ groups:
           severity: warning
         annotations:
           summary: "Jobs of {{ $labels.group }} in {{ $labels.topic }} are blocked by their dependencies."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#jobs-blocked-by-dependencies"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#jobs-blocked-by-dependencies"
 
       # This alert and the next include paused queues, because retention does not pause.
       - alert: TidemarkQueueRetentionRisk
@@ -280,7 +280,7 @@ groups:
           severity: critical
         annotations:
           summary: "Retention will soon delete unfinished jobs of {{ $labels.group }} in {{ $labels.topic }}."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-retention-risk"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#queue-retention-risk"
 
       - alert: TidemarkQueueJobsExpired
         expr: time() - max by (cluster, group, topic) (tidemark_queue_last_expired_timestamp_seconds) < 3600
@@ -288,7 +288,7 @@ groups:
           severity: critical
         annotations:
           summary: "Unfinished jobs of {{ $labels.group }} in {{ $labels.topic }} were deleted within the last hour."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#expired-jobs"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#expired-jobs"
 
       - alert: TidemarkQueueResultsBlocked
         expr: max by (cluster) (tidemark_node_warning{code="QUEUE_RESULTS_BLOCKED"}) == 1
@@ -297,7 +297,7 @@ groups:
           severity: warning
         annotations:
           summary: "A queue cannot write to its results topic."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-job-results"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#blocked-job-results"
 
       - alert: TidemarkQueueDeadLettersBlocked
         expr: max by (cluster) (tidemark_node_warning{code="QUEUE_DEAD_LETTERS_BLOCKED"}) == 1
@@ -306,7 +306,7 @@ groups:
           severity: warning
         annotations:
           summary: "A queue or webhook cannot write to its dead-letter topic."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-dead-letters"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#blocked-dead-letters"
 
       - alert: TidemarkQueueWithoutWorkers
         expr: max by (cluster) (tidemark_node_warning{code="QUEUE_WITHOUT_WORKERS"}) == 1
@@ -315,7 +315,7 @@ groups:
           severity: warning
         annotations:
           summary: "A job was cancelled in a group that has no workers."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#queue-without-workers"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#queue-without-workers"
 
       - alert: TidemarkBacklogNearLimit
         expr: max by (cluster, topic) (tidemark_backlog_records / tidemark_backlog_max_records) >= 0.7
@@ -324,7 +324,7 @@ groups:
           severity: warning
         annotations:
           summary: "The backlog of topic {{ $labels.topic }} has reached 70% of its limit."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#backlog-near-its-limit"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#backlog-near-its-limit"
 
       - alert: TidemarkBacklogStalled
         expr: max by (cluster) (tidemark_node_warning{code=~"BACKLOG_STALLED|BACKLOG_UNKNOWN"}) == 1
@@ -333,7 +333,7 @@ groups:
           severity: warning
         annotations:
           summary: "A full partition is not draining, or its backlog cannot be measured."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#stalled-backlog"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stalled-backlog"
 
       - alert: TidemarkWebhookBlocked
         expr: max by (cluster, subscription) (tidemark_push_blocked) == 1
@@ -342,7 +342,7 @@ groups:
           severity: warning
         annotations:
           summary: "Webhook {{ $labels.subscription }} is blocked by an error."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-webhook"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#blocked-webhook"
 
       - alert: TidemarkScheduleBlocked
         expr: max by (cluster, schedule) (tidemark_schedule_blocked) == 1
@@ -351,7 +351,7 @@ groups:
           severity: warning
         annotations:
           summary: "Schedule {{ $labels.schedule }} is blocked by an error."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-schedule"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#blocked-schedule"
 
       - alert: TidemarkBackgroundTaskFailing
         expr: tidemark_background_task_failing > 0
@@ -360,7 +360,7 @@ groups:
           severity: warning
         annotations:
           summary: "The background task {{ $labels.task }} keeps failing on {{ $labels.instance }}."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#failing-background-task"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#failing-background-task"
 
       # The gauge drops to 0 while the node probes the endpoint.
       - alert: TidemarkWebhookFailing
@@ -372,7 +372,7 @@ groups:
           severity: warning
         annotations:
           summary: "The endpoint of webhook {{ $labels.subscription }} keeps failing."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#failing-webhook"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#failing-webhook"
 
       - alert: TidemarkRouteBlocked
         expr: max by (cluster, route) (tidemark_route_blocked) == 1
@@ -381,7 +381,7 @@ groups:
           severity: warning
         annotations:
           summary: "Route {{ $labels.route }} is blocked by an error."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#blocked-route"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#blocked-route"
 
       - alert: TidemarkRouteRecordsLost
         expr: max by (cluster) (tidemark_node_warning{code="ROUTE_RECORDS_LOST"}) == 1
@@ -389,7 +389,7 @@ groups:
           severity: critical
         annotations:
           summary: "Records were deleted before a route copied them."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#records-lost-by-a-route"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#records-lost-by-a-route"
 
       - alert: TidemarkRouteTableMismatch
         expr: max by (cluster) (tidemark_node_warning{code="ROUTE_TABLE_MISMATCH"}) == 1
@@ -397,7 +397,7 @@ groups:
           severity: warning
         annotations:
           summary: "A route cannot keep its compacted target equal to its source."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#table-that-differs-from-its-source"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#table-that-differs-from-its-source"
 
       - alert: TidemarkPartitionerMismatch
         expr: max by (cluster) (tidemark_node_warning{code="PARTITIONER_MISMATCH"}) == 1
@@ -406,7 +406,7 @@ groups:
           severity: warning
         annotations:
           summary: "The writers of a compacted topic use different partitioners."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#mixed-partitioners"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#mixed-partitioners"
 
       - alert: TidemarkFilterUndecodable
         expr: max by (cluster) (tidemark_node_warning{code="FILTER_UNDECODABLE"}) == 1
@@ -414,7 +414,7 @@ groups:
           severity: warning
         annotations:
           summary: "A filter skipped records whose values are not JSON."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#filter-that-cannot-decode-values"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#filter-that-cannot-decode-values"
 
       - alert: TidemarkGroupFilterMismatch
         expr: max by (cluster) (tidemark_node_warning{code="GROUP_FILTER_MISMATCH"}) == 1
@@ -423,7 +423,7 @@ groups:
           severity: warning
         annotations:
           summary: "The members of a consumer group read a topic with different filters."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#group-with-different-filters"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#group-with-different-filters"
 
       # The number of due records would not do: with a steady flow, some are being delivered at every scrape.
       - alert: TidemarkDelayedRecordsOverdue
@@ -433,4 +433,4 @@ groups:
           severity: warning
         annotations:
           summary: "Delayed records are due but have not been delivered."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/troubleshooting.md#overdue-delayed-records"
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#overdue-delayed-records"

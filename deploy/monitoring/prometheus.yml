@@ -4,7 +4,7 @@ global:
   scrape_interval: 15s
   evaluation_interval: 15s
   # To turn the runbook_url of each alert into a link, set this label to the URL under which you serve tidemark's files, with a trailing
-  # slash. Without it, runbook_url is a path such as docs/troubleshooting.md#node-down.
+  # slash. Without it, runbook_url is a path such as docs/operations/cluster-alerts.md#node-down.
   # external_labels:
   #   tidemark_docs_url: https://git.example.com/tidemark/blob/main/
 

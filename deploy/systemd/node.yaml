@@ -2,7 +2,7 @@
 
 # The address of the first node. Additional nodes use the following ports.
 listen: db1:9092
-# Runs three nodes per five CPU cores (docs/cores.md).
+# Runs three nodes per five CPU cores (docs/operations/cores.md).
 cores: all
 # The name of this machine, or of its rack or zone. Replicas of a partition are placed in different racks.
 rack: db1

@@ -1,4 +1,4 @@
-/** Reads the files in deploy/ and the commands in docs/deployment.md, for the tests that run them. */
+/** Reads the files in deploy/ and the commands in the deployment pages, for the tests that run them. */
 import { execFile } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { get, type RequestOptions } from 'node:https'
@@ -18,11 +18,12 @@ export function readShipped(path: string): string {
   return readFileSync(join(root, path), 'utf8')
 }
 
-/** Returns the first code block below a heading of docs/deployment.md. */
+/** Returns the first code block below a heading of the deployment pages. */
 export function documented(heading: string): string {
-  const [, section = ''] = readShipped('docs/deployment.md').split(`# ${heading}\n`)
+  const pages = readShipped('docs/operations/kubernetes.md') + readShipped('docs/operations/deployment.md')
+  const [, section = ''] = pages.split(`# ${heading}\n`)
   const [, block] = /```\w+\n(.+?)```/s.exec(section) ?? []
-  if (block === undefined) throw new Error(`docs/deployment.md has no code block below "${heading}"`)
+  if (block === undefined) throw new Error(`the deployment pages have no code block below "${heading}"`)
   return block
 }
 

@@ -1,4 +1,4 @@
-/** Follows the Kubernetes section of docs/deployment.md, with processes instead of pods. The tests share one cluster and run in order. */
+/** Follows docs/operations/kubernetes.md, with processes instead of pods. The tests share one cluster and run in order. */
 import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,4 @@
-/** Follows the scaling and volume replacement steps of docs/deployment.md, with processes instead of pods. */
+/** Follows the scaling and volume replacement steps of docs/operations/kubernetes.md, with processes instead of pods. */
 import { randomBytes } from 'node:crypto'
 import { readFileSync, rmSync } from 'node:fs'
 import { expect, it, onTestFinished } from 'vitest'

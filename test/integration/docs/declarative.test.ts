@@ -1,4 +1,4 @@
-/** Runs the examples of docs/declarative-configuration.md. Its topics get no records, so its webhook sends nothing. */
+/** Runs the examples of docs/operations/declarative-configuration.md. Its topics get no records, so its webhook sends nothing. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
@@ -9,7 +9,7 @@ it('the examples of declarative configuration work', async (context) => {
   const terminal = new Terminal()
   onTestFinished(() => terminal.close())
   const [address = ''] = await terminal.startDev(1)
-  const page = readFileSync(join(ROOT, 'docs/declarative-configuration.md'), 'utf8')
+  const page = readFileSync(join(ROOT, 'docs/operations/declarative-configuration.md'), 'utf8')
   let output = ''
   for (const [, language = '', code = ''] of page.matchAll(/^```(\w+)\n(.*?)^```$/gms))
     output += await terminal.run(

@@ -134,7 +134,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 it('exports the documented limits, which hold a week of single-use ids and groups without a warning', async () => {
   const { 'limits.state_memory': memoryBytes, ...max } = await metricOf(await OPEN_NODE.deploy(), 'max')
   expect(memoryBytes).toBe(stateMemoryOf(defaults, nodeRuntime()))
-  const rows = readFileSync(new URL('../../../docs/limits.md', import.meta.url), 'utf8').matchAll(/^\| `(\S+)` \| ([\d,]+) \|/gm)
+  const rows = readFileSync(new URL('../../../docs/reference/limits.md', import.meta.url), 'utf8').matchAll(/^\| `(\S+)` \| ([\d,]+) \|/gm)
   expect(max).toEqual(Object.fromEntries(rows.map(([, name = '', value = '']) => [name, Number(value.replaceAll(',', ''))])))
   expect(max['limits.transactions']).toBeGreaterThan((7 * 4 * 8640) / 0.7)
   expect(max['limits.groups']).toBeGreaterThan((7 * 24 * 60) / 0.7)

@@ -22,7 +22,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a, instance: n1, job: tidemark }
             exp_annotations:
               summary: Prometheus cannot scrape node n1.
-              runbook_url: https://git.example.com/tidemark/docs/troubleshooting.md#node-down
+              runbook_url: https://git.example.com/tidemark/docs/operations/cluster-alerts.md#node-down
 
   - name: a node has a full disk, and another is only under-replicated
     interval: 1m
@@ -39,7 +39,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a, instance: n1, code: DISK_FULL }
             exp_annotations:
               summary: Node n1 reports DISK_FULL.
-              runbook_url: docs/troubleshooting.md#node-unhealthy
+              runbook_url: docs/operations/cluster-alerts.md#node-unhealthy
       - { alertname: TidemarkNodeUnhealthy, eval_time: 4m, exp_alerts: [] }
 
   - name: a node stays degraded, and another is readmitted quickly
@@ -62,7 +62,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, node: "2", cause: slow-disk }
             exp_annotations:
               summary: Node 2 is degraded (slow-disk), and the other nodes do its work.
-              runbook_url: docs/troubleshooting.md#degraded-node
+              runbook_url: docs/operations/cluster-alerts.md#degraded-node
 
   - name: every node reports the same offline partitions
     interval: 1m
@@ -81,7 +81,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a }
             exp_annotations:
               summary: 2 partitions have no leader.
-              runbook_url: docs/troubleshooting.md#offline-partitions
+              runbook_url: docs/operations/cluster-alerts.md#offline-partitions
 
   - name: one node has lost records, and another has salvaged some
     interval: 1m
@@ -99,14 +99,14 @@ tests:
           - exp_labels: { severity: critical, cluster: a, instance: n1 }
             exp_annotations:
               summary: 2 partitions on node n1 may have lost records to disk damage.
-              runbook_url: docs/troubleshooting.md#lost-records
+              runbook_url: docs/operations/cluster-alerts.md#lost-records
       - alertname: TidemarkRecordsSalvaged
         eval_time: 1m
         exp_alerts:
           - exp_labels: { severity: critical, cluster: a, instance: n2 }
             exp_annotations:
               summary: Node n2 has 3 files with records that a leader lacks.
-              runbook_url: docs/troubleshooting.md#salvaged-records
+              runbook_url: docs/operations/cluster-alerts.md#salvaged-records
 
   - name: two leaders are below the minimum ISR
     interval: 1m
@@ -125,7 +125,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a }
             exp_annotations:
               summary: 3 partitions have too few in-sync replicas to accept writes.
-              runbook_url: docs/troubleshooting.md#partitions-below-the-minimum-isr
+              runbook_url: docs/operations/cluster-alerts.md#partitions-below-the-minimum-isr
 
   - name: one cluster stays under-replicated, and another recovers
     interval: 1m
@@ -144,7 +144,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: 3 partitions are under-replicated.
-              runbook_url: docs/troubleshooting.md#under-replicated-partitions
+              runbook_url: docs/operations/cluster-alerts.md#under-replicated-partitions
 
   - name: disks have 14% and 16% free
     interval: 1m
@@ -165,7 +165,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, instance: n1 }
             exp_annotations:
               summary: Node n1 has 14% of its disk space free.
-              runbook_url: docs/troubleshooting.md#low-disk-space
+              runbook_url: docs/operations/cluster-alerts.md#low-disk-space
 
   - name: a node detects corruption, and another restarts after earlier corruption
     interval: 1m
@@ -182,7 +182,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, instance: n1 }
             exp_annotations:
               summary: Node n1 has detected a corrupt replica within the last hour.
-              runbook_url: docs/troubleshooting.md#corrupt-replica
+              runbook_url: docs/operations/cluster-alerts.md#corrupt-replica
       - { alertname: TidemarkReplicaCorrupted, eval_time: 65m, exp_alerts: [] }
 
   - name: one node is overloaded, and another has a spike
@@ -200,7 +200,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, instance: n1 }
             exp_annotations:
               summary: The p99 event loop delay of node n1 is 250ms.
-              runbook_url: docs/troubleshooting.md#slow-event-loop
+              runbook_url: docs/operations/cluster-alerts.md#slow-event-loop
 
   - name: one certificate has a warning
     interval: 1m
@@ -217,7 +217,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, instance: n1 }
             exp_annotations:
               summary: A certificate of node n1 expires soon or is invalid.
-              runbook_url: docs/troubleshooting.md#expiring-or-invalid-certificate
+              runbook_url: docs/operations/cluster-alerts.md#expiring-or-invalid-certificate
 
   - name: one clock is wrong
     interval: 1m
@@ -234,7 +234,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, instance: n1, code: CLOCK_OFF }
             exp_annotations:
               summary: The clock of node n1 differs from those of the other nodes.
-              runbook_url: docs/troubleshooting.md#clock-skew
+              runbook_url: docs/operations/cluster-alerts.md#clock-skew
 
   - name: a Raft store is slow during one burst of metadata changes
     interval: 1m
@@ -248,7 +248,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, instance: n1, code: SLOW_QUORUM_STORE }
             exp_annotations:
               summary: Node n1 takes more than a second to write to its Raft store.
-              runbook_url: docs/troubleshooting.md#slow-quorum-store
+              runbook_url: docs/operations/cluster-alerts.md#slow-quorum-store
       - { alertname: TidemarkSlowQuorumStore, eval_time: 12m, exp_alerts: [] }
 
   - name: the cluster has no time
@@ -264,7 +264,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: Time-based retention is suspended, because too few nodes report their clocks.
-              runbook_url: docs/troubleshooting.md#no-cluster-time
+              runbook_url: docs/operations/cluster-alerts.md#no-cluster-time
 
   - name: the archive is behind
     interval: 1m
@@ -281,7 +281,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: Uploads to the archive are failing or behind.
-              runbook_url: docs/troubleshooting.md#archive-lag
+              runbook_url: docs/operations/cluster-alerts.md#archive-lag
 
   - name: the newest restore point is old
     interval: 1m
@@ -296,7 +296,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: The newest restore point is much older than archive.every.
-              runbook_url: docs/troubleshooting.md#old-restore-point
+              runbook_url: docs/operations/cluster-alerts.md#old-restore-point
 
   - name: the archive has diverged
     interval: 1m
@@ -311,7 +311,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a }
             exp_annotations:
               summary: The archive has data that the cluster has lost in a rollback.
-              runbook_url: docs/troubleshooting.md#diverged-archive
+              runbook_url: docs/operations/cluster-alerts.md#diverged-archive
 
   - name: one transaction stays open, and another times out
     interval: 1m
@@ -328,7 +328,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: A transaction has been open for 4m 0s and blocks consumers.
-              runbook_url: docs/troubleshooting.md#blocking-transaction
+              runbook_url: docs/operations/cluster-alerts.md#blocking-transaction
 
   - name: a group stalls, its namesake in another cluster is paused, and another group is idle
     interval: 1m
@@ -351,7 +351,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a, group: billing, topic: orders }
             exp_annotations:
               summary: Group billing has unread records in orders and has not committed for 7m 0s.
-              runbook_url: docs/troubleshooting.md#stalled-consumer-group
+              runbook_url: docs/operations/application-alerts.md#stalled-consumer-group
 
   - name: the old and the new coordinator both report a group
     interval: 1m
@@ -397,7 +397,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, group: billing, topic: orders }
             exp_annotations:
               summary: Group billing is 11m 0s behind in orders.
-              runbook_url: docs/troubleshooting.md#consumer-lag
+              runbook_url: docs/operations/application-alerts.md#consumer-lag
 
   - name: the series appears with the first dead letter
     interval: 1m
@@ -414,14 +414,14 @@ tests:
           - exp_labels: { severity: warning, cluster: a, topic: orders.billing.dead }
             exp_annotations:
               summary: orders.billing.dead has received dead letters within the last 15 minutes.
-              runbook_url: docs/troubleshooting.md#new-dead-letters
+              runbook_url: docs/operations/application-alerts.md#new-dead-letters
       - alertname: TidemarkDeadLetters
         eval_time: 34m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: a, topic: orders.billing.dead }
             exp_annotations:
               summary: orders.billing.dead has received dead letters within the last 15 minutes.
-              runbook_url: docs/troubleshooting.md#new-dead-letters
+              runbook_url: docs/operations/application-alerts.md#new-dead-letters
       - { alertname: TidemarkDeadLetters, eval_time: 35m, exp_alerts: [] }
 
   - name: old dead letters move to another node
@@ -459,7 +459,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, group: billing, topic: orders }
             exp_annotations:
               summary: The oldest unfinished job of billing in orders is 16m 0s old.
-              runbook_url: docs/troubleshooting.md#queue-backlog
+              runbook_url: docs/operations/application-alerts.md#queue-backlog
 
   - name: a running and a paused queue are at their limit
     interval: 1m
@@ -482,7 +482,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, group: billing, topic: orders }
             exp_annotations:
               summary: Jobs of billing in orders are waiting because of a queue limit.
-              runbook_url: docs/troubleshooting.md#queue-limit-reached
+              runbook_url: docs/operations/application-alerts.md#queue-limit-reached
 
   - name: a running and a paused queue have stalled dependencies
     interval: 1m
@@ -505,7 +505,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, group: billing, topic: orders }
             exp_annotations:
               summary: Jobs of billing in orders are blocked by their dependencies.
-              runbook_url: docs/troubleshooting.md#jobs-blocked-by-dependencies
+              runbook_url: docs/operations/application-alerts.md#jobs-blocked-by-dependencies
 
   - name: retention threatens a paused queue
     interval: 1m
@@ -524,7 +524,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a, group: billing, topic: orders }
             exp_annotations:
               summary: Retention will soon delete unfinished jobs of billing in orders.
-              runbook_url: docs/troubleshooting.md#queue-retention-risk
+              runbook_url: docs/operations/application-alerts.md#queue-retention-risk
 
   - name: jobs expire once, and the coordinator moves later
     interval: 1m
@@ -543,7 +543,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a, group: billing, topic: orders }
             exp_annotations:
               summary: Unfinished jobs of billing in orders were deleted within the last hour.
-              runbook_url: docs/troubleshooting.md#expired-jobs
+              runbook_url: docs/operations/application-alerts.md#expired-jobs
       - { alertname: TidemarkQueueJobsExpired, eval_time: 129m, exp_alerts: [] }
 
   - name: a results topic rejects writes
@@ -561,7 +561,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: A queue cannot write to its results topic.
-              runbook_url: docs/troubleshooting.md#blocked-job-results
+              runbook_url: docs/operations/application-alerts.md#blocked-job-results
 
   - name: an endpoint fails between probes, another recovers, and a third webhook is paused
     interval: 1m
@@ -582,7 +582,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, subscription: billing, topic: orders }
             exp_annotations:
               summary: The endpoint of webhook billing keeps failing.
-              runbook_url: docs/troubleshooting.md#failing-webhook
+              runbook_url: docs/operations/application-alerts.md#failing-webhook
 
   - name: a backlog near its limit
     interval: 1m
@@ -599,7 +599,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, topic: jobs }
             exp_annotations:
               summary: The backlog of topic jobs has reached 70% of its limit.
-              runbook_url: docs/troubleshooting.md#backlog-near-its-limit
+              runbook_url: docs/operations/application-alerts.md#backlog-near-its-limit
 
   - name: a stalled backlog
     interval: 1m
@@ -614,7 +614,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: A full partition is not draining, or its backlog cannot be measured.
-              runbook_url: docs/troubleshooting.md#stalled-backlog
+              runbook_url: docs/operations/application-alerts.md#stalled-backlog
 
   - name: a route is blocked on one node
     interval: 1m
@@ -633,7 +633,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, route: errors }
             exp_annotations:
               summary: Route errors is blocked by an error.
-              runbook_url: docs/troubleshooting.md#blocked-route
+              runbook_url: docs/operations/application-alerts.md#blocked-route
 
   - name: a route loses records
     interval: 1m
@@ -650,7 +650,7 @@ tests:
           - exp_labels: { severity: critical, cluster: a }
             exp_annotations:
               summary: Records were deleted before a route copied them.
-              runbook_url: docs/troubleshooting.md#records-lost-by-a-route
+              runbook_url: docs/operations/application-alerts.md#records-lost-by-a-route
 
   - name: a route cannot keep a table equal to its source
     interval: 1m
@@ -667,7 +667,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: A route cannot keep its compacted target equal to its source.
-              runbook_url: docs/troubleshooting.md#table-that-differs-from-its-source
+              runbook_url: docs/operations/application-alerts.md#table-that-differs-from-its-source
 
   - name: a filter skips values that it cannot decode
     interval: 1m
@@ -684,7 +684,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: A filter skipped records whose values are not JSON.
-              runbook_url: docs/troubleshooting.md#filter-that-cannot-decode-values
+              runbook_url: docs/operations/application-alerts.md#filter-that-cannot-decode-values
 
   - name: the members of a group have different filters for longer than a deployment
     interval: 1m
@@ -699,7 +699,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: The members of a consumer group read a topic with different filters.
-              runbook_url: docs/troubleshooting.md#group-with-different-filters
+              runbook_url: docs/operations/application-alerts.md#group-with-different-filters
 
   - name: a webhook is blocked on one node
     interval: 1m
@@ -716,7 +716,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, subscription: billing }
             exp_annotations:
               summary: Webhook billing is blocked by an error.
-              runbook_url: docs/troubleshooting.md#blocked-webhook
+              runbook_url: docs/operations/application-alerts.md#blocked-webhook
 
   - name: one of two schedules is blocked
     interval: 1m
@@ -733,7 +733,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, schedule: nightly }
             exp_annotations:
               summary: Schedule nightly is blocked by an error.
-              runbook_url: docs/troubleshooting.md#blocked-schedule
+              runbook_url: docs/operations/application-alerts.md#blocked-schedule
 
   - name: one background task keeps failing, and another recovers
     interval: 1m
@@ -750,7 +750,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, instance: n1, task: compaction }
             exp_annotations:
               summary: The background task compaction keeps failing on n1.
-              runbook_url: docs/troubleshooting.md#failing-background-task
+              runbook_url: docs/operations/application-alerts.md#failing-background-task
 
   - name: a dead-letter topic refuses a letter, and a cancellation has created a queue
     interval: 1m
@@ -767,7 +767,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: A queue or webhook cannot write to its dead-letter topic.
-              runbook_url: docs/troubleshooting.md#blocked-dead-letters
+              runbook_url: docs/operations/application-alerts.md#blocked-dead-letters
       - { alertname: TidemarkQueueWithoutWorkers, eval_time: 60m, exp_alerts: [] }
       - alertname: TidemarkQueueWithoutWorkers
         eval_time: 61m
@@ -775,7 +775,7 @@ tests:
           - exp_labels: { severity: warning, cluster: b }
             exp_annotations:
               summary: A job was cancelled in a group that has no workers.
-              runbook_url: docs/troubleshooting.md#queue-without-workers
+              runbook_url: docs/operations/application-alerts.md#queue-without-workers
 
   - name: a compacted topic has mixed partitioners
     interval: 1m
@@ -792,7 +792,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: The writers of a compacted topic use different partitioners.
-              runbook_url: docs/troubleshooting.md#mixed-partitioners
+              runbook_url: docs/operations/application-alerts.md#mixed-partitioners
 
   - name: a machine awaits an upgrade
     interval: 1m
@@ -807,7 +807,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: The additional nodes of --cores cannot join until every node is upgraded.
-              runbook_url: docs/troubleshooting.md#machine-that-awaits-an-upgrade
+              runbook_url: docs/operations/cluster-alerts.md#machine-that-awaits-an-upgrade
 
   - name: a setting has an ambiguous duration
     interval: 1m
@@ -824,7 +824,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: A setting has the duration unit M, which is read as minutes, not months.
-              runbook_url: docs/troubleshooting.md#ambiguous-duration
+              runbook_url: docs/operations/cluster-alerts.md#ambiguous-duration
 
   - name: one limit reaches 70 %, and another stays below
     interval: 1m
@@ -845,7 +845,7 @@ tests:
           - exp_labels: { severity: warning, cluster: a, limit: limits.groups }
             exp_annotations:
               summary: The limit limits.groups is 70% used.
-              runbook_url: docs/troubleshooting.md#limit-nearly-reached
+              runbook_url: docs/operations/cluster-alerts.md#limit-nearly-reached
 
   - name: due records stay in one cluster, and are delivered continuously in another
     interval: 1m
@@ -862,4 +862,4 @@ tests:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
               summary: Delayed records are due but have not been delivered.
-              runbook_url: docs/troubleshooting.md#overdue-delayed-records
+              runbook_url: docs/operations/application-alerts.md#overdue-delayed-records

@@ -9,6 +9,7 @@ import { promtool, requirePrometheus } from '../../support/prometheus.ts'
 import { ALERTS, DASHBOARDS, MONITORING, read } from './monitoring-files.ts'
 
 const RULE_TESTS = 'test/integration/monitoring/alerts.test.yml'
+const RUNBOOK_PAGES = ['docs/operations/cluster-alerts.md', 'docs/operations/application-alerts.md']
 
 describe('the alerting rules', () => {
   it('pass promtool and their unit tests', ({ skip }) => {
@@ -23,15 +24,17 @@ describe('the alerting rules', () => {
     expect(new Set(cases)).toEqual(new Set(ALERTS.flatMap(({ alert }) => [`${alert} true`, `${alert} false`])))
   })
 
-  it('each link to their own troubleshooting entry, and are listed in the manual', () => {
-    const entries = read('docs/troubleshooting.md').matchAll(/^### (.+)\n\n`(Tidemark\w+)`/gm)
-    const anchors = new Map(entries.map(([, heading = '', alert]) => [alert, heading.toLowerCase().replaceAll(' ', '-')]))
-    expect([...anchors.keys()]).toEqual(ALERTS.map(({ alert }) => alert))
-    for (const { alert, labels, annotations } of ALERTS) {
-      const link = `troubleshooting.md#${anchors.get(alert)}`
-      expect(annotations.runbook_url).toBe(`{{ $externalLabels.tidemark_docs_url }}docs/${link}`)
-      expect(read('docs/monitoring.md')).toContain(`| [\`${alert}\`](${link}) | ${labels.severity} |`)
-    }
+  it('each link to their own runbook, which states their severity', () => {
+    const runbooks = RUNBOOK_PAGES.flatMap((page) =>
+      Array.from(read(page).matchAll(/^## (.+)\n\n`(Tidemark\w+)` \((\w+)\)/gm), ([, heading = '', alert, severity]) => ({
+        alert,
+        severity,
+        url: `{{ $externalLabels.tidemark_docs_url }}${page}#${heading.toLowerCase().replaceAll(' ', '-')}`,
+      })),
+    )
+    expect(runbooks).toEqual(
+      ALERTS.map(({ alert, labels, annotations }) => ({ alert, severity: labels.severity, url: annotations.runbook_url })),
+    )
   })
 
   it('keep the cluster label in every aggregation and match', () => {

@@ -78,7 +78,7 @@ async function emptyQueries(api: PrometheusApi, { templating, panels }: Dashboar
 /** The metrics that the rules, dashboards and manual name, and that no node has declared. */
 async function unknownMetrics(api: PrometheusApi): Promise<string[]> {
   const known = new Set([...Object.keys(await api<object>('metadata')), ...NOT_METRICS])
-  const pages = readdirSync(join(root, 'docs')).filter((name) => name.endsWith('.md'))
+  const pages = readdirSync(join(root, 'docs'), { recursive: true, encoding: 'utf8' }).filter((name) => /^(?!internals).*\.md$/.test(name))
   const text = [JSON.stringify([ALERTS, DASHBOARDS]), ...pages.map((page) => read(`docs/${page}`))].join('\n')
   return [...new Set(text.match(/\btidemark_\w*[a-z]\b/g))].filter((name) => !known.has(name.replace(/_bucket$/, '')))
 }
@@ -120,7 +120,7 @@ it('Prometheus serves every dashboard query, and alerts on the first dead letter
   const { leader } = (await cluster.tm.admin.describeTopic('orders.mailers.dead')).partitions[0] ?? {}
   const killed = cluster.nodes[(leader ?? 0) - 1]
   await killed?.stop('SIGKILL')
-  const nodeDown = { alertname: 'TidemarkNodeDown', instance: killed?.address, runbook_url: 'docs/troubleshooting.md#node-down' }
+  const nodeDown = { alertname: 'TidemarkNodeDown', instance: killed?.address, runbook_url: 'docs/operations/cluster-alerts.md#node-down' }
   await expect.poll(firing, SLOW).toEqual(expect.arrayContaining([expect.objectContaining(nodeDown), deadLetters]))
 
   const { groups } = await api<{ groups: { rules: { name: string; health: string }[] }[] }>('rules')
