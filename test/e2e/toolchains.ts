@@ -9,6 +9,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import * as library from '../../client/index.ts'
 import { SCHEMA_TYPES } from '../../schemas/format.ts'
 import { startTidemark } from '../../testing/index.ts'
+import { checkNestGuide, checkNextGuide } from './guides.ts'
 import { checkOnlyFormat } from './optional-packages.ts'
 import { environmentWithNode, root, run, runOk } from './support.ts'
 
@@ -85,6 +86,13 @@ export function describeToolchains(packed: () => Packed): void {
       const { stderr } = await runOk(tool('jest', 'nest'), ['--no-color', '--cacheDirectory', path('jest-cache')], within('nest'))
       expect(stderr).toMatch(/^Tests: +(\d+) passed, \1 total$/m)
       expect(stderr).not.toContain('torn down')
+    })
+
+    it('runs the NestJS guide', () => checkNestGuide(within('nest')))
+
+    it('runs the Next.js guide', async () => {
+      await install('next', packed().tarballs.tidemark)
+      await checkNextGuide(within('next'))
     })
 
     describe.each(['before', 'after'])('with fake timers that are installed %s the import', (FAKE) => {
