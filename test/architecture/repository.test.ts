@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
 import { checkCode, checkComments, checkFunctions, LOCAL_CLOCK_USERS, readsLocalClock } from './code-rules.ts'
 import { BROKER_LAYERS, checkCycles, checkImports, PURE, MODULES } from './import-rules.ts'
+import { checkDocReferences, checkIndex, checkWordCounts } from './manual-rules.ts'
 import { describeFinding, type Finding, parseSource } from './source.ts'
 import {
   checkBarrel,
@@ -79,6 +80,15 @@ describe('the repository', () => {
     const pages = paths.filter((path) => path.endsWith('.md'))
     expectNone(pages.flatMap((path) => checkAnchors(path, read)))
   })
+
+  it('refers only to existing pages and headings in messages, source, alerts and deployment files', () => {
+    const texts = paths.filter((path) => !/\.(md|png)$|^test\/architecture\//.test(path))
+    expectNone(texts.flatMap((path) => checkDocReferences(path, read(path), (page) => (paths.includes(page) ? read(page) : undefined))))
+  })
+
+  it('keeps the manual and each of its pages short', () => expectNone(checkWordCounts(paths, read)))
+
+  it('links to every page of the manual from its index', () => expectNone(checkIndex(paths, read)))
 
   it('runs every test file in some project', () => {
     const tests = paths.filter((path) => path.endsWith('.test.ts'))

@@ -93,7 +93,7 @@ export function checkAnchors(path: string, read: (path: string) => string): Find
     )
 }
 
-function anchorsOf(page: string): string[] {
+export function anchorsOf(page: string): string[] {
   const headings = page.replaceAll(/^```.*?^```/gms, '').matchAll(/^#+ (.*)/gm)
   return [...headings].map(([, heading = '']) =>
     heading

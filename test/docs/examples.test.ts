@@ -3,39 +3,23 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join, sep } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
+import { GUIDES, isGenerated, isManualPage } from '../support/manual.ts'
 import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
-/** Pages whose TypeScript examples must compile unchanged. */
+/** Pages whose TypeScript examples must compile unchanged. `test/e2e/guides.ts` compiles the guides with their frameworks. */
 const PAGES = [
   'README.md',
-  'docs/client.md',
-  'docs/client-reference.md',
-  'docs/queues.md',
-  'docs/workers.md',
-  'docs/delays.md',
-  'docs/backlog.md',
-  'docs/dead-letters.md',
-  'docs/webhooks.md',
-  'docs/routes.md',
-  'docs/tables.md',
-  'docs/transactions.md',
-  'docs/testing.md',
-  'docs/tasks.md',
-  'docs/filters.md',
-  'docs/jobs.md',
-  'docs/tracing.md',
-  'docs/declarative-configuration.md',
-  'docs/offset-stores.md',
-  'docs/tables.md',
-  'docs/routes.md',
-]
+  ...globSync('docs/**/*.md', { cwd: root })
+    .map((path) => path.replaceAll(sep, '/'))
+    .filter(isManualPage),
+].filter((page) => !Object.values<string>(GUIDES).includes(page) && !isGenerated(readFileSync(join(root, page), 'utf8')))
 
 it('the examples of the documentation compile', () => {
   const directory = mkdtempSync(join(root, '.examples-'))
@@ -90,7 +74,7 @@ it('the email example sends each email once, with a mailer that fails intermitte
     mailer.close()
     rmSync(directory, { recursive: true })
   })
-  const [code = ''] = codeOf('docs/queues.md').filter((example) => example.includes('MAILER'))
+  const [code = ''] = codeOf('docs/jobs/workers.md').filter((example) => example.includes('MAILER'))
   const program = join(directory, 'mailer.ts')
   const { port } = mailer.address() as AddressInfo
   const own = {
@@ -125,7 +109,7 @@ it('the nightly report example produces the report on schedule', async () => {
   await tm.admin.createTopic('reports')
   const directory = mkdtempSync(join(root, '.examples-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
-  const [code = ''] = codeOf('docs/delays.md').filter((example) => example.includes("'nightly'"))
+  const [code = ''] = codeOf('docs/jobs/schedules.md').filter((example) => example.includes("'nightly'"))
   const own = {
     "'tidemark'": `'${pathToFileURL(join(root, 'client/index.ts')).href}'`,
     '127.0.0.1:9092': node.address,
@@ -153,7 +137,7 @@ it('the webhook receiver example accepts signed requests and rejects unsigned on
   const directory = mkdtempSync(join(root, '.examples-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const program = join(directory, 'receiver.ts')
-  writeFileSync(program, codeOf('docs/webhooks.md').find((code) => code.includes('createServer')) ?? '')
+  writeFileSync(program, codeOf('docs/streams/webhooks.md').find((code) => code.includes('createServer')) ?? '')
   const url = `http://127.0.0.1:${await freePort()}/`
   const { secret = '' } = await tm.admin.push.create('billing', { topic: 'orders', url, backoff: 20 })
   const env = { ...process.env, PORT: new URL(url).port, WEBHOOK_SECRET: secret }
