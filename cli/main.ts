@@ -53,7 +53,7 @@ export async function createProgram(only?: string): Promise<Command> {
     .description('A distributed commit log.')
     .version(VERSION, '-V, --version')
     .addOption(
-      new Option('--bootstrap <addresses>', 'nodes to connect to, separated by commas')
+      new Option('--bootstrap <addresses>', 'nodes to connect to, separated by commas; a number is a local port')
         .env('TIDEMARK_BOOTSTRAP')
         .default(BOOTSTRAP_DEFAULT),
     )

@@ -57,6 +57,7 @@ export class Tidemark implements AsyncDisposable {
   #isClosing = false
   #isCloseRequested = false
 
+  /** @internal */
   constructor(client: ClusterClient) {
     this.#client = client
     // For `tidemark/schemas`, which can be another copy of the library.
@@ -79,7 +80,8 @@ export class Tidemark implements AsyncDisposable {
 
   /**
    * Creates a member of the consumer group `options.group`. The members share the partitions, and the cluster stores their committed
-   * offsets. The consumer joins the group when you start reading.
+   * offsets. The consumer joins the group when you start reading. A regular expression must be valid in RE2, and also matches topics that
+   * are created later.
    */
   consumer<K = Buffer, V = Buffer>(
     topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
@@ -183,6 +185,9 @@ export class Tidemark implements AsyncDisposable {
    *
    * Any other failure is a `TidemarkError`. Its `outcome` is `failed` if nothing took effect, and `indeterminate` if the commit was
    * requested but not confirmed.
+   *
+   * A client commits up to 64 transactions at a time, and further ones wait. A transaction that fits into one batch of one partition and
+   * acknowledges nothing is written as an ordinary idempotent send.
    */
   async transaction<Result>(work: (tx: Transaction) => Result | PromiseLike<Result>, options: TransactionOptions = {}): Promise<Result> {
     if (this.#isClosing) throw new TidemarkError('CLOSED', 'the client is closed', { outcome: 'failed' })
@@ -208,6 +213,7 @@ export class Tidemark implements AsyncDisposable {
     if (failed !== undefined) throw failed.reason
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }
@@ -217,7 +223,8 @@ export class Tidemark implements AsyncDisposable {
  * Connects to a cluster. One bootstrap address is enough; if there are several, the first that responds is used. An address is `host`,
  * `host:port` (the default port is 9092), `tidemark://host`, or a local port.
  *
- * Rejects with `UNAVAILABLE` if no node responds within `connectTimeout` (10 s).
+ * Rejects with `UNAVAILABLE` if no node responds within `connectTimeout` (10 s). Rejects immediately if the credentials are invalid
+ * (`UNAUTHENTICATED`), or if no node's certificate can be verified.
  */
 export async function connect(bootstrap: string | number | readonly string[], options: ConnectOptions = {}): Promise<Tidemark> {
   checkKnown(options, KNOWN_OPTIONS, 'a connection')

@@ -16,10 +16,12 @@ export class JsonNumber {
     this.text = text
   }
 
+  /** Returns the digits, for example for a decimal library. */
   toString(): string {
     return this.text
   }
 
+  /** Makes `JSON.stringify` write the digits as a number. */
   toJSON(): unknown {
     return rawJson(this.text)
   }

@@ -11,7 +11,9 @@ import { argumentError, describeType } from './arguments.ts'
  * asynchronous. An exception is reported as `SERIALIZATION_FAILED`.
  */
 export interface Codec<T, Written = T> {
+  /** Serializes a key or value. */
   encode(value: Written): Buffer | Promise<Buffer>
+  /** Deserializes a key or value. */
   decode(bytes: Buffer): T | Promise<T>
 }
 
@@ -35,7 +37,9 @@ export interface CodecContext {
  */
 export interface ContextCodec<T, Written = T> extends Codec<T, Written> {
   readonly usesContext: true
+  /** Serializes a key, value or result for the topic in `context`. */
   encode(value: Written, context?: CodecContext): Buffer | Promise<Buffer>
+  /** Deserializes a key, value or result of the topic in `context`. */
   decode(bytes: Buffer, context?: CodecContext): T | Promise<T>
   /** Loads the state that `encode` needs to be synchronous. Returns undefined if it is already loaded. */
   prepare?(context: CodecContext): Promise<unknown> | undefined
@@ -99,10 +103,13 @@ export const stringCodec: Codec<string> = builtIn('string', { encode: utf8Bytes,
 /** The codec that passes bytes through unchanged. Equivalent to `'bytes'`. */
 export const bytesCodec: Codec<Buffer> = builtIn('bytes', { encode: (value) => value, decode: (bytes) => bytes })
 
+/** The options of `json`. */
 export interface JsonOptions {
   /**
    * Preserves the text of every number. An integer outside the safe range is read as a `bigint`, and any other number that a `number` would
-   * round or reformat, such as `19.90`, as a `JsonNumber`. Both are written as JSON numbers. Default: false, which rounds like `JSON.parse`.
+   * round or reformat, such as `19.90`, as a `JsonNumber`. Both are written as JSON numbers. Default: false, which rounds like
+   * `JSON.parse`. With this option, a schema must accept each type that a field can have, and writing `NaN` or `Infinity` fails with
+   * `SERIALIZATION_FAILED`.
    */
   readonly lossless?: boolean | undefined
 }

@@ -116,12 +116,15 @@ export interface ProducerOptions {
   readonly bufferBytes?: Size
   /**
    * How long `send` waits for buffer space before it fails with `BUFFER_FULL`. For a send with several records, the timeout restarts
-   * whenever one of them enters the buffer. Default 60 s.
+   * whenever one of them enters the buffer. Default 60 s. The time spent waiting behind other sends counts.
    */
   readonly maxBlock?: Duration
   /** The compression codec for batches. Default `none`. */
   readonly compression?: CompressionName
-  /** The maximum number of in-flight batches per partition, 1 to 16. Default 16. The effective limit is lower for large batches. */
+  /**
+   * The maximum number of in-flight batches per partition, 1 to 16. Default 16. Beyond 5, another batch is sent only while less than 2 MiB
+   * are in flight. A failure lowers the limit temporarily.
+   */
   readonly maxInFlight?: number
   /**
    * The time allowed from adding a record to a batch until its acknowledgement, including retries. After that, the record fails with
@@ -130,7 +133,10 @@ export interface ProducerOptions {
   readonly deliveryTimeout?: Duration
   /** The timeout of a single produce request, after which it is retried. Default 30 s. */
   readonly requestTimeout?: Duration
-  /** Called when records passed to `enqueue` cannot be delivered. The next `flush` also rejects with the first such error. */
+  /**
+   * Called when records passed to `enqueue` cannot be delivered. The next `flush` also rejects with the first such error. Default: a
+   * process warning.
+   */
   readonly onFailure?: (
     error: TidemarkError,
     lost: { readonly topic: string; readonly partition: number; readonly recordCount: number },
@@ -170,7 +176,10 @@ export interface ReadingOptions {
   readonly filter?: string | readonly string[]
   /** The maximum amount of prefetched data across all partitions. Default 16 MiB. */
   readonly prefetchBytes?: Size
-  /** The maximum size of a fetch response. Default 8 MiB, and at most 2 MiB per partition if the records are small. */
+  /**
+   * The maximum size of a fetch response. Default 8 MiB, and at most 2 MiB per partition if the records are small. Set it to read few
+   * partitions faster over a link with a long round-trip time.
+   */
   readonly fetchBytes?: Size
   /** How long the node holds a fetch request while waiting for records (long poll). Default 60 s. */
   readonly maxWait?: Duration
@@ -178,7 +187,7 @@ export interface ReadingOptions {
   readonly minBytes?: Size
   /**
    * What to do when the position is out of range: fail with `OFFSET_OUT_OF_RANGE`, or reset to the start or end of the partition. A reset
-   * that would move back to already consumed offsets fails regardless. Default `error`.
+   * that would move back to already consumed offsets fails regardless. Default `error`. A group commits the new position immediately.
    */
   readonly onOutOfRange?: 'error' | 'earliest' | 'latest'
   /** What to do with a record that cannot be decoded. Default `fail`. */
@@ -187,7 +196,7 @@ export interface ReadingOptions {
   readonly checkCrc?: boolean
   /**
    * Fails the consumer with `STALLED` if it has lag but makes no progress for this long. `false` disables the check. Default 5 min, or 15
-   * min in a group.
+   * min in a group. In a group, it must exceed the run time of the slowest handler.
    */
   readonly stallTimeout?: Duration | false
   /** Stops the consumer. The iterator then throws `CANCELLED`, and `run` resolves. */
@@ -215,7 +224,10 @@ export interface PartitionPosition {
   readonly offset: bigint
 }
 
-/** An offset as an argument: a `bigint`, the number from a result's JSON, or a decimal string. */
+/**
+ * An offset as an argument: a `bigint`, the number from a result's JSON, or a decimal string. A fraction, or an offset of 2^53 or more,
+ * fails with `USAGE`.
+ */
 export type OffsetLike = bigint | number | string
 
 /** A position as an argument, such as a `PartitionPosition` or its parsed JSON. */
@@ -250,8 +262,9 @@ export interface TlsOptions {
 }
 
 /**
- * Returns a current token, for example from an OIDC provider. It is called for the first request, halfway through the remaining lifetime
- * of a JWT, and when a node rejects the token. If it throws, the previous token stays in use and the call is retried.
+ * Returns a current token, for example from an OIDC provider. It is called for the first request, halfway through the remaining lifetime of
+ * a JWT, and when a node rejects the token. If it throws, the previous token stays in use and the call is retried. Without a valid token,
+ * requests finally fail with `UNAVAILABLE`.
  */
 export type TokenCallback = () => string | Promise<string>
 

@@ -1033,7 +1033,7 @@ export class TidemarkError extends Error {
     return ERRORS[this.code].help
   }
 
-  /** Type guard that, unlike `instanceof`, also recognizes errors from a copy of version 0.2.0 or older. */
+  /** Type guard that, unlike `instanceof`, also recognizes errors from any other copy of the library. */
   static is(error: unknown): error is TidemarkError {
     return isError(error) && error.name === 'TidemarkError' && 'code' in error && isErrorCode(error.code)
   }

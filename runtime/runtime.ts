@@ -134,9 +134,13 @@ export function isOutOfFiles(error: unknown): boolean {
 
 /** Structured logging. `event` is a stable name of the form `noun.verb-past`, such as `segment.rolled`. */
 export interface Log {
+  /** Logs a detail for diagnosis. */
   debug(event: string, fields?: Readonly<Record<string, unknown>>): void
+  /** Logs an event of normal operation. */
   info(event: string, fields?: Readonly<Record<string, unknown>>): void
+  /** Logs a problem that may need attention. */
   warn(event: string, fields?: Readonly<Record<string, unknown>>): void
+  /** Logs a failure. */
   error(event: string, fields?: Readonly<Record<string, unknown>>): void
 }
 

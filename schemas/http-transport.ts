@@ -2,6 +2,7 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import type { RegistryTransport } from './registry-api.ts'
 
+/** The connection settings of a schema registry outside the cluster. */
 export interface ExternalRegistry {
   /** The base URL. `https://USER:PASSWORD@HOST` uses basic authentication. */
   readonly url: string

@@ -18,6 +18,7 @@ export interface RegistryResponse {
 /** Sends a request to a registry. Rejects if there is no response. */
 export type RegistryTransport = (request: RegistryRequest) => Promise<RegistryResponse>
 
+/** A registered schema that another schema imports under `name`. */
 export interface SchemaReference {
   readonly name: string
   readonly subject: string

@@ -1,4 +1,4 @@
-/** Generates the tables of docs/performance.md from the runs that `bench/publish.ts` stores in docs/benchmarks/. */
+/** Generates the tables of docs/reference/performance.md from the runs that `bench/publish.ts` stores in docs/benchmarks/. */
 import { median } from './bench/harness.ts'
 import {
   isPublished,
@@ -25,7 +25,7 @@ const FEATURES = [
 
 const RATIO_BLOCKS: readonly PageReport[] = ['single-jobs', 'sqs', 'celery', 'broadcast']
 
-/** The generated blocks of docs/performance.md, by name. */
+/** The generated blocks of docs/reference/performance.md, by name. */
 export function performanceBlocks(): Record<string, string> {
   const cluster = readCluster()
   const minutes = (subject: 'kafka' | 'fsync'): number => (cluster.warmUpSeconds[subject] ?? 0) / 60

@@ -23,6 +23,7 @@ import { TestClock } from './test-clock.ts'
 
 export type { Log } from '../runtime/runtime.ts'
 
+/** The options of `startTidemark`. */
 export interface StartTidemarkOptions {
   /**
    * Where the node stores its data: in `memory` (the default), on `disk` in a temporary directory that `close` deletes, or in the directory
@@ -38,6 +39,7 @@ export interface StartTidemarkOptions {
   readonly log?: Log
 }
 
+/** The options of `advanceTime`. */
 export interface AdvanceOptions {
   /** How long to wait for a job handler or webhook request, while the process is idle, before advancing without it. Default: 250 ms. */
   readonly handlerWait?: Duration

@@ -17,7 +17,10 @@ interface ElectFlags {
 
 export function addPartitionCommands(cluster: Command): void {
   const leaders = cluster.command('leaders').description('list or elect partition leaders')
-  leaders.command('list', { isDefault: true }).action((_flags: object, command: Command) => listLeaders(command.optsWithGlobals()))
+  leaders
+    .command('list', { isDefault: true })
+    .description('list the partition leaders')
+    .action((_flags: object, command: Command) => listLeaders(command.optsWithGlobals()))
   leaders
     .command('elect')
     .description('elect the preferred leader (the first replica) of each partition')

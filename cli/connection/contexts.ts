@@ -9,7 +9,16 @@ import { readTlsFiles, type TlsFiles, tlsFilesOf, explicitTlsFlags } from './tls
 import { nearestName } from '../../protocol/nearest-name.ts'
 
 export function addContexts(program: Command): void {
-  const context = program.command('context').description('manage saved connection settings for clusters')
+  const context = program
+    .command('context')
+    .description('manage saved connection settings for clusters')
+    .addHelpText(
+      'after',
+      `
+Contexts are stored in tidemark/contexts.json under $XDG_CONFIG_HOME, ~/.config or %APPDATA%. They contain the
+paths of secrets, not the secrets. The cluster is chosen by --bootstrap or --context, then TIDEMARK_BOOTSTRAP,
+then TIDEMARK_CONTEXT, then the default context.`,
+    )
   context
     .command('add <name> [addresses]')
     .description(

@@ -24,7 +24,15 @@ export function addGroupReset(group: Command): void {
   group
     .command('reset <group>')
     .description('reset the committed offsets of a group; active members restart at the new offsets')
-    .requiredOption('--to <target>', 'earliest, latest, @time, +n, -n, an offset, or topic:partition=offset,…')
+    .addHelpText(
+      'after',
+      `
+Prints the command that undoes the reset. Kafka consumers must leave the group first.`,
+    )
+    .requiredOption(
+      '--to <target>',
+      'earliest, latest, @time, +n or -n (from the committed offset), an offset, or topic:partition=offset,…',
+    )
     .option(
       '--topic <topic[:partitions]>',
       'reset only this topic, such as orders or orders:0,2; repeatable',

@@ -25,6 +25,12 @@ export function addGroup(program: Command): void {
   group
     .command('lag [group]')
     .description('show the lag of a group per partition, or the total lag of every group')
+    .addHelpText(
+      'after',
+      `
+"lag" counts the readable records, and "blocked" the offsets behind an open transaction. "behind" is the age
+of the oldest unread record. "no progress" is the time with unread records and no commit.`,
+    )
     .action((name: string | undefined, _flags: object, command: Command) => lag(name, command.optsWithGlobals()))
   addGroupPause(group)
   addGroupReset(group)

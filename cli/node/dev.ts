@@ -26,7 +26,11 @@ const DEFAULTS = { log_level: 'warn', auto_create_topics: 'true', disconnect_tim
 const NODES_MAX = 9
 
 export function addDev(program: Command): void {
-  addNodeOptions(program.command('dev').description('run a local development node that stores its data in ./tidemark-data'))
+  addNodeOptions(
+    program
+      .command('dev')
+      .description('run a local development node that stores its data in ./tidemark-data and creates topics on first use'),
+  )
     .option('--port <number>', 'port to listen on; 0 picks a free port')
     .option('--nodes <number>', 'run a cluster of this many nodes, one process each, on consecutive ports')
     .option('--temporary', 'store the data in a temporary directory that is deleted on exit')

@@ -8,7 +8,14 @@ import { EXIT } from '../terminal/exit-codes.ts'
 import { jsonText, note, printRows, type Row, write } from '../terminal/output.ts'
 
 export function addLog(program: Command): void {
-  const log = program.command('log').description('inspect and verify segments and data directories offline')
+  const log = program
+    .command('log')
+    .description('inspect and verify segments and data directories offline')
+    .addHelpText(
+      'after',
+      `
+After a crash, the newest records may be only in the journal, which these commands do not read.`,
+    )
   log
     .command('dump <segment>')
     .description('print the batches and transaction markers of a .log file')

@@ -38,9 +38,12 @@ interface BenchTopic {
 }
 
 const BENCHES: Readonly<Record<string, { readonly text: string; readonly run: Bench }>> = {
-  produce: { text: 'measure produce throughput and acknowledgement latency', run: produce },
-  consume: { text: 'measure consume throughput, reading from the earliest offset', run: consume },
-  e2e: { text: 'measure end-to-end latency at a fixed produce rate', run: endToEnd },
+  produce: {
+    text: 'measure produce throughput and acknowledgement latency at full speed, so the latency is mostly queueing time',
+    run: produce,
+  },
+  consume: { text: 'fill the topic, then measure consume throughput, reading from the earliest offset', run: consume },
+  e2e: { text: 'measure end-to-end latency at a fixed produce rate, from the scheduled send time of each record', run: endToEnd },
 }
 
 export function addBench(program: Command): void {
@@ -49,7 +52,12 @@ export function addBench(program: Command): void {
     const command = bench
       .command(name)
       .description(text)
-      .option('--topic <name>', 'topic to create for the benchmark and delete afterwards', `bench-${process.pid}`)
+      .addOption(
+        new Option('--topic <name>', 'topic to create for the benchmark and delete afterwards').default(
+          `bench-${process.pid}`,
+          'bench-PID',
+        ),
+      )
       .option('--keep', 'use the topic if it exists, and do not delete it')
       .option('--size <size>', 'size of each record value', '1KiB')
       .option('-p, --partitions <count>', 'number of partitions', '1')

@@ -31,11 +31,21 @@ export function addConsume(program: Command): void {
   program
     .command('consume <topics...>')
     .description('print the records of topics and wait for new ones')
+    .addHelpText(
+      'after',
+      `
+A time is an ISO 8601 date or timestamp (UTC by default), Unix time in milliseconds (seconds if it has ten
+digits), or a duration before now, such as -1h. Without --uncommitted, reading waits at the first open
+transaction, or ends there with -e.
+
+With --group, --offset applies only to partitions without a committed offset, and is required for them.
+--uncommitted is not available in a group.`,
+    )
     .option(
       '--offset <range>',
-      'start position or range: start, end, 5 (an offset), +5 (after the start), -5 (before the end), 5:10, @-1h (a time), @time:time (default: end, or start with -e)',
+      'start position or range: start, end, 5 (an offset), +5 (after the start), -5 (before the end), 5:10 (offsets 5 to 9), :end, @-1h (a time), @time:time (default: end, or start with -e)',
     )
-    .option('-r, --regex', 'treat the topic arguments as regular expressions')
+    .option('-r, --regex', 'treat the topic arguments as unanchored regular expressions')
     .option('-p, --partitions <numbers>', 'read only these partitions, separated by commas')
     .option(
       '--filter <condition>',
@@ -44,9 +54,9 @@ export function addConsume(program: Command): void {
     )
     .option(
       '-f, --format <format>',
-      "output format, such as '%t %p %o %k %v\\n' (topic, partition, offset, key, value); also %T timestamp, %h headers",
+      "output format, such as '%t %p %o %k %v\\n' (topic, partition, offset, key, value); also %T timestamp, %h headers, %K and %S key and value length, %%",
     )
-    .option('-J, --json', 'print one JSON object per record')
+    .option('-J, --json', 'print one JSON object per record; data that is not UTF-8 is in keyBase64, valueBase64 or headersBase64')
     .option('--decode', 'print Avro, Protobuf and JSON Schema keys and values as JSON')
     .option('--registry <url>', 'decode and filter with this external schema registry')
     .option('-n, --num <count>', 'exit after printing this many records')

@@ -33,19 +33,36 @@ export function addProduce(program: Command): void {
     .description(
       'produce each line of standard input or --file as a record, or each of the given files as one record (- is standard input)',
     )
+    .addHelpText(
+      'after',
+      `
+Lines end at LF or CRLF, or at CR if the input has no LF. A blank line becomes an empty record, but is skipped
+with --key-separator and in NDJSON. Whole files are converted only with --encoding.
+
+The command stops at the first invalid line, after sending the earlier ones. Only --json, --array, --message
+and --encode refuse invalid JSON. If a record is rejected or times out, the records in flight may have been
+written.
+
+With --atomic, input beyond 32 MiB is written as it is read, and blocks consumers until the commit. Nothing is
+committed if the last line ends inside a JSON object or array. A pipe that breaks between two lines cannot be
+detected, so prefer --file.`,
+    )
     .option('-k, --key <key>', 'key for every record')
-    .option('--key-separator <text>', "separator between key and value in each line, such as : or '\\t'")
+    .option('--key-separator <text>', "split each line into key and value at the first occurrence of this text, such as : or '\\t'")
     .option('-H, --header <name=value>', 'header to add to every record; may be repeated', collect)
     .option('-Z, --tombstone', 'send empty values as null, which deletes the key in a compacted topic')
     .option('-f, --file <path>', 'read lines from this file instead of standard input')
     .option('-J, --json', 'each line is a whole record, as `consume --json` prints it')
-    .option('--array', 'the input is one JSON array, and each element takes the place of a line')
+    .option('--array', 'the input is one JSON array of up to 64 MiB, and each element takes the place of a line')
     .option(
       '--encoding <name>',
       `input encoding, such as utf-16le or windows-1252; \`${BYTES}\` sends the input unchanged (default: from the byte order mark, or UTF-8)`,
     )
     .option('-p, --partition <number>', 'send every record to this partition, regardless of its key')
-    .option('--atomic', 'write all records in one transaction, so that consumers get all of them or none')
+    .option(
+      '--atomic',
+      'write all records in one transaction, so that consumers get all of them or none; excludes --delay, --deliver-at, --rate and any --acks but all',
+    )
     .option('--delay <duration>', 'deliver the records after this delay, such as 15m')
     .option('--deliver-at <time>', 'deliver the records at this time, such as 2027-01-31T08:00:00+01:00')
     .option('--delivery-timeout <duration>', 'fail if a record is not acknowledged within this time', '2m')

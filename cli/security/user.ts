@@ -20,7 +20,7 @@ export function addUser(program: Command): void {
       .option('--password-stdin', 'read the new password from standard input')
       .option(
         '--new-password-file <file>',
-        'read the new password from a file (as does --password-file without --user); default: prompt for it',
+        'read the new password from a file (as does --password-file without --user); default: TIDEMARK_NEW_PASSWORD, or a prompt',
       )
   withPassword(
     user.command('create <name>').description('create a user with a password; grant it permissions with `tidemark acl grant`'),

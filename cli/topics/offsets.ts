@@ -12,6 +12,11 @@ export function addOffsets(program: Command): void {
   program
     .command('offsets <topic>')
     .description('show the earliest and latest offset, high watermark and size of each partition')
+    .addHelpText(
+      'after',
+      `
+Also names any transaction that blocks consumers. Exits with status 1 if a partition has no leader after 5 s.`,
+    )
     .action((topic: string, _flags: object, command: Command) => offsets(topic, command.optsWithGlobals()))
 }
 

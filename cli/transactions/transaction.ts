@@ -25,7 +25,16 @@ interface ProducerFlags {
 }
 
 export function addTransaction(program: Command): void {
-  const transaction = program.command('transaction').description('list, describe and abort transactions')
+  const transaction = program
+    .command('transaction')
+    .description('list, describe and abort transactions')
+    .addHelpText(
+      'after',
+      `
+"list" and "describe" exit with status 1 if a partition or a coordinator could not be queried. The state
+"unknown" means that the coordinator is unavailable, or that you may not describe the transaction. "abort"
+makes the commit of the application fail, and fences a Kafka producer.`,
+    )
   transaction
     .command('list')
     .description('list the transactions in progress, oldest first')

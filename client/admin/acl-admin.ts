@@ -58,6 +58,7 @@ export interface RuleFilter {
   readonly matching?: boolean
 }
 
+/** The result of `admin.rules.check`: whether the access is allowed, and why. */
 export interface Verdict {
   readonly allowed: boolean
   /** The rule that allowed or denied the access. Undefined if the user is a superuser, or if no rule matches (access is then denied). */

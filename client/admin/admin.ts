@@ -56,6 +56,7 @@ export interface PartitionBacklog {
   }[]
 }
 
+/** The options of an admin call that queries partitions. */
 export interface PartitionsCall extends AdminCall {
   /** The partitions to query. Default: all partitions of the topic. */
   readonly partitions?: readonly number[]
@@ -172,7 +173,8 @@ export interface ClusterDescription {
 /**
  * The admin API: `tidemark.admin`. Calls are retried until the client's `requestTimeout` (30 s by default) expires.
  *
- * If a change fails with the `outcome` `indeterminate`, it may still have been applied.
+ * If a change fails with the `outcome` `indeterminate`, it may still have been applied. The client sends at most 16 changes concurrently,
+ * and queues the rest.
  */
 export class Admin {
   readonly #client: ClusterClient

@@ -5,6 +5,7 @@ import type { TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
 import type { WithGaps } from './offset-gaps.ts'
 
+/** The options of `admin.archive.status`. */
 export interface ArchiveStatusOptions extends AdminCall {
   /** Default: all topics that the caller may describe, including internal ones. */
   readonly topics?: readonly TopicName[]
@@ -117,6 +118,7 @@ export interface ArchiveContents {
   readonly points: readonly RestorePoint[]
 }
 
+/** A cluster that has an archive in the object store. */
 export interface ArchivedCluster {
   readonly clusterId: string
   /** When its metadata was last written. Undefined if never. */
@@ -132,11 +134,13 @@ export interface ArchivedTopic {
   readonly deleted: boolean
 }
 
+/** The options of `admin.archive.verify`. */
 export interface VerifyArchiveOptions extends ArchiveStatusOptions {
   /** Called after each verified part. `totalBytes` grows if records are archived meanwhile. */
   readonly onProgress?: (progress: { readonly verifiedBytes: number; readonly totalBytes: number }) => void
 }
 
+/** The result of `admin.archive.verify`. */
 export interface ArchiveVerification {
   readonly verifiedBytes: number
   /** Sorted by topic, partition and offset. Empty if the archive is intact. */
@@ -153,6 +157,7 @@ export interface ArchiveProblem {
   readonly message: string
 }
 
+/** The options of `admin.archive.restoreTopic`. */
 export interface RestoreTopicOptions extends ArchiveSourceOptions {
   /** The name of the new topic. Default: the name of the archived topic. */
   readonly as?: string
@@ -168,11 +173,13 @@ export interface RestoreTopicOptions extends ArchiveSourceOptions {
   readonly config?: Readonly<Record<string, string>>
 }
 
+/** A topic that was created from the archive. */
 export interface RestoredTopic {
   readonly name: string
   readonly partitions: readonly RestoredPartition[]
 }
 
+/** The result of `admin.archive.restoreTopic`. */
 export interface RestoreTopicResult extends RestoredTopic {
   /** The moment that was restored: `until`, an earlier restore point, or the timestamp of the newest record. Undefined for an empty topic. */
   readonly asOf: Date | undefined
@@ -189,6 +196,7 @@ export interface RestoredPartition extends WithGaps {
   readonly sizeBytes: number
 }
 
+/** The options of `admin.archive.restoreCluster`. */
 export interface RestoreClusterOptions extends ArchiveSourceOptions {
   /** The highest replication factor to use. Default: each topic keeps its own. */
   readonly replicas?: number
@@ -202,6 +210,7 @@ export interface RestoreClusterOptions extends ArchiveSourceOptions {
   readonly onProgress?: (progress: { readonly restoredTopics: number; readonly remainingTopics: number }) => void
 }
 
+/** The result of `admin.archive.restoreCluster`. */
 export interface RestoredCluster {
   /** The id of the archived cluster. This cluster keeps its own id. */
   readonly clusterId: string

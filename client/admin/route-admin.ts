@@ -8,6 +8,7 @@ import type { AdminCall } from './admin-call.ts'
 import { change } from './changes.ts'
 import { withJson } from '../json-form.ts'
 
+/** The options of `admin.routes.create`. */
 export interface CreateRouteOptions extends AdminCall {
   /** The source topic. */
   readonly from: TopicName
@@ -19,6 +20,7 @@ export interface CreateRouteOptions extends AdminCall {
   readonly start?: 'latest' | 'earliest'
 }
 
+/** The options of `admin.routes.update`. */
 export interface UpdateRouteOptions extends AdminCall {
   /** Replaces the filter for the records that the route has not read yet. An empty array removes the filter. */
   readonly filter?: string | readonly string[]
@@ -40,6 +42,7 @@ export interface RouteProgress {
   readonly error: string | undefined
 }
 
+/** The progress of a route in one partition of its source topic. */
 export interface RoutePartition extends RouteProgress {
   readonly partition: number
   /** The next offset to read. */

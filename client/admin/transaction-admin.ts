@@ -22,6 +22,7 @@ const HANGING_AFTER_MS = 2000
 /** A transactional id, or the id of its producer. */
 export type TransactionRef = string | { readonly producerId: number }
 
+/** The options of `admin.transactions.list`. */
 export interface ListTransactionsOptions extends AdminCall {
   /** Lists only the transactions that are open in partitions of this topic. */
   readonly topic?: TopicName
@@ -29,6 +30,7 @@ export interface ListTransactionsOptions extends AdminCall {
   readonly all?: boolean
 }
 
+/** The options of `admin.transactions.abort`. */
 export interface AbortTransactionOptions extends AdminCall {
   /** Aborts the transaction only if it has this epoch, as returned by `list` or `describe`. Default: the producer's current epoch. */
   readonly epoch?: number
@@ -87,6 +89,7 @@ export interface UnavailablePartition {
   readonly error: TidemarkError
 }
 
+/** The result of `admin.transactions.list`. */
 export interface TransactionList {
   /** Oldest first. */
   readonly transactions: readonly TransactionDescription[]
@@ -94,6 +97,7 @@ export interface TransactionList {
   readonly unavailable: readonly UnavailablePartition[]
 }
 
+/** The result of `admin.transactions.abort`. */
 export interface AbortedTransaction {
   /** False if the transaction was not open. */
   readonly aborted: boolean

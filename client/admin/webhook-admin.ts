@@ -32,6 +32,7 @@ export interface PushSettings {
   readonly backoff?: Duration
 }
 
+/** The options for creating a webhook with `admin.push.create`. */
 export interface CreatePushOptions extends PushSettings, AdminCall {
   readonly topic: TopicName
   /** The URL that receives the records. It must be a public HTTPS URL, unless the nodes' `push.allow` setting lists its host or network. */

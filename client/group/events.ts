@@ -14,7 +14,7 @@ export interface GroupEvents {
   readonly revoked: { readonly partitions: readonly AssignedPartition[] }
   /**
    * These partitions were lost without a handover, because the session expired, their offsets were reset, or a write to the offset store
-   * failed. Commits are rejected.
+   * failed. Commits are rejected. Without a listener, this is a process warning.
    */
   readonly lost: { readonly partitions: readonly AssignedPartition[]; readonly error: TidemarkError }
   /** The member became a standby because the group has more members than partitions (`isIdle` is true), or stopped being one. */

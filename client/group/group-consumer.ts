@@ -194,6 +194,9 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
   /**
    * Moves the read position in an assigned partition. Seeking backwards does not lower the committed offset. Throws `UNKNOWN_PARTITION` if
    * the partition is not assigned to this member, or `USAGE` for an invalid offset.
+   *
+   * After a forward seek, automatic commits pass the skipped records once all earlier ones have finished. With `run`, handlers still
+   * receive the records that were already dispatched, up to one batch per partition.
    */
   seek(position: PositionLike): void {
     if (this.#settings.isTransactional) throw transactionalUsageError('`seek`')
@@ -232,6 +235,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     return this.#session.close()
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }

@@ -62,12 +62,12 @@ interface GroupOptions extends ReadingOptions {
   readonly group: string
   /**
    * Where to start in a partition without a committed offset. With `committed`, such a partition fails with `OFFSET_NOT_COMMITTED`.
-   * Partitions that are added while the group has members are always read from their start.
+   * Partitions and topics that are created after the group has subscribed are always read from their start.
    */
   readonly start: StartPosition | 'committed'
   /**
    * Enables static membership: an id of this process that stays the same across restarts. A restart within the session timeout keeps the
-   * assignment.
+   * assignment. A second process with the same id emits `waiting`, and takes over when the first one leaves or its session expires.
    */
   readonly instanceId?: string
   /**
@@ -137,7 +137,7 @@ export type GroupHandler<K, V> = (message: GroupMessage<K, V>, context: { readon
 
 /**
  * Handles one message of a `TransactionalConsumer`. The records that it sends with `tx` are committed together with the message's offset,
- * after it has returned. If it throws, they are discarded. `signal` is the same as for a `GroupHandler`.
+ * after it has returned. If it throws, they are discarded. `signal` is the same as for a `GroupHandler`. One call can send up to 32 MiB.
  */
 export type TransactionalHandler<K, V> = (
   message: Omit<GroupMessage<K, V>, 'commit'>,

@@ -25,6 +25,7 @@ import {
 export interface PostgresPool<Client extends PostgresClient = PostgresClient> {
   readonly totalCount: number
   readonly ending?: boolean
+  /** Takes a connection from the pool. */
   connect(): Promise<Client>
   /** Never called. It mirrors the second overload in `pg`, without which TypeScript cannot infer `Client`. */
   connect(callback: never): unknown
@@ -32,12 +33,17 @@ export interface PostgresPool<Client extends PostgresClient = PostgresClient> {
 
 /** The methods that the store uses of a `PoolClient` from the `pg` package. */
 export interface PostgresClient {
+  /** Runs one statement. */
   query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Record<string, unknown>[] }>
+  /** Returns the connection to the pool, or closes it if `destroy` is true. */
   release(destroy?: boolean): void
+  /** Adds a listener for connection errors. */
   on(event: 'error', listener: (error: Error) => void): unknown
+  /** Removes a listener for connection errors. */
   off(event: 'error', listener: (error: Error) => void): unknown
 }
 
+/** The options of `postgresOffsets`. */
 export interface PostgresOffsetsOptions {
   /** The name of the offsets table, which is created if it does not exist. Default `tidemark_offsets`. */
   readonly table?: string

@@ -23,14 +23,18 @@ import {
 
 /** The methods that the store uses of a `DatabaseSync` from `node:sqlite`, or of a better-sqlite3 `Database`. */
 export interface SqliteDatabase {
+  /** Runs SQL that returns no rows. */
   exec(sql: string): unknown
+  /** Compiles a statement. */
   prepare(sql: string): SqliteStatement
 }
 
 interface SqliteStatement {
+  /** Runs the statement, and returns its first row. */
   get(...parameters: (string | number | bigint | null)[]): unknown
 }
 
+/** The options of `sqliteOffsets`. */
 export interface SqliteOffsetsOptions {
   /** The name of the offsets table, which is created if it does not exist. Default `tidemark_offsets`. */
   readonly table?: string

@@ -9,6 +9,7 @@ export const TABLE: unique symbol = Symbol.for('tidemark.offsets.table')
 
 /** An offset store from `sqliteOffsets` or `postgresOffsets`. */
 export interface DatabaseOffsetStore {
+  /** @internal */
   readonly [TABLE]: OffsetTable
 }
 

@@ -81,6 +81,8 @@ export class Producer implements AsyncDisposable {
    *
    * A record with `delay` or `deliverAt` is acknowledged once the cluster has stored it. It is then delivered on time even if this
    * application exits.
+   *
+   * If you ignore the promise, a failure is an unhandled rejection, or with a `signal` the warning `TIDEMARK_DELIVERY_FAILED`.
    */
   send<K, V>(
     topic: WrittenTopic<K, V>,
@@ -205,6 +207,7 @@ export class Producer implements AsyncDisposable {
     return this.#closing
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }

@@ -13,5 +13,6 @@ export interface AddOptions<K = unknown> extends JobOptions, Pick<OutgoingRecord
 
 /** A `Queue`, as far as `Transaction.add` needs its types. */
 export interface JobTarget<K, V> {
+  /** See `Queue.add`. */
   add(value: V | null, options?: AddOptions<K>): Promise<string>
 }

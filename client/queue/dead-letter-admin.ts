@@ -97,6 +97,7 @@ const ATTEMPT_TIMEOUT_MS = 20_000
 type PageRpc = 'listDeadLetters' | 'redriveDeadLetters' | 'dropDeadLetters'
 type Page = Pick<wire.RedriveDeadLettersResponse, 'letters' | 'count' | 'nextPageToken'> & Partial<wire.RedriveDeadLettersResponse>
 
+/** Lists, redrives and drops dead letters. */
 export class DeadLetterAdmin {
   readonly #client: ClusterClient
 

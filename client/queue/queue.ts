@@ -113,7 +113,7 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
     await this.#run([session], executor, options)
   }
 
-  /** Implements the connection's `work` method. */
+  /** Implements the connection's `work` method. @internal */
   static async workAll<K, V>(
     client: ClusterClient,
     queues: readonly Queue<K, V, unknown>[],

@@ -111,6 +111,7 @@ interface TakingOptions {
    * time, and a waiting job is superseded by a newer record with its key. All workers of a group must use the same value.
    */
   readonly ordering?: 'none' | 'key' | 'latest'
+  /** Concurrency and rate limits across all workers. */
   readonly limits?: QueueLimits
   /** The time until the jobs of an unresponsive worker are redelivered: 1 s to 12 h. Default 30 s. */
   readonly lease?: Duration
@@ -129,6 +130,7 @@ export interface WorkOptions<K = unknown, V = unknown> extends TakingOptions {
   readonly delivery?: 'at-least-once' | 'effectively-once'
   /** Maximum number of concurrent handlers. Default 1. */
   readonly concurrency?: number
+  /** The number of attempts, and the backoff between them. */
   readonly retry?: RetryOptions
   /**
    * Maximum run time of a handler. When it is exceeded, the handler's signal aborts and the job is retried, even if the handler hangs.

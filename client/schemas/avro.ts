@@ -4,6 +4,7 @@ import { argumentError } from '../arguments.ts'
 import { type Decoder, type SchemaCodec, type SchemaOptions, schemaCodec } from './codec.ts'
 import { schemaText } from './schema-text.ts'
 
+/** The options of `avro`. */
 export interface AvroOptions extends SchemaOptions {
   /** How a `long` is decoded: with `auto`, as a number if it is a safe integer and otherwise as a bigint. Default: `auto`. */
   readonly longs?: 'auto' | 'bigint' | undefined

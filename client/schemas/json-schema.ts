@@ -10,6 +10,7 @@ import { schemaText } from './schema-text.ts'
 
 const utf8 = new TextDecoder('utf-8', { fatal: true })
 
+/** The options of `jsonSchema`. */
 export interface JsonSchemaOptions extends SchemaOptions {
   /** Whether OpenAPI's `nullable` allows writing null, which validators in other languages refuse. Default: yes, with a warning. */
   readonly nullable?: boolean | undefined

@@ -4,6 +4,7 @@ import type { DescMessage, MessageInitShape, MessageShape } from '../../schemas/
 import { argumentError } from '../arguments.ts'
 import { type SchemaCodec, type SchemaOptions, schemaCodec } from './codec.ts'
 
+/** The options of `protobuf`. */
 export interface ProtobufOptions extends SchemaOptions {
   /** The name of the message, with or without its package. Default: the first message of the text. */
   readonly message?: string | undefined

@@ -3,6 +3,7 @@ import type { SchemaSource, SchemaType } from '../../schemas/format.ts'
 import type { ExternalRegistry } from '../../schemas/http-transport.ts'
 import type { SchemaReference } from '../../schemas/registry-api.ts'
 
+/** The options that all schema codecs accept. */
 export interface SchemaOptions {
   /** Default: `TOPIC-key`, `TOPIC-value`, or `TOPIC-result` and `TOPIC-result-GROUP` for the results of jobs. */
   readonly subject?: string | undefined

@@ -58,7 +58,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     this.#untrack = host.track(this)
   }
 
-  /** Implements `Tidemark.table`. */
+  /** Implements `Tidemark.table`. @internal */
   static async open<K, V, KeyWritten, ValueWritten>(
     host: TableHost,
     topic: TopicLike<K, V, KeyWritten, ValueWritten>,
@@ -131,6 +131,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     for (const [key, value] of this.entries()) callback(value, key, this)
   }
 
+  /** Iterates like `entries`. */
   [Symbol.iterator](): Generator<[K, V], void, undefined> {
     return this.entries()
   }
@@ -158,6 +159,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     return this.#closing
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }

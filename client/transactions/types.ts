@@ -45,8 +45,9 @@ export interface TransactionOptions {
   /** Fails the transaction with `CANCELLED`, unless its commit has already been requested. */
   readonly signal?: AbortSignal
   /**
-   * How much memory the buffered records may use. Beyond it, they are written while the function is still running, and `send` waits for
-   * the cluster. Default 32 MiB.
+   * How much memory the buffered records may use. Beyond it, they are written while the function is still running, and `send` waits for the
+   * cluster. Default 32 MiB. Each record counts about 300 bytes more than its size. Once records are written, the consumers of their
+   * partitions wait until the transaction ends.
    */
   readonly bufferBytes?: Size
   /** The compression codec for batches. Default `none`. */

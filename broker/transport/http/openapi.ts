@@ -9,7 +9,7 @@ import { ERRORS } from '../../../protocol/errors.ts'
 import { DEPENDENCIES_MAX } from '../../../protocol/jobs/job-headers.ts'
 import { JOB_STATE_NAMES } from '../../../protocol/jobs/job-states.ts'
 import { type CallSchema, type JsonSchema, schemasOf } from '../../../protocol/json/json-schema.ts'
-import { PER_KEY_MAX } from '../../../protocol/jobs/queue-policy.ts'
+import { CONCURRENCY_MAX, PER_KEY_MAX } from '../../../protocol/jobs/queue-policy.ts'
 import { isForClients } from './connect-calls.ts'
 
 const text: JsonSchema = { type: 'string' }
@@ -149,7 +149,7 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       offset: nonNegativeInteger,
       timestamp: nonNegativeInteger,
       attempt: nonNegativeInteger,
-      leaseMs: nonNegativeInteger,
+      leaseMs: described(nonNegativeInteger, 'The lease time that remains when the response is sent.'),
       id: described(text, 'Present if the job was submitted with add.'),
       after: described(list(text), 'The ids of its dependencies, if it has any.'),
       ...CONTENT,
@@ -294,16 +294,26 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
         {
           group: text,
           max: { type: 'integer', minimum: 1, maximum: 1000, default: 1 },
-          wait: duration,
-          lease: duration,
+          wait: described(duration, 'How long to wait if no job is available, such as 20s. Default: 0.'),
+          lease: described(duration, 'The time until an unsettled job is redelivered. Default: 30s.'),
           attempts: described(nonNegativeInteger, 'The number of attempts before a job is dead-lettered. Default: 5.'),
-          ordering: { type: 'string', enum: ['none', 'key', 'latest'] },
+          ordering: described(
+            { type: 'string', enum: ['none', 'key', 'latest'] },
+            'key delivers the jobs of a key in order, and latest only the newest waiting one. Default: none.',
+          ),
           filter: described({ oneOf: [text, { type: 'array', items: text }] }, 'The conditions that a record must match to become a job.'),
-          limits: object({
-            perKey: described({ type: 'integer', minimum: 1, maximum: PER_KEY_MAX }, 'The number of jobs with one key that run at a time.'),
-            rate: described(text, 'The number of job starts per period across all workers, such as `10/s`.'),
-          }),
-          start: { type: 'string', enum: ['earliest', 'latest'] },
+          limits: object(
+            {
+              concurrency: described({ type: 'integer', minimum: 1, maximum: CONCURRENCY_MAX }, 'The number of jobs that run at a time.'),
+              perKey: described(
+                { type: 'integer', minimum: 1, maximum: PER_KEY_MAX },
+                'The number of jobs with one key that run at a time.',
+              ),
+              rate: described(text, 'The number of job starts per period across all workers, such as `10/s`.'),
+            },
+            [],
+          ),
+          start: described({ type: 'string', enum: ['earliest', 'latest'] }, 'Where a new group starts. Default: earliest.'),
           results: described({ type: 'boolean' }, 'The worker reports results, so the queue also stores the outcomes of failed jobs.'),
           decode: DECODE,
         },
@@ -332,7 +342,18 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /queues/{topic}/retry': {
     summary: 'Returns jobs to the queue, to be redelivered after a delay.',
     tag: 'Jobs',
-    request: json(object({ ...receipts, after: duration, reason: text, stack: text }, [])),
+    request: json(
+      object(
+        {
+          ...receipts,
+          after: described(duration, 'The delay. Default: 10s.'),
+          rateLimited: described({ type: 'boolean' }, 'Pauses the whole queue for the delay, and uses no attempt.'),
+          reason: text,
+          stack: text,
+        },
+        [],
+      ),
+    ),
     response: settled,
   },
   'POST /queues/{topic}/reject': {
@@ -344,7 +365,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /queues/{topic}/extend': {
     summary: 'Extends the leases of jobs.',
     tag: 'Jobs',
-    request: json(object({ ...receipts, lease: duration }, ['lease'])),
+    request: json(object({ ...receipts, lease: described(duration, 'The new duration, counted from now.') }, ['lease'])),
     response: settled,
   },
   'POST /queues/{topic}/progress': {

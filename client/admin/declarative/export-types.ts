@@ -2,6 +2,7 @@
 import type { AdminCall } from '../admin-call.ts'
 import type { AclSpec, QuotaSpec, RouteSpec, ScheduleSpec, TopicSpec, WebhookSpec } from './types.ts'
 
+/** The options of `admin.export`. */
 export interface ExportOptions extends AdminCall {
   /** Exports what the caller may see and lists the rest in `omitted`, instead of throwing. Default: false. */
   readonly partial?: boolean

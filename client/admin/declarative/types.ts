@@ -38,7 +38,7 @@ export type AclSpec = RuleResource & {
   readonly denied?: boolean
 }
 
-/** A quota in a `Configuration`. Limits are in bytes per second. */
+/** A quota in a `Configuration`. Limits are in bytes per second. `QuotaSubject` and `QuotaLimits` describe the fields. */
 export interface QuotaSpec {
   readonly user?: string
   /** Selects the default quota for users. */
@@ -50,7 +50,7 @@ export interface QuotaSpec {
   readonly consume?: Size | null
 }
 
-/** A schedule in a `Configuration`. */
+/** A schedule in a `Configuration`. `ScheduleOptions` describes the settings. */
 export interface ScheduleSpec {
   readonly cron: string
   readonly zone?: string | null
@@ -67,7 +67,7 @@ export interface ScheduleSpec {
   readonly paused?: boolean
 }
 
-/** A webhook in a `Configuration`. */
+/** A webhook in a `Configuration`. `PushSettings` describes the settings. */
 export interface WebhookSpec {
   readonly topic: TopicName
   readonly url: string
@@ -85,7 +85,7 @@ export interface WebhookSpec {
   readonly paused?: boolean
 }
 
-/** A route in a `Configuration`. */
+/** A route in a `Configuration`. `CreateRouteOptions` describes the settings. */
 export interface RouteSpec {
   readonly from: TopicName
   readonly to: TopicName
@@ -143,6 +143,7 @@ export interface ConfigurationPlan {
   readonly warnings: readonly ConfigurationProblem[]
 }
 
+/** The options of `admin.diff`. */
 export interface DiffOptions extends AdminCall {
   /**
    * Also removes the `extras` of the plan. It deletes ACLs and resets settings, but deletes no topic, route, webhook or schedule. If that can
@@ -151,6 +152,7 @@ export interface DiffOptions extends AdminCall {
   readonly prune?: boolean
 }
 
+/** The options of `admin.apply`. */
 export interface ApplyOptions extends DiffOptions {
   /** Receives the result of `diff` before `confirm` is called, even if there are no changes. */
   readonly onPlan?: (plan: ConfigurationPlan) => void
