@@ -71,7 +71,7 @@ function withFilterOptions(command: Command): Command {
 function withChangeOptions(command: Command): Command {
   return withFilterOptions(command)
     .option('--rate <count>', 'maximum number of dead letters per second')
-    .option('--dry-run', 'count the dead letters and change nothing')
+    .option('--dry-run', 'count the dead letters and change nothing; does not check the write permission')
 }
 
 function list(topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {

@@ -32,11 +32,11 @@ export function addQueueJob(queue: Command): void {
       .action((idOrTopic: string, _flags: JobFlags, command: Command) => runFor(idOrTopic, command.optsWithGlobals(), action))
   add('status', 'show the state, progress and result of a job', status)
   add('result', 'wait for a job to finish, and print its result', result).option('--wait <duration>', 'how long to wait; default: no limit')
-  add('cancel', 'cancel a job, and stop its worker if it is running', cancel).option(
+  add('cancel', 'cancel a job, and stop its worker if it is running; exits with status 4 if it has finished', cancel).option(
     '--free-dedupe',
     'let another job use its --dedupe value',
   )
-  add('run-now', 'end the delay or the backoff of a job', runNow)
+  add('run-now', 'end the delay or the backoff of a job; exits with status 4 if it has none', runNow)
 }
 
 /** Retries a failed job. Returns undefined if the arguments name a whole queue instead. */

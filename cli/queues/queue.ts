@@ -41,7 +41,9 @@ export function addQueue(program: Command): void {
     .action((topic: string, flags: PeekFlags, command: Command) => peek(topic, flags, command.optsWithGlobals()))
   queue
     .command('retry <id|topic>')
-    .description('run a failed job again; with only a topic and a group, end the backoff of all jobs')
+    .description(
+      'run a failed job again, or exit with status 4 if it has not failed; with only a topic and a group, end the backoff of all jobs',
+    )
     .option('-g, --group <group>', 'the worker group (required with a topic)')
     .option('-p, --partition <number>', "the partition of the failed job's record")
     .option('--offset <offset>', "the offset of the failed job's record")

@@ -49,7 +49,9 @@ export function addSchema(program: Command): void {
   )
   parent
     .command('import <url>')
-    .description('copy another registry with its ids, versions and compatibility levels; can be repeated')
+    .description(
+      'copy another registry with its ids, versions and compatibility levels; can be repeated, and exits with status 1 if anything is left out',
+    )
     .option('--ignore-rules', 'import schemas and settings without their rules and metadata, which are not supported')
     .action((url: string, _flags: object, command: Command) => copy(url, command.optsWithGlobals()))
 }

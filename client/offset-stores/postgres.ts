@@ -45,7 +45,7 @@ export interface PostgresClient {
 
 /** The options of `postgresOffsets`. */
 export interface PostgresOffsetsOptions {
-  /** The name of the offsets table, which is created if it does not exist. Default `tidemark_offsets`. */
+  /** The name of the offsets table, which is created if it does not exist. Default `tidemark_offsets`. A dot does not select a schema. */
   readonly table?: string
   /** The schema of the table, which must exist. Default: the connection's `search_path`. */
   readonly schema?: string

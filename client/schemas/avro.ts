@@ -20,6 +20,8 @@ export interface AvroOptions extends SchemaOptions {
  * invalid value or an undeclared field fails with `SERIALIZATION_FAILED`. `Written` can make the fields that have defaults optional.
  *
  * The value of a union is `{ [branchName]: value }` only if two branches are the same kind of JavaScript value, such as two records.
+ *
+ * In the name of a union branch, `-` becomes `_`. References may define a type several times if the definitions are equal.
  */
 export function avro<T = unknown, Written = T>(schema: string | object, options: AvroOptions = {}): SchemaCodec<T, Written> {
   const { longs = 'auto', logicalTypes = false, ...common } = options

@@ -12,7 +12,10 @@ const utf8 = new TextDecoder('utf-8', { fatal: true })
 
 /** The options of `jsonSchema`. */
 export interface JsonSchemaOptions extends SchemaOptions {
-  /** Whether OpenAPI's `nullable` allows writing null, which validators in other languages refuse. Default: yes, with a warning. */
+  /**
+   * Whether OpenAPI's `nullable` allows writing null, which validators in other languages refuse. Default: yes, with a warning. True omits
+   * the warning.
+   */
   readonly nullable?: boolean | undefined
 }
 

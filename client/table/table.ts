@@ -147,7 +147,10 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     await this.#writer.set(this.#format.idOf(key), this.#format.encodeValue(value), options)
   }
 
-  /** Deletes a key by writing a tombstone. Resolves when the tombstone is acknowledged and this table has applied it. */
+  /**
+   * Deletes a key by writing a tombstone. Resolves when the tombstone is acknowledged and this table has applied it. After partitions were
+   * added, it first waits for any records that an open transaction holds back in the former partitions.
+   */
   async delete(key: KeyWritten, options: TableWriteOptions = {}): Promise<void> {
     this.#checkWritable(options)
     await this.#writer.delete(this.#format.idOf(key), options)

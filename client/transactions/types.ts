@@ -31,6 +31,7 @@ export interface Transaction {
   /**
    * Acknowledges a job from a queue, or commits the offset of a message or batch from a consumer group, as part of the transaction. The
    * offset also covers all earlier messages of the partition. The consumer needs `commit: 'manual'`, which is the default of the iterator.
+   * A job completes with an empty result.
    */
   ack(message: Message<unknown, unknown> | MessageBatch<unknown, unknown>): void
 }

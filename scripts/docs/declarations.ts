@@ -121,8 +121,9 @@ function memberOf(node: ESTree.Node, module: Module): Member | undefined {
     const type = node.typeAnnotation?.typeAnnotation ?? ('value' in node ? node.value : null)
     return { ...common, isMethod: false, text: type === null ? 'unknown' : module.slice(type) }
   }
-  const method = 'value' in node ? node.value : undefined
-  if (node.kind === 'get' && method?.returnType) return { ...common, isMethod: false, text: module.slice(method.returnType.typeAnnotation) }
+  const method = node.type === 'MethodDefinition' ? node.value : undefined
+  if ('kind' in node && node.kind === 'get' && method?.returnType)
+    return { ...common, isMethod: false, text: module.slice(method.returnType.typeAnnotation) }
   const text = module.slice({ start: node.start, end: method?.body?.start ?? node.end })
   return { ...common, isMethod: true, text: text.replace(/^(async )?\*?/, '').replaceAll('\n  ', '\n') }
 }

@@ -173,6 +173,7 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       notWritten: described(list(nonNegativeInteger), 'Lines of an upload that were not written.'),
       indeterminate: described(list(nonNegativeInteger), 'Lines of an upload that may have been written.'),
       late: described(list(text), 'Receipts whose lease has ended.'),
+      failed: described(list(text), 'Receipts that failed with another error.'),
       warning: text,
       lastLine: described(nonNegativeInteger, 'No line of the upload after this one was written.'),
     },
@@ -258,7 +259,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
       decode: DECODE,
       preview: described(
         nonNegativeInteger,
-        'Returns only this many bytes of each value, as text; valueBytes is the full size. By default values are complete, and JSON objects and arrays are embedded.',
+        'Returns only this many bytes of each value, as text; valueBytes is the full size, or with decode that of the JSON text. By default values are complete, and JSON objects and arrays are embedded.',
       ),
     },
     headers: { 'last-event-id': described(text, 'The id of the last event received. The stream resumes after it.') },
@@ -347,7 +348,10 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
         {
           ...receipts,
           after: described(duration, 'The delay. Default: 10s.'),
-          rateLimited: described({ type: 'boolean' }, 'Pauses the whole queue for the delay, and uses no attempt.'),
+          rateLimited: described(
+            { type: 'boolean' },
+            'Pauses the whole queue for the delay, even if the lease has ended, and uses no attempt.',
+          ),
           reason: text,
           stack: text,
         },
@@ -395,7 +399,15 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /queues/{topic}/retry-job': {
     summary: 'Runs a failed job again under its id. The jobs that failed only because of it resume.',
     tag: 'Jobs',
-    request: json(object({ ...JOB, finishedAt: described(nonNegativeInteger, 'Retries only the failure with this time.') }, [])),
+    request: json(
+      object(
+        {
+          ...JOB,
+          finishedAt: described(nonNegativeInteger, 'Retries only the failure with this time, which makes the request safe to repeat.'),
+        },
+        [],
+      ),
+    ),
     response: json(ref('JobStatus')),
   },
   'POST /queues/{topic}/run-now': {

@@ -7,7 +7,7 @@ import { SimWorld } from './sim-world.ts'
 
 const FAULT_MS = 60_000
 const SEEDS = 40
-/** Regression seeds. Each found a bug that has been fixed; see docs/internals/findings.md. */
+/** Regression seeds. Each found a bug that has been fixed. */
 const SEEDS_THAT_FAILED = [456, 1183, 2020, 2086]
 
 /** Returns the failure for the seed, or undefined if it passes. */
