@@ -58,7 +58,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     this.#untrack = host.track(this)
   }
 
-  /** Implements `Tidemark.table`. */
+  /** Implements `Tidemark.table`. @internal */
   static async open<K, V, KeyWritten, ValueWritten>(
     host: TableHost,
     topic: TopicLike<K, V, KeyWritten, ValueWritten>,
@@ -131,6 +131,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     for (const [key, value] of this.entries()) callback(value, key, this)
   }
 
+  /** Iterates like `entries`. */
   [Symbol.iterator](): Generator<[K, V], void, undefined> {
     return this.entries()
   }
@@ -146,7 +147,10 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     await this.#writer.set(this.#format.idOf(key), this.#format.encodeValue(value), options)
   }
 
-  /** Deletes a key by writing a tombstone. Resolves when the tombstone is acknowledged and this table has applied it. */
+  /**
+   * Deletes a key by writing a tombstone. Resolves when the tombstone is acknowledged and this table has applied it. After partitions were
+   * added, it first waits for any records that an open transaction holds back in the former partitions.
+   */
   async delete(key: KeyWritten, options: TableWriteOptions = {}): Promise<void> {
     this.#checkWritable(options)
     await this.#writer.delete(this.#format.idOf(key), options)
@@ -158,6 +162,7 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
     return this.#closing
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }

@@ -31,6 +31,7 @@ export interface Transaction {
   /**
    * Acknowledges a job from a queue, or commits the offset of a message or batch from a consumer group, as part of the transaction. The
    * offset also covers all earlier messages of the partition. The consumer needs `commit: 'manual'`, which is the default of the iterator.
+   * A job completes with an empty result.
    */
   ack(message: Message<unknown, unknown> | MessageBatch<unknown, unknown>): void
 }
@@ -45,8 +46,9 @@ export interface TransactionOptions {
   /** Fails the transaction with `CANCELLED`, unless its commit has already been requested. */
   readonly signal?: AbortSignal
   /**
-   * How much memory the buffered records may use. Beyond it, they are written while the function is still running, and `send` waits for
-   * the cluster. Default 32 MiB.
+   * How much memory the buffered records may use. Beyond it, they are written while the function is still running, and `send` waits for the
+   * cluster. Default 32 MiB. Each record counts about 300 bytes more than its size. Once records are written, the consumers of their
+   * partitions wait until the transaction ends.
    */
   readonly bufferBytes?: Size
   /** The compression codec for batches. Default `none`. */
