@@ -22,7 +22,7 @@ export function isInProgress(state: QueueState, offset: number): boolean {
 export function resolveLetters(state: QueueState, request: FinishRequest, keys: KeyHashes): readonly QueueRecord[] {
   if (!state.progress?.backlogs.length) return finishJobs(state, request)
   const draft = new Draft(state)
-  draft.intent = request.intent
+  draft.progress.intent = request.intent
   for (const offset of new Set(request.offsets)) {
     if (!isUnresolved(state, offset, keys)) continue
     const [isScanned, isTracked] = [offset < draft.nextOffset, state.job(offset) !== undefined]

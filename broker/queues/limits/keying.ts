@@ -15,15 +15,16 @@ import { latestKeyOf, reviewIfOutdated, supersede, SUPERSEDING_BLOCKS_MAX } from
 const UNLIMITED = 2 ** 31
 
 export function applyKeying(draft: Draft, { ordering, perKey: limit }: RoundPolicy): void {
-  const before = draft.keying ?? { isLatest: false, perKey: 0 }
+  const before = draft.progress.keying ?? { isLatest: false, perKey: 0 }
   const hasJobs = draft.trackedCount > 0 || draft.backlogs.size > 0
   const isLatest = ordering === 'latest'
   const perKey = ordering === 'none' ? limit || (before.perKey > 0 && hasJobs ? UNLIMITED : 0) : 0
   if (isLatest === before.isLatest && perKey === before.perKey) return
-  draft.keying = isLatest || perKey > 0 ? { isLatest, perKey } : undefined
-  if (!isLatest) draft.review = undefined
+  draft.progress.keying = isLatest || perKey > 0 ? { isLatest, perKey } : undefined
+  if (!isLatest) draft.progress.review = undefined
   const needsKeys = isLatest || (isLimit(perKey) && !isLimit(before.perKey))
-  if (needsKeys && draft.trackedCount > 0) draft.recheck = { offset: draft.startOffset, isAfterLoss: draft.recheck?.isAfterLoss ?? false }
+  if (needsKeys && draft.trackedCount > 0)
+    draft.progress.recheck = { offset: draft.startOffset, isAfterLoss: draft.progress.recheck?.isAfterLoss ?? false }
 }
 
 function isLimit(perKey: number): boolean {
@@ -32,8 +33,8 @@ function isLimit(perKey: number): boolean {
 
 /** Continues the recheck with rescanned records. */
 export function recheck(draft: Draft, range: ScannedRange, logStartOffset: number): void {
-  if (draft.recheck === undefined || range.from > Math.max(draft.recheck.offset, logStartOffset)) return
-  const { offset: from, isAfterLoss } = draft.recheck
+  if (draft.progress.recheck === undefined || range.from > Math.max(draft.progress.recheck.offset, logStartOffset)) return
+  const { offset: from, isAfterLoss } = draft.progress.recheck
   const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
   let next = Math.max(from, range.upTo)
   for (const record of range.jobs) {
@@ -53,12 +54,12 @@ export function recheck(draft: Draft, range: ScannedRange, logStartOffset: numbe
     const [tracked] = draft.jobs(next, draft.nextOffset)
     next = tracked?.[0] ?? draft.nextOffset
   }
-  draft.recheck = next < draft.nextOffset ? { offset: next, isAfterLoss } : undefined
+  draft.progress.recheck = next < draft.nextOffset ? { offset: next, isAfterLoss } : undefined
 }
 
 function addKey(draft: Draft, { offset, key, digest, redriveDistance = 0 }: ScannedJob, job: Job): void {
-  if (draft.keying === undefined || key === 0) return
-  const isLatest = draft.keying.isLatest && digest !== undefined
+  if (draft.progress.keying === undefined || key === 0) return
+  const isLatest = draft.progress.keying.isLatest && digest !== undefined
   let latest = job.latest ?? (isLatest ? latestKeyOf(digest, offset) : undefined)
   if (latest !== undefined && redriveDistance > 0) latest = { ...latest, redriveDistance }
   if (job.key !== key || job.latest !== latest) draft.set(offset, { ...job, key, latest })

@@ -53,7 +53,7 @@ function maySupersede(job: Job): boolean {
 
 /** Supersedes the jobs that are waiting again after a retry, a release or a lease expiry, if their key has a newer job. */
 export function supersedeReturned(draft: Draft): void {
-  if (draft.keying?.isLatest === true) for (const digest of draft.changedDigests()) supersede(draft, digest)
+  if (draft.progress.keying?.isLatest === true) for (const digest of draft.changedDigests()) supersede(draft, digest)
 }
 
 /**
@@ -68,12 +68,12 @@ export function restoreSuperseded(draft: Draft, upTo: number): void {
     draft.totals.superseded--
     from = Math.min(from, latest.firstOffset)
   }
-  if (from < upTo) draft.recheck = { offset: Math.min(from, draft.recheck?.offset ?? from), isAfterLoss: true }
+  if (from < upTo) draft.progress.recheck = { offset: Math.min(from, draft.progress.recheck?.offset ?? from), isAfterLoss: true }
 }
 
 /** Starts or extends the review (see `review.ts`) if the job at `offset` needs one. */
 export function reviewIfOutdated(draft: Draft, offset: number): void {
   if (!mayBeOutdated(draft.job(offset))) return
   const from = originalOffset(draft, offset) + 1
-  draft.review = { offset: Math.min(from, draft.review?.offset ?? from), upTo: draft.nextOffset }
+  draft.progress.review = { offset: Math.min(from, draft.progress.review?.offset ?? from), upTo: draft.nextOffset }
 }

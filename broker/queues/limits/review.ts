@@ -12,10 +12,10 @@ import { originalOffset, SUPERSEDING_BLOCKS_MAX } from './latest.ts'
 
 /** Continues the review with rescanned records. `neverRun` has the result of `hasNeverRun` for their `doubtfulOffsets`. */
 export function review(draft: Draft, range: ScannedRange, logStartOffset: number, neverRun?: ReadonlyMap<number, boolean>): void {
-  if (draft.review === undefined || range.from > Math.max(draft.review.offset, logStartOffset)) return
-  const upTo = Math.min(draft.review.upTo, draft.nextOffset)
+  if (draft.progress.review === undefined || range.from > Math.max(draft.progress.review.offset, logStartOffset)) return
+  const upTo = Math.min(draft.progress.review.upTo, draft.nextOffset)
   const blocksMax = draft.changedBlockCount + SUPERSEDING_BLOCKS_MAX
-  let next = Math.max(draft.review.offset, range.upTo)
+  let next = Math.max(draft.progress.review.offset, range.upTo)
   for (const { offset, digest, redriveDistance = 0, options } of range.jobs) {
     // A tracked job supersedes the others itself.
     if (digest === undefined || offset >= upTo || neverRun?.get(offset) === true || draft.job(offset) !== undefined) continue
@@ -31,8 +31,8 @@ export function review(draft: Draft, range: ScannedRange, logStartOffset: number
     }
     for (const other of outdated) draft.finish(other, 'superseded')
   }
-  draft.review = next < upTo ? { offset: next, upTo } : undefined
-  if (draft.review === undefined) for (const { offset } of range.jobs) draft.offer(offset)
+  draft.progress.review = next < upTo ? { offset: next, upTo } : undefined
+  if (draft.progress.review === undefined) for (const { offset } of range.jobs) draft.offer(offset)
 }
 
 /** The offsets of the rescanned records whose outcomes decide whether a review ignores them. */

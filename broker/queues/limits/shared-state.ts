@@ -4,7 +4,8 @@
  * The partitions of a queue have different coordinators. The shared state is therefore stored like the progress of one more partition,
  * `SHARED_PARTITION`, and the partition leaders call the coordinator of that.
  */
-import { NO_TOTALS, type QueueRecord, type QueueState, type SharedState } from '../state/queue-state.ts'
+import { progressAt } from '../state/progress.ts'
+import type { QueueRecord, QueueState, SharedState } from '../state/queue-state.ts'
 import type { PermitRequest, PermitResponse } from './concurrency/permit-pool.ts'
 import type { RateTurns, TurnRequest } from './rate-turns.ts'
 
@@ -88,5 +89,5 @@ export function sharedOf({ progress }: QueueState): SharedState {
 }
 
 export function sharedRecord({ queueId }: QueueState, shared: SharedState | null): QueueRecord {
-  return { kind: 'progress', ...queueId, value: shared && { startOffset: 0, nextOffset: 0, totals: NO_TOTALS, backlogs: [], shared } }
+  return { kind: 'progress', ...queueId, value: shared && { ...progressAt(0), shared } }
 }

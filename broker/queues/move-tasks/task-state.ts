@@ -44,7 +44,7 @@ export function isMovingBatch(state: QueueState): boolean {
 export function storeTask(state: QueueState, task: MoveTask): readonly QueueRecord[] {
   const tasks = [task, ...tasksOf(state).filter(({ id }) => id !== task.id)].slice(0, TASKS_MAX)
   const draft = new Draft(state)
-  draft.intent = asBuffer(RedriveJournal.encode({ ...journalOf(state), tasks }).finish())
+  draft.progress.intent = asBuffer(RedriveJournal.encode({ ...journalOf(state), tasks }).finish())
   return draft.records()
 }
 

@@ -31,8 +31,9 @@ export function revive(state: QueueState, revivals: readonly Revival[], nowMs: n
     const { offset, digest } = record
     const blockedSinceMs = hasDependencies && (attempts === 0 || runsAfterFailure) ? nowMs : 0
     const options = { token, expiresMs, dropsOverdue: dropsOverdue && expiresMs > 0, blockedSinceMs, firstAttempt: attempts + 1 }
-    const isKeyed = wasOrdered || draft.keying !== undefined || state.trackedCountOf(record.key) > 0
-    const latest = draft.keying?.isLatest === true && digest !== undefined ? latestKeyOf(digest, offset, record.redriveDistance) : undefined
+    const isKeyed = wasOrdered || draft.progress.keying !== undefined || state.trackedCountOf(record.key) > 0
+    const latest =
+      draft.progress.keying?.isLatest === true && digest !== undefined ? latestKeyOf(digest, offset, record.redriveDistance) : undefined
     draft.revive(offset, { ...NEW_JOB, attempts, key: isKeyed ? record.key : 0, latest, options })
     reviewIfOutdated(draft, offset)
   }

@@ -57,8 +57,10 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   draft.nowMs = context.nowMs
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context.gaps)
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
-  if (!draft.hasWorkers && request.calls.some(({ worker, wanted }) => wanted.max > 0 && !isWebhookWorker(worker))) draft.hasWorkers = true
-  if (request.calls.some(({ wanted }) => wanted.max > 0)) draft.hasConcurrencyLimit = request.concurrency !== undefined || undefined
+  if (!draft.progress.hasWorkers && request.calls.some(({ worker, wanted }) => wanted.max > 0 && !isWebhookWorker(worker)))
+    draft.progress.hasWorkers = true
+  if (request.calls.some(({ wanted }) => wanted.max > 0))
+    draft.progress.hasConcurrencyLimit = request.concurrency !== undefined || undefined
   const { nowMs, rules } = context
   expireDueJobs(state, draft, nowMs, rules)
   const late = rules.allowsLateSettlement ? new LateSettlements(state, draft, context) : undefined
@@ -78,7 +80,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   const leasing = { nowMs, rules, leasesMax, endOffset: request.endOffset }
   const leased = mayLease ? leaseJobs(state, draft, request.calls, leasing, request.policy?.startsMax) : []
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
-  draft.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
+  draft.progress.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
   const records = draft.records()
   return {
     records: records.length === 0 && request.calls.some(acknowledgesInTransaction) ? leadershipProof(state) : records,
@@ -90,7 +92,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
 /** Updates the jobs from the records that the leader has scanned. */
 function takeIn(draft: Draft, { scanned, rescanned, logStartOffset, policy }: RoundRequest, context: RoundContext): void {
   expire(draft, Math.max(logStartOffset, context.cutoffOffset ?? 0), context.nowMs, context.gaps)
-  if (draft.recheck !== undefined) {
+  if (draft.progress.recheck !== undefined) {
     if (rescanned !== undefined) recheck(draft, rescanned, logStartOffset)
     return
   }
@@ -107,11 +109,11 @@ function isUpToDate(
   { unfinishedMax }: RoundContext,
 ): boolean {
   const before = state.progress
-  if (draft.recheck !== undefined || before?.recheck !== undefined) return false
-  if ((draft.keying?.perKey ?? 0) !== (before?.keying?.perKey ?? 0)) return false
-  if (draft.keying?.isLatest !== true || policy?.scanTarget === undefined) return true
+  if (draft.progress.recheck !== undefined || before?.recheck !== undefined) return false
+  if ((draft.progress.keying?.perKey ?? 0) !== (before?.keying?.perKey ?? 0)) return false
+  if (draft.progress.keying?.isLatest !== true || policy?.scanTarget === undefined) return true
   // A short review ends in the next round, which can then lease the redriven jobs together with the others.
-  if (draft.review !== undefined && before?.review === undefined) return false
+  if (draft.progress.review !== undefined && before?.review === undefined) return false
   // Newer records may supersede the waiting jobs, so first admit as many as the limit allows.
   const isRefilling = rescanned !== undefined && draft.totals.superseded > (before?.totals.superseded ?? 0) && draft.backlogs.size > 0
   const isAtLimit = draft.trackedCount >= unfinishedMax && draft.nextOffset < scanned.upTo

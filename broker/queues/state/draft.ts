@@ -1,5 +1,6 @@
 /** A copy-on-write view of a queue's state while one decision changes it. `records` returns the changes to write. Pure. */
 import { isBlocked } from './option-state.ts'
+import { copyProgress, isSameProgress, type Mutable, progressAt } from './progress.ts'
 import {
   type Block,
   BLOCK_OFFSETS,
@@ -7,18 +8,13 @@ import {
   isUnfinished,
   type Job,
   type KeyBacklog,
-  type Keying,
   mayBeOutdated,
-  NO_TOTALS,
   orderingKeyOf,
   type QueueProgress,
   type QueueRecord,
   type QueueState,
   type QueueTotals,
   rankOf,
-  type Recheck,
-  type Review,
-  type Round,
 } from './queue-state.ts'
 import { type JobOutcome, NO_LOCATION } from '../results/result-state.ts'
 
@@ -43,12 +39,7 @@ export class Draft {
   /** For each key digest, the offsets at which this draft has set a job. */
   #digestChanges: Map<string, number[]> | undefined
   readonly #epoch: number | undefined
-  readonly #initialPartitionCount: number | undefined
-  readonly #fromEnd: boolean | undefined
-  #isProvisional: boolean | undefined
-  #start: number
-  #next: number
-  #leaderEpoch: number | undefined
+  readonly #progress: Mutable<QueueProgress>
   #trackedCount: number
   readonly #outcomes: JobOutcome[] = []
   #takenCancellations: string[] | undefined
@@ -56,18 +47,9 @@ export class Draft {
   nowMs = 0
   /** Whether the queue stores the outcomes of failed and superseded jobs. Once true, it stays true. */
   keepsResults: boolean
-  /** The stored result of the last round (batch of worker requests) that changed the state. */
-  round: Round | undefined
-  intent: Buffer | undefined
-  hasWorkers: boolean | undefined
-  hasConcurrencyLimit: boolean | undefined
   /** See `RoundResponse`. */
   hasSkippedJobs: true | undefined
-  keying: Keying | undefined
-  recheck: Recheck | undefined
-  review: Review | undefined
-  retryCount: number | undefined
-  readonly totals: { -readonly [Name in keyof QueueTotals]: number }
+  readonly totals: Mutable<QueueTotals>
   /** The backlog of each key that has more jobs than the queue tracks individually, by key hash. See `intake.ts`. */
   readonly backlogs: Map<number, KeyBacklog>
 
@@ -76,38 +58,34 @@ export class Draft {
     const { progress } = state
     this.#state = state
     this.#epoch = epoch
-    const isNew = progress === undefined || (progress.isProvisional === true && epoch !== undefined)
-    this.#initialPartitionCount = isNew ? origin.partitionCount : progress.initialPartitionCount
-    this.#fromEnd = isNew ? origin.fromEnd : progress.fromEnd
-    this.#isProvisional = isNew ? origin.isProvisional : progress.isProvisional
-    this.#leaderEpoch = isNew ? epoch : progress.leaderEpoch
-    this.#start = isNew ? origin.offset : progress.startOffset
-    this.#next = isNew ? origin.offset : progress.nextOffset
+    this.#progress = copyProgress(progress ?? progressAt(origin.offset))
+    if (progress === undefined || (progress.isProvisional === true && epoch !== undefined)) {
+      const { offset, partitionCount: initialPartitionCount, fromEnd, isProvisional } = origin
+      const position = { startOffset: offset, nextOffset: offset, leaderEpoch: epoch }
+      this.#progress = copyProgress({ ...this.#progress, ...position, initialPartitionCount, fromEnd, isProvisional })
+    }
     this.#trackedCount = state.trackedCount
     this.keepsResults = state.results.location !== undefined
-    this.round = progress?.round
-    this.intent = progress?.intent
-    this.hasWorkers = progress?.hasWorkers
-    this.hasConcurrencyLimit = progress?.hasConcurrencyLimit
-    this.keying = progress?.keying
-    this.recheck = progress?.recheck
-    this.review = progress?.review
-    this.retryCount = progress?.retryCount
-    this.totals = { ...(progress?.totals ?? NO_TOTALS) }
+    this.totals = { ...this.#progress.totals }
     this.backlogs = new Map(progress?.backlogs.map((backlog) => [backlog.key, backlog]))
   }
 
+  /** The fields of the progress that a decision may assign. */
+  get progress(): Mutable<Omit<QueueProgress, 'startOffset' | 'nextOffset' | 'leaderEpoch' | 'totals' | 'backlogs'>> {
+    return this.#progress
+  }
+
   get startOffset(): number {
-    return this.#start
+    return this.#progress.startOffset
   }
 
   get nextOffset(): number {
-    return this.#next
+    return this.#progress.nextOffset
   }
 
   /** The epoch of the leader that reported the records below `nextOffset`. */
   get leaderEpoch(): number | undefined {
-    return this.#leaderEpoch
+    return this.#progress.leaderEpoch
   }
 
   /** The number of unfinished jobs that are tracked individually, which excludes the jobs in key backlogs. */
@@ -171,8 +149,8 @@ export class Draft {
   /** Tracks a job again that had finished. */
   revive(offset: number, job: Job): void {
     this.set(offset, job)
-    this.#start = Math.min(this.#start, offset)
-    this.retryCount = (this.retryCount ?? 0) + 1
+    this.#progress.startOffset = Math.min(this.#progress.startOffset, offset)
+    this.#progress.retryCount = (this.#progress.retryCount ?? 0) + 1
   }
 
   /** Removes a job, and counts it in the total of its outcome. */
@@ -208,14 +186,14 @@ export class Draft {
 
   /** Whether the partition has lost the record of this leased job (see `truncate`). */
   isLost(offset: number): boolean {
-    return offset >= this.#next
+    return offset >= this.#progress.nextOffset
   }
 
   /** Marks all offsets below `offset` as scanned. */
   advanceTo(offset: number): void {
-    this.#next = offset
-    this.#leaderEpoch = this.#epoch
-    this.#isProvisional = undefined
+    this.#progress.nextOffset = offset
+    this.#progress.leaderEpoch = this.#epoch
+    this.#progress.isProvisional = undefined
   }
 
   /**
@@ -226,12 +204,12 @@ export class Draft {
    * higher attempt number, so that a settlement for the lost record does not apply to it.
    */
   truncate(offset: number, epoch: number): void {
-    this.#leaderEpoch = epoch
-    if (offset >= this.#next) return
+    this.#progress.leaderEpoch = epoch
+    if (offset >= this.#progress.nextOffset) return
     for (const [at, job] of this.jobs(offset)) if (job.state !== 'leased') this.set(at, undefined)
     for (const backlog of this.backlogs.values()) if (backlog.offset >= offset) this.backlogs.delete(backlog.key)
-    this.#next = offset
-    this.#start = Math.min(this.#start, offset, this.recheck?.offset ?? offset)
+    this.#progress.nextOffset = offset
+    this.#progress.startOffset = Math.min(this.#progress.startOffset, offset, this.#progress.recheck?.offset ?? offset)
   }
 
   /** The offsets of at most `max` jobs that can be leased, the oldest first. */
@@ -242,9 +220,9 @@ export class Draft {
     const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => isWithinLimit !== undefined || this.#isOldest(offset, keys))
     const offsets = [...new Set([...known, ...fresh])].sort((a, b) => a - b)
     if (isWithinLimit !== undefined) return offsets.filter((offset) => isWithinLimit(this.job(offset)?.key ?? 0)).slice(0, max)
-    if (this.keying?.isLatest !== true && this.#state.lastRank === 0) return offsets.slice(0, max)
+    if (this.#progress.keying?.isLatest !== true && this.#state.lastRank === 0) return offsets.slice(0, max)
     offsets.sort((a, b) => rankOf(a, this.job(a)) - rankOf(b, this.job(b)))
-    const current = this.review === undefined ? offsets : offsets.filter((offset) => !mayBeOutdated(this.job(offset)))
+    const current = this.#progress.review === undefined ? offsets : offsets.filter((offset) => !mayBeOutdated(this.job(offset)))
     return current.slice(0, max).sort((a, b) => a - b)
   }
 
@@ -260,28 +238,14 @@ export class Draft {
   #jobRecords(): QueueRecord[] {
     const { queueId, progress } = this.#state
     const backlogs = [...this.backlogs.values()]
-    const scannedUpTo = Math.min(this.#next, ...backlogs.map(({ offset }) => offset))
+    const scannedUpTo = Math.min(this.#progress.nextOffset, ...backlogs.map(({ offset }) => offset))
     // No scan returns below this offset, so markers are no longer needed there. Their records may have been skipped or deleted.
     for (const offset of this.#state.markersBelow(scannedUpTo, MARKERS_MAX))
       if (this.job(offset)?.state === 'finished') this.set(offset, undefined)
-    const value: QueueProgress = {
-      startOffset: this.#firstJob(scannedUpTo),
-      nextOffset: this.#next,
-      leaderEpoch: this.#leaderEpoch,
-      round: this.round,
-      intent: this.intent,
-      hasWorkers: this.hasWorkers,
-      hasConcurrencyLimit: this.hasConcurrencyLimit,
-      initialPartitionCount: this.#initialPartitionCount,
-      fromEnd: this.#fromEnd,
-      isProvisional: this.#isProvisional,
-      totals: this.totals,
-      backlogs,
-      keying: this.keying,
-      recheck: this.recheck,
-      review: this.review,
-      retryCount: this.retryCount,
-    }
+    const value = copyProgress(this.#progress)
+    value.startOffset = this.#firstJob(scannedUpTo)
+    value.totals = this.totals
+    value.backlogs = backlogs
     const isSame = progress !== undefined && isSameProgress(progress, value)
     if (this.#blocks.size === 0 && isSame) return []
     const blocks = [...this.#blocks].map(
@@ -308,8 +272,8 @@ export class Draft {
   /** The offset of the oldest tracked job, or `limit` if there is none below it. */
   #firstJob(limit: number): number {
     // Check the nearby offsets first, because the start offset usually moves little or not at all.
-    const near = Math.min(limit, this.#start + BLOCK_OFFSETS)
-    for (let offset = this.#start; offset < near; offset++) if (this.job(offset) !== undefined) return offset
+    const near = Math.min(limit, this.#progress.startOffset + BLOCK_OFFSETS)
+    for (let offset = this.#progress.startOffset; offset < near; offset++) if (this.job(offset) !== undefined) return offset
     const [first] = this.jobs(near, limit)
     return first?.[0] ?? limit
   }
@@ -333,7 +297,7 @@ export class Draft {
     const key = this.job(offset)?.key ?? 0
     if (key === 0) return true
     const known = this.#state.offsetsOfKey(key)
-    const oldest = this.keying?.isLatest === true ? known.find((other) => this.job(other) !== undefined) : known[0]
+    const oldest = this.#progress.keying?.isLatest === true ? known.find((other) => this.job(other) !== undefined) : known[0]
     if (oldest !== undefined) return oldest === offset
     const isFirst = !keys.has(key)
     keys.add(key)
@@ -343,23 +307,4 @@ export class Draft {
 
 function isAvailable(job: Job | undefined): boolean {
   return job?.state === 'ready' && job.timeMs === 0 && !isBlocked(job)
-}
-
-/** Whether the progress is unchanged. `round` is not compared, because it is stored only together with some other change. */
-function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
-  return (
-    a.startOffset === b.startOffset &&
-    a.nextOffset === b.nextOffset &&
-    a.leaderEpoch === b.leaderEpoch &&
-    a.intent === b.intent &&
-    a.hasWorkers === b.hasWorkers &&
-    a.hasConcurrencyLimit === b.hasConcurrencyLimit &&
-    a.keying === b.keying &&
-    a.recheck === b.recheck &&
-    a.review === b.review &&
-    a.retryCount === b.retryCount &&
-    (Object.keys(NO_TOTALS) as (keyof QueueTotals)[]).every((name) => a.totals[name] === b.totals[name]) &&
-    a.backlogs.length === b.backlogs.length &&
-    a.backlogs.every((backlog, at) => backlog === b.backlogs[at])
-  )
 }

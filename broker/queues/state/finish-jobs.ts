@@ -4,7 +4,8 @@ import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
 import type { JobCutoff } from '../leader/job-retention.ts'
 import { stackOf } from './job-stacks.ts'
-import { FINISHED_JOB, type Job, NO_LEASE, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
+import { resetProgress } from './progress.ts'
+import { FINISHED_JOB, type Job, NO_LEASE, type QueueRecord, type QueueState } from './queue-state.ts'
 import { formatRetryInfo, type LetterPosition } from '../retries/retry-info.ts'
 
 export interface FinishRequest {
@@ -19,7 +20,7 @@ export interface FinishRequest {
 /** Marks jobs as completed, even if they have not been scanned or leased yet. Creates the queue if necessary. */
 export function finishJobs(state: QueueState, { logStartOffset, gaps, offsets, intent }: FinishRequest): readonly QueueRecord[] {
   const draft = new Draft(state, { offset: logStartOffset })
-  draft.intent = intent
+  draft.progress.intent = intent
   for (const offset of new Set(offsets)) {
     if (offset < draft.startOffset || !state.isUnfinished(offset)) continue
     draft.set(offset, offset < draft.nextOffset ? undefined : FINISHED_JOB)
@@ -163,16 +164,7 @@ function blockTombstones(state: QueueState): QueueRecord[] {
  */
 export function restart(state: QueueState, offset: number, partitionCount: number): readonly QueueRecord[] {
   const { progress, queueId } = state
-  const initialPartitionCount = progress === undefined ? partitionCount : progress.initialPartitionCount
-  const value = {
-    startOffset: offset,
-    nextOffset: offset,
-    initialPartitionCount,
-    fromEnd: progress?.fromEnd,
-    hasWorkers: progress?.hasWorkers,
-    totals: NO_TOTALS,
-    backlogs: [],
-  }
+  const value = resetProgress(progress, offset, partitionCount)
   const results = state.results.truncation(offset).map((record): QueueRecord => ({ ...queueId, ...record }))
   const causes = state.options.causes.tombstones(
     queueId,

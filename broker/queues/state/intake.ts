@@ -156,7 +156,7 @@ function replaces(draft: Draft, job: ScannedJob): boolean {
 }
 
 /** The digest under which the record supersedes older jobs. Undefined if it supersedes none. */
-function digestOf({ keying }: Draft, { digest }: ScannedJob): string | undefined {
+function digestOf({ progress: { keying } }: Draft, { digest }: ScannedJob): string | undefined {
   return keying?.isLatest === true ? digest : undefined
 }
 
@@ -215,7 +215,7 @@ function moveBacklog(draft: Draft, backlog: KeyBacklog): void {
  */
 export function expire(draft: Draft, logStartOffset: number, nowMs: number, gaps: Gaps): void {
   // A restored job may be below the log start offset until the recheck has moved it.
-  if (logStartOffset <= draft.startOffset || draft.recheck?.isAfterLoss === true) return
+  if (logStartOffset <= draft.startOffset || draft.progress.recheck?.isAfterLoss === true) return
   const before = draft.totals.expired
   for (const [offset, job] of draft.jobs(draft.startOffset, logStartOffset)) {
     if (job.state === 'ready') draft.totals.expired++

@@ -45,7 +45,7 @@ export class LateSettlements {
     const state = this.#state
     if (state.job(offset)?.state === 'leased') return true
     // Under a concurrency limit, the job's permit may belong to another partition by now.
-    if (this.#draft.hasConcurrencyLimit === true || state.counts.leased + this.#addedCount >= this.#context.leasesMax) return false
+    if (this.#draft.progress.hasConcurrencyLimit === true || state.counts.leased + this.#addedCount >= this.#context.leasesMax) return false
     const isAllowed = this.#isWithinKeyLimit?.(key) ?? (key === 0 || state.offsetsOfKey(key)[0] === offset)
     if (isAllowed) this.#addedCount++
     return isAllowed

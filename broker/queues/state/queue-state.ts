@@ -192,26 +192,9 @@ export interface KeyBacklog {
  * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted, purged, filtered,
  * superseded, cancelled, a duplicate or overdue. The times are in milliseconds since 1970, or 0 if the event has never occurred.
  */
-export interface QueueTotals {
-  readonly completed: number
-  readonly deadLettered: number
-  readonly expired: number
-  readonly compacted: number
-  readonly purged: number
-  readonly filtered: number
-  readonly superseded: number
-  readonly cancelled: number
-  readonly duplicates: number
-  /** The overdue jobs that were dropped. The others are dead-lettered. */
-  readonly overdue: number
-  /** The number of failed attempts. One job can be counted several times. */
-  readonly failed: number
-  readonly lastCompletedMs: number
-  readonly lastDeadLetterMs: number
-  readonly lastExpiredMs: number
-}
+export type QueueTotals = Readonly<typeof NO_TOTALS>
 
-export const NO_TOTALS: QueueTotals = {
+export const NO_TOTALS = {
   completed: 0,
   deadLettered: 0,
   expired: 0,
@@ -221,7 +204,9 @@ export const NO_TOTALS: QueueTotals = {
   superseded: 0,
   cancelled: 0,
   duplicates: 0,
+  /** The overdue jobs that were dropped. The others are dead-lettered. */
   overdue: 0,
+  /** The number of failed attempts. One job can be counted several times. */
   failed: 0,
   lastCompletedMs: 0,
   lastDeadLetterMs: 0,
