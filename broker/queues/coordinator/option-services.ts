@@ -2,9 +2,7 @@
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type FreeIdsRequest, type FreeIdsResponse } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
-import type { TopicPartition } from '../../../protocol/ids.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
-import { type RoutedCall, type Router, THIS_NODE } from '../../records/router.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import type { SharedId } from '../limits/shared-state.ts'
 import type { QueueId } from '../state/queue-state.ts'
@@ -13,8 +11,7 @@ import type { JobRequestsDeps } from '../status/job-requests.ts'
 import type { ClaimResult } from '../deduplication/claim-table.ts'
 import type { ClaimCall } from '../leader/leader-options.ts'
 import { OPTIONS_PARTITION, type ResultHold } from '../state/option-state.ts'
-
-export const TIMEOUT_MS = 5000
+import { callCoordinator, type CoordinatorCall, type CoordinatorClientDeps, queueIdOf } from './coordinator-client.ts'
 
 export type ClaimRequest = SharedId & ClaimCall & { readonly partition: number }
 export type HoldRequest = SharedId & { readonly hold: ResultHold | undefined }
@@ -28,23 +25,18 @@ export interface RemoteJobOptions {
   releaseHolds(request: ReleaseRequest): Promise<{ readonly count: number }>
 }
 
-export type OptionDeps = {
-  readonly router: Router<RemoteJobOptions>
-  readonly queues: { coordinatorOf(queueId: QueueId): Promise<TopicPartition> }
-} & JobRequestsDeps &
-  ListQueuesDeps
+export type OptionDeps = CoordinatorClientDeps<RemoteJobOptions> & JobRequestsDeps & ListQueuesDeps
 
-export function optionsQueueOf({ group, topicId }: Omit<QueueId, 'partition'>): QueueId {
-  return { group, topicId, partition: OPTIONS_PARTITION }
+export function optionsQueueOf(queue: Omit<QueueId, 'partition'>): QueueId {
+  return queueIdOf(queue, OPTIONS_PARTITION)
 }
 
-/** Makes one attempt to run an idempotent call on the coordinator of a queue's `OPTIONS_PARTITION`. */
-export async function atOptionsCoordinator<Result>(
-  { router, queues }: OptionDeps,
+export function atOptionsCoordinator<Result>(
+  broker: OptionDeps,
   id: SharedId,
-  call: Pick<RoutedCall<Result, RemoteJobOptions>, 'local' | 'remote'>,
+  call: CoordinatorCall<Result, RemoteJobOptions>,
 ): Promise<Result> {
-  return router.toLeader(THIS_NODE, await queues.coordinatorOf(optionsQueueOf(id)), { ...call, kind: 'idempotent', timeoutMs: TIMEOUT_MS })
+  return callCoordinator<Result, RemoteJobOptions>(broker, optionsQueueOf(id), call)
 }
 
 /**

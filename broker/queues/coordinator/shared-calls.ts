@@ -21,8 +21,7 @@ import {
   sharedOf,
   sharedRecord,
 } from '../limits/shared-state.ts'
-
-const TIMEOUT_MS = 5000
+import { callCoordinator, queueIdOf, TIMEOUT_MS } from './coordinator-client.ts'
 
 /** How long a response waits until the next partitions know that it has freed permits. A worker's next request then finds a job. */
 const WAKE_WAIT_MS = 100
@@ -78,7 +77,7 @@ async function changePermits(broker: SharedCallDeps, id: SharedId, request: Perm
 }
 
 async function verifyPermits(broker: SharedCallDeps, id: SharedId, { member, partition, token }: PermitHolding): Promise<void> {
-  const { router, queues, catchUp } = broker
+  const { queues, catchUp } = broker
   if (member !== undefined && named(broker, member) === undefined) {
     await catchUp.sync()
     // The leases of a deleted topic are gone.
@@ -87,9 +86,7 @@ async function verifyPermits(broker: SharedCallDeps, id: SharedId, { member, par
   }
   const queueId = queueIdOf(member ?? id, partition)
   const pool = linkTo(id, member)
-  await router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), {
-    kind: 'idempotent',
-    timeoutMs: TIMEOUT_MS,
+  await callCoordinator(broker, queueId, {
     local: () => queues.coordinator.verifyPermits(queueId, token, pool),
     remote: (node) => node.verifyPermits(queueId, token, pool),
   })
@@ -142,17 +139,10 @@ export async function refreshLeader(
   await refreshed.catch(() => {})
 }
 
-function queueIdOf({ group, topicId }: QueueRef, partition: number): QueueId {
-  return { group, topicId, partition }
-}
-
 /** Sends a request to the coordinator of the shared state. A repeated reservation only leaves a time slot unused. */
-export async function callShared(broker: SharedCallDeps, id: SharedId, request: SharedRequest): Promise<SharedResponse> {
-  const { router, queues } = broker
-  return router.toLeader(THIS_NODE, await queues.coordinatorOf({ ...id, partition: SHARED_PARTITION }), {
-    kind: 'idempotent',
-    timeoutMs: TIMEOUT_MS,
-    retryMs: router.failoverMs,
+export function callShared(broker: SharedCallDeps, id: SharedId, request: SharedRequest): Promise<SharedResponse> {
+  return callCoordinator(broker, queueIdOf(id, SHARED_PARTITION), {
+    retryMs: broker.router.failoverMs,
     local: () => changeShared(broker, id, request),
     remote: (node) => node.changeSharedQueue(id, request),
   })

@@ -16,6 +16,7 @@ import { THIS_NODE } from '../../records/router.ts'
 import type { SharedId } from '../limits/shared-state.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import type { QueueSummary } from '../coordinator/queue-summary.ts'
+import { TIMEOUT_MS } from '../coordinator/coordinator-client.ts'
 import {
   atOptionsCoordinator,
   type HoldRequest,
@@ -23,7 +24,6 @@ import {
   oldestTimestamp,
   optionsQueueOf,
   type ReleaseRequest,
-  TIMEOUT_MS,
 } from '../coordinator/option-services.ts'
 import type { ResultHold } from '../state/option-state.ts'
 

@@ -9,11 +9,11 @@ import { gapAt } from '../../../protocol/offset-gaps.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionRegistry } from '../../partitions/partition-registry.ts'
-import { THIS_NODE } from '../../records/router.ts'
 import type { RetentionReport } from '../coordinator/coordinator.ts'
 import { JobCutoffs } from './job-retention.ts'
 import { listQueues } from '../list-queues.ts'
 import type { ResultHolds } from '../dependencies/result-holds.ts'
+import { callCoordinator } from '../coordinator/coordinator-client.ts'
 import type { SharedCallDeps } from '../coordinator/shared-calls.ts'
 import { RetentionPins } from '../retries/retention-pins.ts'
 import { type PartitionSummary, unstartedPartitions, unstartedSqsQueues } from '../unstarted.ts'
@@ -29,8 +29,6 @@ const VALID_CHECKS = 3
 
 /** A condition that persists is logged again after this time. */
 const LOG_AGAIN_MS = 3_600_000
-
-const TIMEOUT_MS = 5000
 
 /** All queues of the cluster, by `partitionKey`. Undefined if a coordinator did not respond. */
 type QueuesByPartition = ReadonlyMap<string, readonly PartitionSummary[]> | undefined
@@ -177,12 +175,10 @@ export class RetentionGuard {
    * report.
    */
   async #report({ group, topicId, partition }: PartitionSummary, report: RetentionReport): Promise<boolean> {
-    const { router, queues } = this.#broker
+    const { queues } = this.#broker
     const queueId = { group, topicId, partition }
     try {
-      await router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), {
-        kind: 'idempotent',
-        timeoutMs: TIMEOUT_MS,
+      await callCoordinator(this.#broker, queueId, {
         local: () => queues.coordinator.reportRetention(queueId, report),
         remote: (node) => node.reportRetention(queueId, report),
       })
