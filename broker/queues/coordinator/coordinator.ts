@@ -27,18 +27,9 @@ import type { MetadataCatchUp } from '../../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../../partitions/partition-registry.ts'
 import type { Marker } from '../../transactions/markers.ts'
 import { DEFAULT_LEASE_RULES } from '../state/attempts.ts'
-import { DeadLetterMover, type DeadLetterMoverParts } from '../dead-letters/mover.ts'
+import { DeadLetterMover, type DeadLetterMoverParts, type StateChange } from '../dead-letters/mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements } from '../state/decide-round.ts'
-import {
-  type DeadJobResult,
-  deleteState,
-  expireJobs,
-  expireOldJobs,
-  finishDead,
-  type PurgedRange,
-  purge,
-  restart,
-} from '../state/finish-jobs.ts'
+import { deleteState, expireJobs, expireOldJobs, type PurgedRange, purge, restart } from '../state/finish-jobs.ts'
 import type { ScannedRange } from '../state/intake.ts'
 import type { JobCutoff } from '../leader/job-retention.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
@@ -503,7 +494,7 @@ export class QueueCoordinator {
       if (queue.state.pendingAcks !== undefined) this.#transactions.inquireOverdue(shard, key, queue.state)
       if (queue.state.options.needsBackgroundWork) this.#parts.serveOptions(queue)
       if (activeTaskOf(queue.state) !== undefined) this.#parts.serveMoveTask(queue.state)
-      if (queue.state.dead.size > 0) this.#deadLetters.tick(queue, (jobs) => this.#finishDead(shard, key, jobs))
+      if (queue.state.dead.size > 0) this.#deadLetters.tick(queue, (change) => this.#commit(shard, key, change))
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       const rules = this.#rulesOf(queue.state.queueId)
       shard
@@ -512,8 +503,8 @@ export class QueueCoordinator {
     }
   }
 
-  #finishDead(shard: QueueShard, key: string, jobs: readonly DeadJobResult[]): Promise<void> {
-    return this.#change(shard, key, ({ state }, nowMs) => ({ records: finishDead(state, jobs, nowMs), respond: () => undefined }))
+  #commit(shard: QueueShard, key: string, change: StateChange): Promise<void> {
+    return this.#change(shard, key, ({ state }, nowMs) => ({ records: change(state, nowMs), respond: () => undefined }))
   }
 
   #removeOrphanedQueues(shard: QueueShard): void {

@@ -8,10 +8,10 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { leaseRulesOf } from '../../../protocol/jobs/queue-rules.ts'
 import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
-import { type CopyResults, type DeadLetterWriter, LETTERS_MAX } from './writer.ts'
-import type { DeadJobResult } from '../state/finish-jobs.ts'
+import { type DeadLetterWriter, type LetterJournal, LETTERS_MAX } from './writer.ts'
+import { beginLetters, type DeadJobResult, finishDead } from '../state/finish-jobs.ts'
 import type { LiveQueue } from '../coordinator/live-queue.ts'
-import type { Job } from '../state/queue-state.ts'
+import type { Job, QueueProgress, QueueRecord, QueueState } from '../state/queue-state.ts'
 import { hasReceivesLeft } from '../state/sqs-rules.ts'
 
 /** Maximum number of queues whose failed jobs are copied concurrently. Each copy holds its records in memory. */
@@ -26,17 +26,19 @@ export interface DeadLetterMoverParts {
   readonly deadLetters: Pick<DeadLetterWriter, 'copy'>
 }
 
-/** Commits that the jobs are finished. */
-type Finish = (jobs: readonly DeadJobResult[]) => Promise<void>
+export type StateChange = (state: QueueState, nowMs: number) => readonly QueueRecord[]
+
+/** Resolves when the change is committed. Rejects if this node is no longer the coordinator. */
+type Commit = (change: StateChange) => Promise<void>
 
 interface Progress {
   isRunning: boolean
   /** Monotonic. */
   retryAtMs: number
-  /** The jobs that are copied but not marked as finished yet. If that fails, they must not be copied again. */
-  unrecorded: DeadJobResult[]
   /** The offsets of the jobs that a failed attempt or an earlier coordinator may have copied already. */
   readonly inDoubt: Set<number>
+  /** The last pending batch that was refused. It need not be sent again. */
+  refusedBatch?: QueueProgress['pendingLetters']
 }
 
 export class DeadLetterMover {
@@ -49,29 +51,25 @@ export class DeadLetterMover {
   }
 
   /** Starts to move the queue's failed jobs, unless that is in progress or must wait. */
-  tick(queue: LiveQueue, finish: Finish): void {
-    const progress = this.#progress.get(queue) ?? { isRunning: false, retryAtMs: 0, unrecorded: [], inDoubt: new Set(queue.state.dead) }
+  tick(queue: LiveQueue, commit: Commit): void {
+    const progress = this.#progress.get(queue) ?? { isRunning: false, retryAtMs: 0, inDoubt: new Set(queue.state.dead) }
     this.#progress.set(queue, progress)
     if (progress.isRunning || this.#runningCount >= CONCURRENT_MAX || this.#parts.runtime.clock.monotonic() < progress.retryAtMs) return
-    void this.#move(queue, progress, finish)
+    void this.#move(queue, progress, commit)
   }
 
   /** Never rejects. */
-  async #move(queue: LiveQueue, progress: Progress, finish: Finish): Promise<void> {
+  async #move(queue: LiveQueue, progress: Progress, commit: Commit): Promise<void> {
     const { state, deadLetterFailures: failures } = queue
     const { runtime, view } = this.#parts
     const fields = { ...state.queueId, topic: view.image.topicNamesById.get(state.queueId.topicId) }
     const wasBlocked = failures.problem !== undefined
+    const countBefore = state.progress?.totals.deadLettered ?? 0
     progress.isRunning = true
     this.#runningCount++
     try {
-      if (progress.unrecorded.length === 0) progress.unrecorded = this.#returnedJobs(queue)
-      const copyError = progress.unrecorded.length === 0 ? await this.#copy(queue, progress) : undefined
-      const count = progress.unrecorded.filter(({ fate }) => fate === 'deadLettered').length
-      if (progress.unrecorded.length > 0) await finish(progress.unrecorded)
-      progress.unrecorded = []
-      if (count > 0) runtime.log.warn('queue.dead-letters', { ...fields, count })
-      if (copyError !== undefined) throw copyError
+      const returned = this.#returnedJobs(queue)
+      await (returned.length > 0 ? finish(commit, returned) : this.#copy(queue, progress, commit))
       failures.succeeded()
     } catch (caught) {
       const error = TidemarkError.from(caught)
@@ -82,6 +80,8 @@ export class DeadLetterMover {
       progress.isRunning = false
       this.#runningCount--
     }
+    const count = (state.progress?.totals.deadLettered ?? 0) - countBefore
+    if (count > 0) runtime.log.warn('queue.dead-letters', { ...fields, count })
     for (const offset of progress.inDoubt) if (!state.dead.has(offset)) progress.inDoubt.delete(offset)
     failures.retain((offset) => state.dead.has(offset))
     if (!wasBlocked && failures.problem !== undefined)
@@ -97,36 +97,59 @@ export class DeadLetterMover {
     return offsets.slice(0, LETTERS_MAX).map((offset) => ({ offset, ...(state.job(offset) as Job), fate: 'returned' }))
   }
 
-  /** Copies the next jobs, and sets `progress.unrecorded`. Resolves with the error if the attempt has ended early. */
-  async #copy({ state, deadLetterFailures: failures }: LiveQueue, progress: Progress): Promise<TidemarkError | undefined> {
+  /** Copies and finishes the next jobs. */
+  async #copy(queue: LiveQueue, progress: Progress, commit: Commit): Promise<void> {
+    const { state, deadLetterFailures: failures } = queue
     const { runtime, view, deadLetters } = this.#parts
-    const nowMs = runtime.clock.monotonic()
-    const offsets = [...state.dead]
-      .filter((offset) => !failures.isInBackoff(offset, nowMs))
-      .sort((a, b) => Number(failures.isRefused(a)) - Number(failures.isRefused(b)) || a - b)
-      .slice(0, LETTERS_MAX)
-      .sort((a, b) => a - b)
+    const { offsets, pending } = nextJobs(queue, progress, runtime.clock.monotonic())
     if (offsets.length === 0) {
-      progress.retryAtMs = nowMs + RETRY_MS
-      return undefined
+      progress.retryAtMs = runtime.clock.monotonic() + RETRY_MS
+      return
     }
-    const jobs = offsets.map((offset) => ({ offset, ...(state.job(offset) as Job) }))
-    const results: CopyResults = new Map()
-    const copying = deadLetters.copy({ queueId: state.queueId, leaderEpoch: state.progress?.leaderEpoch, jobs }, results)
-    const error = await copying.then(
-      () => undefined,
-      (caught: unknown) => TidemarkError.from(caught),
-    )
+    const remaining = new Map(offsets.map((offset) => [offset, { offset, ...(state.job(offset) as Job) }]))
+    const jobsAt = (some: readonly number[]) => some.flatMap((offset) => remaining.get(offset) ?? [])
+    const journal: LetterJournal = {
+      begin: (batch) => commit((current) => beginLetters(current, batch, jobsAt(batch.offsets))),
+      async written({ topicId, partition, offsets: copied }, baseOffset) {
+        const results = jobsAt(copied).map((job, at): DeadJobResult => {
+          const letter = { topicId, partition, offset: baseOffset + at, mayHaveDuplicates: progress.inDoubt.has(job.offset) }
+          return { ...job, fate: 'deadLettered', letter }
+        })
+        await finish(commit, results)
+        for (const offset of copied) remaining.delete(offset)
+      },
+      refused(offset, error) {
+        remaining.delete(offset)
+        progress.refusedBatch = state.progress?.pendingLetters
+        failures.refused(offset, error, runtime.clock.monotonic())
+      },
+    }
+    try {
+      await deadLetters.copy({ queueId: state.queueId, leaderEpoch: state.progress?.leaderEpoch, jobs: jobsAt(offsets), pending }, journal)
+    } catch (error) {
+      for (const offset of remaining.keys()) progress.inDoubt.add(offset)
+      throw error
+    }
     const config = topicById(view.image, state.queueId.topicId)?.config
-    const missing = config !== undefined && isCompacted(config) ? 'compacted' : 'expired'
-    for (const job of jobs) {
-      const result = results.get(job.offset)
-      const mayHaveDuplicates = progress.inDoubt.has(job.offset)
-      if (TidemarkError.is(result)) failures.refused(job.offset, result, runtime.clock.monotonic())
-      else if (result !== undefined) progress.unrecorded.push({ ...job, fate: 'deadLettered', letter: { ...result, mayHaveDuplicates } })
-      else if (error === undefined) progress.unrecorded.push({ ...job, fate: missing })
-      else progress.inDoubt.add(job.offset)
-    }
-    return error
+    const fate = config !== undefined && isCompacted(config) ? 'compacted' : 'expired'
+    const missing = Array.from(remaining.values(), (job): DeadJobResult => ({ ...job, fate }))
+    if (missing.length > 0) await finish(commit, missing)
   }
+}
+
+function finish(commit: Commit, jobs: readonly DeadJobResult[]): Promise<void> {
+  return commit((state, nowMs) => finishDead(state, jobs, nowMs))
+}
+
+/** Selects the jobs of the pending batch, or else the oldest jobs that are not in a backoff. */
+function nextJobs({ state, deadLetterFailures: failures }: LiveQueue, { refusedBatch }: Progress, nowMs: number) {
+  const isDue = (offset: number): boolean => state.dead.has(offset) && !failures.isInBackoff(offset, nowMs)
+  const pending = state.progress?.pendingLetters
+  if (pending !== refusedBatch && pending?.offsets.every(isDue)) return { offsets: pending.offsets, pending }
+  const offsets = [...state.dead]
+    .filter(isDue)
+    .sort((a, b) => Number(failures.isRefused(a)) - Number(failures.isRefused(b)) || a - b)
+    .slice(0, LETTERS_MAX)
+    .sort((a, b) => a - b)
+  return { offsets, pending: undefined }
 }

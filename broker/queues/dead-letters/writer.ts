@@ -1,8 +1,9 @@
 /**
  * Copies failed jobs to the dead-letter topic. The source and destination partitions may be led by any node.
  *
- * A job is marked as finished only after its copy is durable. A crash between these steps therefore results in a second copy, with the same
- * origin in its headers. `pages.ts` lists, redrives and drops the copies.
+ * Each batch is stored in the queue's state with its producer id and sequence, then written, and then its jobs are finished. After an
+ * interruption it is sent again with the same id and sequence, so that the leader deduplicates it, also against a write that is still in
+ * flight. `pages.ts` lists, redrives and drops the copies.
  */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
@@ -10,8 +11,15 @@ import { BatchBuilder, type HeaderEntry } from '../../../protocol/records/batch-
 import { BATCH_HEADER_BYTES, patchProducer, readLastOffset, readLeaderEpoch } from '../../../protocol/records/batch-header.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { compressToFit } from '../../../protocol/records/batch-rewrite.ts'
-import { deadHeaders, deadLetterTopicOptions, deadLetterTopics, verifiedHistory } from '../../../protocol/jobs/dead-letters.ts'
-import type { TidemarkError } from '../../../protocol/errors.ts'
+import {
+  deadHeaders,
+  deadLetterTopicOptions,
+  deadLetterTopics,
+  isRecordRefusal,
+  verifiedHistory,
+} from '../../../protocol/jobs/dead-letters.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import type { QueuePendingLetters } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { partitionForKey } from '../../../protocol/partitioner.ts'
 import type { AccessServices } from '../../access/services.ts'
 import type { AppendDeps } from '../../records/append.ts'
@@ -22,7 +30,6 @@ import { batchAt } from '../batch-at.ts'
 import { companionTopic } from '../companion-topic.ts'
 import { stackOf } from '../state/job-stacks.ts'
 import type { Job, QueueId } from '../state/queue-state.ts'
-import type { LetterPosition } from '../retries/retry-info.ts'
 import { refusalOf } from '../coordinator/write-failures.ts'
 
 export type DeadLettersDeps = Pick<AccessServices, 'catchUp' | 'controller' | 'guard' | 'readMemory' | 'time'> & AppendDeps
@@ -47,10 +54,22 @@ export interface DeadJobs {
   readonly leaderEpoch: number | undefined
   /** The jobs to copy, sorted by offset. */
   readonly jobs: readonly DeadJob[]
+  /** The batch in which exactly these jobs may have been written already. */
+  readonly pending?: QueuePendingLetters | undefined
 }
 
-/** By job offset: the position of its letter, or the error with which the dead-letter topic has refused the job. */
-export type CopyResults = Map<number, LetterPosition | TidemarkError>
+/** Stores the progress of a copy. The promises resolve when the change is committed. */
+export interface LetterJournal {
+  begin(batch: QueuePendingLetters): Promise<void>
+  /** Finishes the jobs of a durable batch. */
+  written(batch: QueuePendingLetters, baseOffset: number): Promise<void>
+  refused(offset: number, error: TidemarkError): void
+}
+
+interface OpenBatch {
+  readonly builder: BatchBuilder
+  readonly offsets: number[]
+}
 
 export class DeadLetterWriter {
   readonly #broker: DeadLettersDeps
@@ -59,44 +78,69 @@ export class DeadLetterWriter {
     this.#broker = broker
   }
 
-  /**
-   * Copies the jobs' records to the dead-letter topic. Adds each job to `results` once its copy is durable or was refused, so that the
-   * caller knows the progress if this rejects. A job is skipped if its record is no longer in the log.
-   */
-  async copy(dead: DeadJobs, results: CopyResults): Promise<void> {
-    // Both passes use the settings under which the caller has selected the jobs.
+  /** Copies the jobs' records to the dead-letter topic. A job is skipped if its record is no longer in the log. */
+  async copy(dead: DeadJobs, journal: LetterJournal): Promise<void> {
+    // All passes use the settings under which the caller has selected the jobs.
     const source = topicById(this.#broker.view.image, dead.queueId.topicId)
     // The topic was deleted together with its records.
     if (source === undefined) return
-    const suspects = await this.#copyInBatches(source, dead, BATCH_BYTES, results)
+    if (dead.pending !== undefined && (await this.#resend(source, dead, dead.pending, journal))) return
+    const suspects = await this.#copyInBatches(source, dead, BATCH_BYTES, journal)
     // A batch is refused as a whole. Writing its letters one by one shows which of them are the cause.
     if (suspects.size > 0)
-      await this.#copyInBatches(source, { ...dead, jobs: dead.jobs.filter(({ offset }) => suspects.has(offset)) }, 0, results)
+      await this.#copyInBatches(source, { ...dead, jobs: dead.jobs.filter(({ offset }) => suspects.has(offset)) }, 0, journal)
+  }
+
+  /** Returns false if the jobs need new batches, because this one is refused, lacks a record, or was for another topic. */
+  async #resend(source: TopicMetadata, dead: DeadJobs, pending: QueuePendingLetters, journal: LetterJournal): Promise<boolean> {
+    const { view, time, guard } = this.#broker
+    const origin = { ...dead.queueId, topic: source.name }
+    const builder = new BatchBuilder()
+    let topic: TopicMetadata | undefined
+    for await (const record of this.#read(source, dead)) {
+      topic ??= writableTarget(guard, view.image, source) ?? (await this.#companionOf(source, origin.group))
+      const job = dead.jobs[builder.recordCount]
+      if (topic.topicId !== pending.topicId || job?.offset !== record.offset) return false
+      builder.append(record.key, record.value, time.atMost(), letterHeaders(record, origin, job, topic.config.maxMessageBytes))
+      if (builder.recordCount < dead.jobs.length) continue
+      try {
+        await this.#write(topic, builder, pending, journal)
+        return true
+      } catch (caught) {
+        const error = TidemarkError.from(caught)
+        if (error.code !== 'OUT_OF_ORDER_SEQUENCE' && !isRecordRefusal(error)) throw error
+      }
+    }
+    return false
+  }
+
+  #companionOf(source: TopicMetadata, group: string): Promise<TopicMetadata> {
+    return companionTopic(this.#broker, deadLetterTopics(source.name, group), deadLetterTopicOptions(source))
   }
 
   /** Returns the offsets of the jobs that were refused in a batch with other jobs. */
-  async #copyInBatches(source: TopicMetadata, dead: DeadJobs, batchBytes: number, results: CopyResults): Promise<ReadonlySet<number>> {
+  async #copyInBatches(source: TopicMetadata, dead: DeadJobs, batchBytes: number, journal: LetterJournal): Promise<ReadonlySet<number>> {
     const { group, topicId, partition } = dead.queueId
     const { view, time, guard } = this.#broker
     const suspects = new Set<number>()
     const origin = { topic: source.name, topicId, partition, group }
     const jobs = new Map(dead.jobs.map((job) => [job.offset, job]))
     let topic: TopicMetadata | undefined
-    const batches = new Map<number, { readonly builder: BatchBuilder; readonly offsets: number[] }>()
+    const batches = new Map<number, OpenBatch>()
     const openBytes = (): number => batches.values().reduce((sum, { builder }) => sum + builder.sizeBytes, 0)
     const flush = async (destination: TopicMetadata): Promise<void> => {
-      for (const [number, { builder, offsets }] of batches) {
-        const result = await this.#write(destination, number, builder).catch(refusalOf)
-        for (const [at, offset] of offsets.entries())
-          if (typeof result === 'number') results.set(offset, { topicId: destination.topicId, partition: number, offset: result + at })
-          else if (offsets.length === 1) results.set(offset, result)
+      for (const [number, batch] of batches) {
+        const refusal = await this.#writeNew(destination, number, batch, journal).then(() => undefined, refusalOf)
+        if (refusal === undefined) continue
+        for (const offset of batch.offsets)
+          if (batch.offsets.length === 1) journal.refused(offset, refusal)
           else suspects.add(offset)
       }
       batches.clear()
     }
     for await (const record of this.#read(source, dead)) {
       const target = writableTarget(guard, view.image, source)
-      topic ??= target ?? (await companionTopic(this.#broker, deadLetterTopics(source.name, group), deadLetterTopicOptions(source)))
+      topic ??= target ?? (await this.#companionOf(source, group))
       const { offset, key, value } = record
       const headers = letterHeaders(record, origin, jobs.get(offset) as DeadJob, topic.config.maxMessageBytes)
       const bytesMax = Math.min(batchBytes, topic.config.maxMessageBytes)
@@ -115,14 +159,30 @@ export class DeadLetterWriter {
     return suspects
   }
 
-  async #write({ name, topicId, config }: TopicMetadata, partition: number, builder: BatchBuilder): Promise<number> {
+  #writeNew(topic: TopicMetadata, partition: number, { builder, offsets }: OpenBatch, journal: LetterJournal): Promise<void> {
+    const destination = { topicId: topic.topicId, partition }
+    return withNodeStamp(this.#broker, destination, offsets.length, ({ id: producerId, baseSequence }) =>
+      this.#write(topic, builder, { ...destination, producerId, baseSequence, offsets }, journal).catch((error: unknown) => {
+        // The id and sequence may be in the journal. This outcome keeps the producer pool from using them for other records.
+        throw withOutcome(TidemarkError.from(error), 'indeterminate')
+      }),
+    )
+  }
+
+  async #write(
+    { name, config }: TopicMetadata,
+    builder: BatchBuilder,
+    pending: QueuePendingLetters,
+    journal: LetterJournal,
+  ): Promise<void> {
+    const { topicId, partition, producerId, baseSequence } = pending
     const plain = builder.buildSync()
     // If compression cannot make the batch fit, send it anyway: the leader rejects it with an error that names the limit.
     const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain
-    return withNodeStamp(this.#broker, { topicId, partition }, builder.recordCount, (stamp) => {
-      patchProducer(batch, 0, stamp)
-      return writeAsNode(this.#broker, 'dead letters', { topic: name, topicId, partition, batch })
-    })
+    patchProducer(batch, 0, { id: producerId, epoch: 0, baseSequence })
+    await journal.begin(pending)
+    const baseOffset = await writeAsNode(this.#broker, 'dead letters', { topic: name, topicId, partition, batch })
+    await journal.written(pending, baseOffset)
   }
 
   /** Yields the jobs' records that are still in the log, in order. */

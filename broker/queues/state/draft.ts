@@ -131,6 +131,9 @@ export class Draft {
     const before = block[offset % BLOCK_OFFSETS]
     block[offset % BLOCK_OFFSETS] = job
     this.#trackedCount += Number(isUnfinished(job)) - Number(isUnfinished(before))
+    // The letter of a later failure at this offset must not be discarded as a duplicate of the pending batch.
+    if (before?.state === 'dead' && job?.state !== 'dead' && this.#progress.pendingLetters?.offsets.includes(offset))
+      this.#progress.pendingLetters = undefined
     if (orderingKeyOf(before) !== orderingKeyOf(job)) {
       this.#countKey(orderingKeyOf(before), -1)
       this.#countKey(orderingKeyOf(job), 1)

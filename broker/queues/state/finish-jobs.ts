@@ -1,4 +1,5 @@
 /** Decisions that finish or discard jobs without a worker. Pure. */
+import type { QueuePendingLetters } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { countOffsets, type Gaps, skipGap } from '../../../protocol/offset-gaps.ts'
 import { Draft } from './draft.ts'
 import { expire } from './intake.ts'
@@ -40,8 +41,24 @@ export function countFinishedAhead(state: QueueState): number {
   return draft.jobs(draft.nextOffset).reduce((count, [, job]) => count + Number(job.state === 'finished'), 0)
 }
 
-export interface DeadJobResult extends Pick<Job, 'attempts' | 'timeMs'> {
+/** Identifies the final failure of a job. */
+interface Failure extends Pick<Job, 'attempts' | 'timeMs'> {
   readonly offset: number
+}
+
+function hasFailure(job: Job | undefined, { attempts, timeMs }: Failure): job is Job {
+  return job?.state === 'dead' && job.attempts === attempts && job.timeMs === timeMs
+}
+
+/** Stores the batch in which the letters of `jobs` are about to be written, unless one of the jobs was removed meanwhile. */
+export function beginLetters(state: QueueState, batch: QueuePendingLetters, jobs: readonly Failure[]): readonly QueueRecord[] {
+  if (!jobs.every((failure) => hasFailure(state.job(failure.offset), failure))) return []
+  const draft = new Draft(state)
+  draft.progress.pendingLetters = batch
+  return draft.records()
+}
+
+export interface DeadJobResult extends Failure {
   /**
    * `deadLettered` if the job's record was copied to the dead-letter topic. Otherwise the reason why the record was no longer in the log:
    * retention (`expired`) or compaction. `returned` if the job becomes ready again, because its SQS redrive policy has changed.
@@ -59,7 +76,7 @@ export function finishDead(state: QueueState, jobs: readonly DeadJobResult[], no
   const draft = new Draft(state)
   for (const { offset, attempts, timeMs, fate, letter } of jobs) {
     const job = draft.job(offset)
-    if (job?.state !== 'dead' || job.attempts !== attempts || job.timeMs !== timeMs) continue
+    if (!hasFailure(job, { offset, attempts, timeMs })) continue
     draft.set(offset, fate === 'returned' ? { ...job, ...NO_LEASE } : undefined)
     if (fate === 'returned') continue
     draft.totals[fate]++

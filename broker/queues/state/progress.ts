@@ -27,6 +27,7 @@ export function copyProgress(from: QueueProgress): Mutable<QueueProgress> {
     recheck: from.recheck,
     review: from.review,
     retryCount: from.retryCount,
+    pendingLetters: from.pendingLetters,
   } satisfies Record<Exclude<Field, 'shared'>, unknown>
 }
 

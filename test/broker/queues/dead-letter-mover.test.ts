@@ -1,9 +1,9 @@
 /** When failed jobs are copied to the dead-letter topic, tested with a scripted topic. */
 import { expect, it } from 'vitest'
-import { DeadLetterMover } from '../../../broker/queues/dead-letters/mover.ts'
+import { DeadLetterMover, type StateChange } from '../../../broker/queues/dead-letters/mover.ts'
 import { LETTERS_MAX } from '../../../broker/queues/dead-letters/writer.ts'
 import { Draft } from '../../../broker/queues/state/draft.ts'
-import { type DeadJobResult, finishDead } from '../../../broker/queues/state/finish-jobs.ts'
+import { beginLetters } from '../../../broker/queues/state/finish-jobs.ts'
 import { LiveQueue } from '../../../broker/queues/coordinator/live-queue.ts'
 import { queueKey } from '../../../broker/queues/state/queue-records.ts'
 import { NEW_JOB } from '../../../broker/queues/state/queue-state.ts'
@@ -23,21 +23,24 @@ function failedJobs(count: number, write: (offset: number) => 'copied' | Tidemar
     runtime: { clock: { monotonic: () => world.nowMs, now: () => world.nowMs }, log: silentLog },
     view: { image: { topicNamesById: new Map(), topics: new Map() } } as unknown as MetadataView,
     deadLetters: {
-      async copy({ jobs }, results) {
+      async copy({ jobs }, journal) {
         for (const { offset } of jobs) {
+          const batch = { topicId: 'dead', partition: 0, producerId: 1, baseSequence: world.letters.length, offsets: [offset] }
+          await journal.begin(batch)
           const result = write(offset)
-          results.set(offset, result === 'copied' ? { topicId: 'dead', partition: 0, offset: world.letters.push(offset) - 1 } : result)
+          if (result === 'copied') await journal.written(batch, world.letters.push(offset) - 1)
+          else journal.refused(offset, result)
         }
       },
     },
   })
-  const finish = async (jobs: readonly DeadJobResult[]): Promise<void> => {
+  const commit = async (change: StateChange): Promise<void> => {
     if (!world.isStateWritable) throw new TidemarkError('NOT_ENOUGH_REPLICAS')
-    for (const record of finishDead(queue.state, jobs, world.nowMs)) queue.apply(record)
+    for (const record of change(queue.state, world.nowMs)) queue.apply(record)
   }
   const run = async (seconds: number): Promise<void> => {
     for (let step = 0; step < seconds; step++, world.nowMs += 1000) {
-      mover.tick(queue, finish)
+      mover.tick(queue, commit)
       await new Promise<void>((resolve) => nodeTimers.nextTurn(resolve))
     }
   }
@@ -76,4 +79,15 @@ it('does not repeat a letter while its job cannot be marked as finished', async 
   world.isStateWritable = true
   await run(1)
   expect([world.letters, queue.state.dead.size]).toEqual([[0], 0])
+})
+
+it('keeps no pending batch for a job whose record is lost, because another job can fail at its offset', async () => {
+  const { queue, run } = failedJobs(1, () => new TidemarkError('INVALID_RECORD'))
+  await run(1)
+  const pending = queue.state.progress?.pendingLetters ?? expect.unreachable()
+  const draft = new Draft(queue.state)
+  draft.truncate(0, 1)
+  for (const record of draft.records()) queue.apply(record)
+  expect(queue.state.progress?.pendingLetters).toBeUndefined()
+  expect(beginLetters(queue.state, pending, [{ ...NEW_JOB, offset: 0 }])).toEqual([])
 })

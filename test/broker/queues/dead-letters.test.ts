@@ -1,7 +1,7 @@
 /** Which record is copied to the dead-letter topic. The node is the leader of the record's partition. */
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
-import { type CopyResults, DeadLetterWriter } from '../../../broker/queues/dead-letters/writer.ts'
+import { DeadLetterWriter } from '../../../broker/queues/dead-letters/writer.ts'
 import { ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { Router } from '../../../broker/records/router.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
@@ -12,6 +12,7 @@ import { batchOf } from '../../log/support.ts'
 
 const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
 const JOBS = { queueId: PLACE, leaderEpoch: 3, jobs: [{ offset: 7, attempts: 5, reason: 'no' }] }
+const UNUSED_JOURNAL = { begin: () => expect.unreachable(), written: () => expect.unreachable(), refused: () => expect.unreachable() }
 const COPIED = new TidemarkError('BUSY')
 
 /**
@@ -52,18 +53,16 @@ function lettersWith({ epoch = 3, stableOffset = 8, isKnown = true }): DeadLette
 }
 
 it('a record is copied when its leader has it', async () => {
-  await expect(lettersWith({}).copy(JOBS, new Map())).rejects.toBe(COPIED)
+  await expect(lettersWith({}).copy(JOBS, UNUSED_JOURNAL)).rejects.toBe(COPIED)
 })
 
 it.each([{ stableOffset: 7 }, { isKnown: false }])(
   'a record does not count as deleted while its leader cannot confirm that: %o',
   async (partition) => {
-    await expect(lettersWith(partition).copy(JOBS, new Map())).rejects.toMatchObject({ code: 'OFFSET_NOT_AVAILABLE', retriable: true })
+    await expect(lettersWith(partition).copy(JOBS, UNUSED_JOURNAL)).rejects.toMatchObject({ code: 'OFFSET_NOT_AVAILABLE', retriable: true })
   },
 )
 
 it('a record that replaced a lost record is not copied in its place', async () => {
-  const results: CopyResults = new Map()
-  await lettersWith({ epoch: 4 }).copy(JOBS, results)
-  expect(results).toEqual(new Map())
+  await expect(lettersWith({ epoch: 4 }).copy(JOBS, UNUSED_JOURNAL)).resolves.toBeUndefined()
 })

@@ -121,7 +121,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const { queue, worker } = await failedJob('twice')
     using copy = vi.spyOn(DeadLetterWriter.prototype, 'copy')
     copy.mockImplementationOnce(async function (this: DeadLetterWriter, dead) {
-      await this.copy(dead, new Map())
+      // A coordinator of an earlier version does not store its batches.
+      await this.copy(dead, { async begin() {}, async written() {}, refused() {} })
       throw new TidemarkError('UNAVAILABLE', 'the response was lost')
     })
     worker.failing.add('b')

@@ -58,10 +58,10 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q08',
     what: 'a dead job counts as finished before its copy is durable',
-    file: 'broker/queues/dead-letters/mover.ts',
-    find: '    const error = await copying.then(\n',
-    replace:
-      "    copying.catch(() => {})\n    for (const offset of offsets) results.set(offset, 'copied')\n    const error = await Promise.resolve().then(\n",
+    file: 'broker/queues/dead-letters/writer.ts',
+    find: '    await journal.begin(pending)\n',
+    replace: '    await journal.written(pending, 0)\n',
+    tests: ['test/integration/dead-letters/interrupted-copy.test.ts'],
   },
   {
     id: 'Q09',

@@ -161,7 +161,21 @@ export interface QueueProgressValue {
     | number
     | undefined;
   /** Present while redriven or retried jobs wait for a search for newer records of their keys. */
-  review?: QueueReview | undefined;
+  review?:
+    | QueueReview
+    | undefined;
+  /** Present from before a batch of dead letters is written until its jobs are finished. Earlier versions ignore it. */
+  pendingLetters?: QueuePendingLetters | undefined;
+}
+
+/** A batch that may be in a partition of the dead-letter topic. */
+export interface QueuePendingLetters {
+  topicId: string;
+  partition: number;
+  producerId: number;
+  baseSequence: number;
+  /** The offsets of the failed jobs, in the order of their letters. */
+  offsets: number[];
 }
 
 /** The offsets that remain to be searched. */
@@ -680,6 +694,7 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     shared: undefined,
     retryCount: undefined,
     review: undefined,
+    pendingLetters: undefined,
   };
 }
 
@@ -738,6 +753,9 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.review !== undefined) {
       QueueReview.encode(message.review, writer.uint32(250).fork()).join();
+    }
+    if (message.pendingLetters !== undefined) {
+      QueuePendingLetters.encode(message.pendingLetters, writer.uint32(258).fork()).join();
     }
     return writer;
   },
@@ -898,6 +916,118 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
 
             message.review = QueueReview.decode(reader, reader.uint32());
             continue;
+          }
+          case 32: {
+            if (tag !== 258) {
+              break;
+            }
+
+            message.pendingLetters = QueuePendingLetters.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseQueuePendingLetters(): QueuePendingLetters {
+  return { topicId: "", partition: 0, producerId: 0, baseSequence: 0, offsets: [] };
+}
+
+export const QueuePendingLetters: MessageFns<QueuePendingLetters> = {
+  encode(message: QueuePendingLetters, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).uint32(message.partition);
+    }
+    if (message.producerId !== 0) {
+      writer.uint32(24).uint64(message.producerId);
+    }
+    if (message.baseSequence !== 0) {
+      writer.uint32(32).uint32(message.baseSequence);
+    }
+    if (message.offsets.length !== 0) {
+      writer.uint32(42).fork();
+      for (const v of message.offsets) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueuePendingLetters {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueuePendingLetters();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.producerId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.baseSequence = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag === 40) {
+              message.offsets.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 42) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.offsets.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
