@@ -68,7 +68,7 @@ export class Accumulator {
     this.#settings = settings
     this.#events = events
     this.buffer = new SendBuffer(settings.bufferBytes, settings.maxBlockMs, client.runtime.timers, () => this.backlogError)
-    this.#choice = new PartitionChoice(client, (topic, partition) => this.#queue(topic, partition))
+    this.#choice = new PartitionChoice(client, (topic, partition) => this.queueAt(topic, partition))
     this.#delayed = new DelayedRecords(client, settings, {
       settled: (bytes) => this.buffer.release(bytes),
       lost: (error, topic, recordCount) => events.lost(error, { topic, partition: -1 }, recordCount),
@@ -224,7 +224,7 @@ export class Accumulator {
     }
   }
 
-  #queue(topic: string, partition: number): PartitionQueue {
+  queueAt(topic: string, partition: number): PartitionQueue {
     let queues = this.#queues.get(topic)
     if (queues === undefined) {
       if (this.#queues.size >= this.#evictAtSize) this.#dropDeleted()

@@ -107,7 +107,19 @@ export class DelayedRecords {
 
   /** Sends the waiting records of a topic, one request at a time, until none are left. Never rejects. */
   async #sendAll(topic: TopicDelays): Promise<void> {
-    while (topic.waiting.length > 0) await this.#send(topic, topic.waiting.splice(0, countOfRequest(topic.waiting)))
+    while (topic.waiting.length > 0) {
+      const records: PendingRecord[] = []
+      const aborted: PendingRecord[] = []
+      for (const record of topic.waiting.splice(0, countOfRequest(topic.waiting))) {
+        const abortable = record.group?.abortable
+        if (abortable?.isAborted) aborted.push(record)
+        else records.push(record)
+        if (abortable !== undefined) abortable.hasDelayedRequest = true
+      }
+      if (records.length > 0) await this.#send(topic, records)
+      // Flushes count the settled records, so these must not be counted before older ones.
+      if (aborted.length > 0) this.#settled(topic, aborted)
+    }
     topic.isSending = false
     if (this.#topics.size > IDLE_TOPICS_MAX) this.#topics.delete(topic.name)
   }

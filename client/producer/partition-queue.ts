@@ -205,23 +205,39 @@ export class PartitionQueue {
    * record in its send. A send fails with all its records in the batch, because it may be a transaction.
    */
   retryValid(batch: ProducerBatch, bitmap: Buffer): Iterable<readonly [ProducerBatch, number]> {
-    const newPart = (): ProducerBatch =>
-      new ProducerBatch(this.topic, this.partition, batch.order, batch.createdMs, this.#buffers.take(BATCH_BYTES_INITIAL))
     const records = batch.takeRecords()
-    const valid = newPart()
+    const valid = this.#partOf(batch)
     const failed = new Map<SendGroup | undefined, readonly [ProducerBatch, number]>()
     const parts = records.map(({ group, index }, at) => {
       if (!(((bitmap[at >> 3] ?? 0) >> (at % 8)) & 1)) return undefined
-      if (!failed.has(group)) failed.set(group, [newPart(), index])
+      if (!failed.has(group)) failed.set(group, [this.#partOf(batch), index])
       return failed.get(group)
     })
     records.forEach(({ record, group, index }, at) => {
       const part = (group ? failed.get(group) : parts[at])?.[0] ?? valid
       part.append(record, group, index)
     })
-    valid.isIndivisible = batch.isIndivisible
     if (valid.recordCount) this.putBack(valid)
     return failed.values()
+  }
+
+  /** Splits an unwritten batch that is not in flight. Returns the part with the records of aborted sends, and requeues the rest. */
+  removeAborted(batch: ProducerBatch): ProducerBatch {
+    const [kept, aborted] = [this.#partOf(batch), this.#partOf(batch)]
+    for (const { record, group, index } of batch.takeRecords()) (group?.abortable?.isAborted ? aborted : kept).append(record, group, index)
+    const rest = kept.recordCount > 0 ? [kept] : []
+    if (batch === this.open) this.open = rest[0]
+    else this.waiting.splice(this.waiting.indexOf(batch), 1, ...rest)
+    if (batch.baseSequence >= 0) this.closeGap(batch)
+    kept.lastError = batch.lastError
+    return aborted
+  }
+
+  /** An empty batch with the position and the delivery timeout of `batch`. */
+  #partOf(batch: ProducerBatch): ProducerBatch {
+    const part = new ProducerBatch(this.topic, this.partition, batch.order, batch.createdMs, this.#buffers.take(BATCH_BYTES_INITIAL))
+    part.isIndivisible = batch.isIndivisible
+    return part
   }
 
   /** Whether an earlier batch is still to be acknowledged. */
@@ -323,6 +339,7 @@ export class ProducerBatch {
     if (record.partition !== undefined) (this.#explicitlyPartitioned ??= new Set()).add(position)
     this.bufferedBytes += record.sizeBytes
     if (group === undefined) return
+    group.abortable?.batches.add(this)
     this.#groups.push(group)
     this.#indexes.push(index)
     this.#positions.push(position)
@@ -345,6 +362,7 @@ export class ProducerBatch {
    */
   takeRecords(): PlacedRecord[] {
     this.isSettled = true
+    for (const group of this.#groups) group.abortable?.batches.delete(this)
     // An earlier attempt may still be queued for the socket, so read the sent bytes instead of rebuilding in the same buffer.
     const isPlain = this.bytes !== undefined && codecOf(readAttributes(this.bytes)) === 0
     const records = readPlainRecords(isPlain ? (this.bytes as Buffer) : this.builder.buildSync())

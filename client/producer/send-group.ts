@@ -14,15 +14,26 @@ export function receiptOf(topic: string, partition: number, offset: bigint, time
   return receipt
 }
 
+/** The additional state of a send with a signal: see `withdrawal.ts`. */
+export interface AbortableSend<Batch = object> {
+  /** The batches to which its records were appended. */
+  readonly batches: Set<Batch>
+  isAborted: boolean
+  /** True once one of its delayed records is in a request, from which it cannot be withdrawn. */
+  hasDelayedRequest: boolean
+  /** Returns true if all records that are still in batches will be removed. */
+  withdraw(): boolean
+}
+
 export class SendGroup implements AbortObserver {
   readonly promise: Promise<Receipt | Receipt[]>
+  readonly abortable: AbortableSend | undefined
   /** Undefined if the promise resolves to a single receipt. */
   readonly #receipts: Receipt[] | undefined
   /** The number of records that have not been acknowledged or failed yet. */
   #pendingCount: number
   /** The number of records that have been neither appended to a batch nor failed by `failRest`. */
   #restCount: number
-  #hasAppended = false
   #failure: TidemarkError | undefined
   /** True if at least one record of this send was written, or may have been. */
   #mayBeWritten = false
@@ -32,7 +43,8 @@ export class SendGroup implements AbortObserver {
   #reject!: (error: unknown) => void
 
   /** If `isSingle` is true, the promise resolves to one receipt instead of an array of receipts. */
-  constructor(recordCount: number, isSingle: boolean) {
+  constructor(recordCount: number, isSingle: boolean, abortable?: AbortableSend) {
+    this.abortable = abortable
     this.#receipts = isSingle ? undefined : new Array<Receipt>(recordCount)
     this.#pendingCount = recordCount
     this.#restCount = recordCount
@@ -51,7 +63,6 @@ export class SendGroup implements AbortObserver {
   /** Counts one more record as appended to a batch. That batch will later report the record's success or failure. */
   appended(): void {
     this.#restCount--
-    this.#hasAppended = true
   }
 
   succeed(index: number, receipt: Receipt): void {
@@ -78,7 +89,7 @@ export class SendGroup implements AbortObserver {
     this.#settle(recordCount)
   }
 
-  /** Rejects the promise when `signal` aborts. Records that are already in a batch may still be written. */
+  /** Rejects the promise when `signal` aborts, and withdraws the records that have not been sent. */
   listenTo(signal: AbortSignal): void {
     if (signal.aborted) this.onAbort(signal)
     else if (this.#isSettled) this.#markHandled()
@@ -89,7 +100,9 @@ export class SendGroup implements AbortObserver {
   }
 
   onAbort(signal: AbortSignal): void {
-    const outcome = this.#hasAppended ? 'indeterminate' : 'failed'
+    const { abortable } = this
+    if (abortable !== undefined) abortable.isAborted = true
+    const outcome = abortable?.withdraw() && !abortable.hasDelayedRequest && !this.#mayBeWritten ? 'failed' : 'indeterminate'
     this.#failure ??= new TidemarkError('CANCELLED', undefined, { cause: signal.reason, outcome })
     this.#rejectWith(this.#failure, outcome)
   }

@@ -27,6 +27,7 @@ import { ProduceStreams } from './produce-streams.ts'
 import type { RecreatedTopics } from './recreated-topics.ts'
 import type { ProducerSettings } from './settings.ts'
 import { SharedBackoffs } from './shared-backoffs.ts'
+import { Withdrawals } from './withdrawal.ts'
 
 /** How long past the delivery timeout a batch for a full partition waits for its response, which makes its outcome definite. */
 const BACKLOG_GRACE_MS = 2000
@@ -50,6 +51,7 @@ export interface SenderOverrides {
 }
 
 export class Sender {
+  readonly withdrawals: Withdrawals
   readonly #client: ClusterClient
   readonly #accumulator: Accumulator
   readonly #recreated: RecreatedTopics
@@ -86,6 +88,7 @@ export class Sender {
     this.#accumulator = accumulator
     this.#recreated = recreated
     this.#settings = settings
+    this.withdrawals = new Withdrawals(accumulator, () => client.runtime.timers.nextTurn(() => this.#scheduleDrain()))
     this.#linger = new Linger(client.runtime.timers, settings.lingerMs, () => {
       if (!this.#isClosed) this.#drain(accumulator.busy)
     })
@@ -146,6 +149,7 @@ export class Sender {
   /** Sends all sendable batches of the queues. Each round sends one batch per partition, grouped by node. */
   #drain(queues: ReadonlySet<PartitionQueue>): void {
     const nowMs = this.#client.runtime.clock.monotonic()
+    this.withdrawals.apply()
     this.#accumulator.shed()
     for (let isMore = true; isMore; ) {
       isMore = false

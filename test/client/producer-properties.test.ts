@@ -97,19 +97,22 @@ function injectFaults(broker: FakeBroker, steps: readonly Step[]): void {
   }
 }
 
-async function sendAll(tm: Tidemark, bursts: readonly number[]): Promise<Sent[]> {
+async function sendAll(tm: Tidemark, bursts: readonly number[], signals: readonly AbortSignal[] = []): Promise<Sent[]> {
   const producer = tm.producer({ batchBytes: 150, requestTimeout: '1s', deliveryTimeout: '5m' })
   const sent: Sent[] = []
   for (const count of bursts) {
     for (let n = 0; n < count; n++) {
       const value = `v${sent.length}`
       const partition = sent.length % PARTITIONS
-      const outcome = producer.send(TOPIC, { value, partition }).catch(asTidemarkError)
+      const signal = signals[sent.length % 7]
+      const outcome = producer.send(TOPIC, { value, partition }, signal && { signal }).catch(asTidemarkError)
       sent.push({ value, partition, outcome })
     }
     await new Promise((resolve) => setImmediate(resolve))
   }
   await Promise.all(sent.map(({ outcome }) => outcome))
+  await producer.flush()
+  expect(producer.bufferedBytes).toBe(0)
   return sent
 }
 
@@ -150,5 +153,31 @@ it('keeps its delivery guarantees under random faults', async () => {
         ],
       ],
     },
+  )
+}, 60_000)
+
+it('keeps them when sends are aborted between the faults', async () => {
+  const abortAt = fc.array(fc.integer({ min: 1, max: 10 }), { minLength: 4, maxLength: 4 })
+  await fc.assert(
+    fc.asyncProperty(abortAt, fc.array(step, { minLength: 6, maxLength: 14 }), async (requests, steps) => {
+      await using broker = await FakeBroker.start(2)
+      broker.createTopic(TOPIC, PARTITIONS)
+      injectFaults(broker, steps)
+      const aborts = requests.map(() => new AbortController())
+      const { produceFault } = broker
+      let count = 0
+      broker.produceFault = (attempts) => {
+        count++
+        for (const [at, abort] of aborts.entries()) if (requests[at] === count) abort.abort()
+        return produceFault?.(attempts)
+      }
+      await using tm = clientOf(broker, { speed: 40 })
+      const signals = aborts.map(({ signal }) => signal)
+      const sent = await sendAll(tm, [40, 40], signals)
+      await expectKept(broker, sent)
+      if (steps.includes('lie')) return
+      for (const { outcome } of sent) expect(await outcome).not.toMatchObject({ code: 'OUT_OF_ORDER_SEQUENCE' })
+    }),
+    { numRuns: 40 },
   )
 }, 60_000)
