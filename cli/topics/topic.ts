@@ -1,5 +1,6 @@
 /** `tidemark topic`: creates, describes, alters and deletes topics. */
 import type { Command } from 'commander'
+import { growthWarnings } from '../../client/admin/growth-warnings.ts'
 import { affectsRetention, needsArchive, retentionWarnings } from '../../client/admin/retention-warnings.ts'
 import type { Admin, ConfigEntry } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -167,9 +168,22 @@ function textsOf(entries: readonly ConfigEntry[]): Record<string, string> {
 
 function grow(name: string, partitions: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    await admin.growTopic(name, wholeNumber(partitions, '--partitions'))
+    const count = wholeNumber(partitions, '--partitions')
+    // A failed lookup must not prevent the change.
+    for (const warning of await routeWarnings(admin, name).catch(() => [])) note(`warning: ${warning}`)
+    await admin.growTopic(name, count)
     note(`${name} has ${partitions} partitions`)
   })
+}
+
+async function routeWarnings(admin: Admin, name: string): Promise<string[]> {
+  const isCompacted = async (topic: string) => textsOf(await admin.describeConfigs(topic))['cleanup.policy']?.includes('compact')
+  if (!(await isCompacted(name))) return []
+  const routes = (await admin.routes.list()).filter(({ from, to }) => from === name || to === name)
+  const compacted = new Map<string, boolean | undefined>()
+  for (const topic of new Set(routes.flatMap(({ from, to }) => [from, to])))
+    compacted.set(topic, await isCompacted(topic).catch(() => undefined))
+  return growthWarnings(name, routes, (topic) => compacted.get(topic))
 }
 
 async function remove(names: readonly string[], options: GlobalOptions): Promise<void> {

@@ -16,6 +16,7 @@ import { ArchiveNotice, TopicArchive, useArchive } from './archive.tsx'
 import { SETTING_COLUMNS } from './cluster.tsx'
 import { Delayed } from './delayed.tsx'
 import { GroupState } from './groups.tsx'
+import { GrowthNotice } from './growth-notice.tsx'
 import { Messages } from './messages.tsx'
 import { TopicQueues } from './queues.tsx'
 import { BlockedNotice, longBlocking, Transactions } from './transactions.tsx'
@@ -133,6 +134,7 @@ function GrowDialog({ topic: { about, partitions }, onClose, onDone }: ChangePro
         Keys may map to different partitions afterwards, so new records are not ordered with older records of the same key. Partitions
         cannot be removed.
       </p>
+      <GrowthNotice topic={about.name} />
     </Dialog>
   )
 }

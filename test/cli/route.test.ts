@@ -20,3 +20,18 @@ it('`tidemark route` creates, lists, describes, updates, pauses and deletes a ro
   await cli(['route', 'delete', 'alerts', '--yes'])
   expect(await tm.admin.routes.list()).toEqual([])
 })
+
+it('warns before partitions are added to a table that a route copies', async () => {
+  const { admin } = await node().connect()
+  for (const topic of ['table', 'copy']) await admin.createTopic(topic, { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
+  await admin.createTopic('history', { partitions: 1 })
+  for (const to of ['copy', 'history']) await cli(['route', 'create', to, '--from', 'table', '--to', to])
+  const effects = { table: ["a key's old value can overwrite"], copy: ['a deleted key can remain'], history: [] }
+  for (const [topic, texts] of Object.entries(effects)) {
+    const warnings = texts.map((text): unknown => expect.stringContaining(text))
+    const { changes } = await admin.diff({ topics: { [topic]: { partitions: 2 } } })
+    expect(changes[0]?.warnings.slice(1)).toEqual(warnings)
+    const { code, stderr } = await cli(['topic', 'grow', topic, '--partitions', '2'])
+    expect([code, ...stderr.trim().split('\n')]).toEqual([0, ...warnings, `${topic} has 2 partitions`])
+  }
+})

@@ -63,7 +63,7 @@ async function plan(planner: Planner, configuration: Configuration): Promise<Sta
   const desired = await readConfiguration(configuration, planner.client)
   const users = new Set([...desired.acls.map(({ user }) => user), ...desired.quotas.flatMap(({ subject }) => subject.user || [])])
   const stages = [
-    ...(await planTopics(planner, desired.topics)),
+    ...(await planTopics(planner, desired.topics, desired.routes)),
     ...(await planQuotas(planner, desired.root.get('quotas'), desired.quotas, users)),
     // Routes and webhooks start at the end of their topics, so they must exist before a new schedule writes its first record.
     ...(await planWebhooks(planner, desired.webhooks)),

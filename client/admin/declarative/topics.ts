@@ -5,6 +5,8 @@ import { ConfigScope, type TopicDescription } from '../../../protocol/gen/tidema
 import type { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
 import { isCompacted, parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { readCurrentTopic } from '../changes.ts'
+import { growthWarnings, type RouteEnds } from '../growth-warnings.ts'
+import { RouteAdmin } from '../route-admin.ts'
 import { affectsRetention, needsArchive, retentionWarnings } from '../retention-warnings.ts'
 import { alterTopicConfigs, createTopic, growTopic } from '../topic-changes.ts'
 import { inRequests } from '../../transport/transport.ts'
@@ -12,7 +14,7 @@ import { BATCH_SIZE, difference, type Planner, type Stage, type Step } from './p
 import { targetDepths, withoutNewTarget } from './target-order.ts'
 import { type Alteration, normalized, planAlterations, withoutAmbiguities } from './topic-settings.ts'
 import type { DesiredTopic } from './topic-specs.ts'
-import { archiveEnabled, currentDefaults, currentTopics } from './topic-state.ts'
+import { archiveEnabled, currentDefaults, currentSettings, currentTopics } from './topic-state.ts'
 
 interface Growth {
   readonly topic: DesiredTopic
@@ -21,7 +23,7 @@ interface Growth {
 }
 
 /** Also fills `planner.topics`, which the other planners use. */
-export async function planTopics(planner: Planner, listed: readonly DesiredTopic[]): Promise<Stage[]> {
+export async function planTopics(planner: Planner, listed: readonly DesiredTopic[], listedRoutes: readonly RouteEnds[]): Promise<Stage[]> {
   const { client, call } = planner
   const current = await currentTopics(client, call)
   for (const { name, partitions, configs, maxMessageBytes } of current.values())
@@ -43,6 +45,7 @@ export async function planTopics(planner: Planner, listed: readonly DesiredTopic
   for (const batch of inRequests(missing, BATCH_SIZE)) await validateCreations(planner, batch, created)
   for (const batch of inRequests(alterations, BATCH_SIZE)) await validateAlterations(planner, batch, created)
   for (const batch of inRequests(growths, BATCH_SIZE)) await validateGrowths(planner, batch)
+  const routes = growths.length > 0 ? await routesOfGrowths(planner, growths, listedRoutes) : []
   const alter = ({ topic, set, reset, change }: Alteration): Step => ({
     changes: [change],
     run: () => alterTopicConfigs(client, topic.name, { set, reset }, call),
@@ -52,7 +55,7 @@ export async function planTopics(planner: Planner, listed: readonly DesiredTopic
     missing.filter((topic) => depthOf(topic) === depth).map(create),
     alterations.filter(({ topic }) => depthOf(topic) === depth).map(alter),
   ]
-  return [...[...new Set(depths.values())].sort((a, b) => a - b).flatMap(stagesAt), growths.map((one) => growthStep(planner, one))]
+  return [...[...new Set(depths.values())].sort((a, b) => a - b).flatMap(stagesAt), growths.map((one) => growthStep(planner, one, routes))]
 }
 
 function configsOf({ settings }: DesiredTopic): Record<string, string> {
@@ -126,9 +129,29 @@ async function isGrownConcurrently({ client, call }: Planner, { topic, to }: Gro
   return error?.code === 'INVALID_PARTITIONS' && (await readCurrentTopic(client, topic.name, call.signal)).topic.partitions.length === to
 }
 
-function growthStep(planner: Planner, growth: Growth): Step {
+/**
+ * The existing and new routes from or to the growing topics. Also looks up whether their topics inherit compaction from the cluster. Both
+ * are needed only for warnings, so a failed lookup is ignored.
+ */
+async function routesOfGrowths(planner: Planner, growths: readonly Growth[], listed: readonly RouteEnds[]): Promise<RouteEnds[]> {
+  const { client, call, topics } = planner
+  const growing = new Set(growths.map(({ topic }) => topic.name))
+  const current = await new RouteAdmin(client).list(call).catch(() => [])
+  const all = new Map([...listed, ...current].map((route) => [route.name, route]))
+  const routes = [...all.values()].filter(({ from, to }) => growing.has(from) || growing.has(to))
+  const unknown = [...new Set(routes.flatMap(({ from, to }) => [from, to]))].filter((name) => topics.get(name)?.isCompacted === undefined)
+  for (const [name, entries] of await currentSettings(client, unknown, call).catch(() => []))
+    if (!TidemarkError.is(entries))
+      planner.updateTopic(name, { isCompacted: entries.some(({ key, value }) => key === 'cleanup.policy' && value.includes('compact')) })
+  return routes
+}
+
+function growthStep(planner: Planner, growth: Growth, routes: readonly RouteEnds[]): Step {
   const { name } = growth.topic
-  const warnings = ['maps keys to other partitions, so the order of a key is not preserved across the change']
+  const warnings = [
+    'maps keys to other partitions, so the order of a key is not preserved across the change',
+    ...growthWarnings(name, routes, (topic) => planner.topics.get(topic)?.isCompacted),
+  ]
   return {
     changes: [{ action: 'update', kind: 'topic', name, fields: difference('partitions', growth.from, growth.to), warnings }],
     run: () =>

@@ -7,6 +7,16 @@ import { open, shareConsole } from './console-support.ts'
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology, { settings: { pushAllow: ['127.0.0.1'] } })
 
+  it('warns before partitions are added to a table that a route copies', async (context) => {
+    const cluster = deployment()
+    for (const name of ['table', 'copy']) await cluster.createTopic(name, { configs: { 'cleanup.policy': 'compact' } })
+    await cluster.tm.admin.routes.create('copier', { from: 'table', to: 'copy' })
+    const page = await open(context, cluster, '#/topics/table')
+    await page.getByRole('button', { name: 'Add partitions' }).click()
+    await page.getByRole('dialog').getByText("a key's old value can overwrite").waitFor()
+    await cluster.tm.admin.routes.delete('copier')
+  })
+
   it('creates a topic, changes its settings, adds partitions, and deletes it when its name is typed', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
