@@ -2,6 +2,7 @@
 import type { Command } from 'commander'
 import type { QueueName, QueueResetTarget } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { sqsGroupOf } from '../../protocol/jobs/queue-rules.ts'
 import { collect, plural, wholeNumber } from '../terminal/arguments.ts'
 import { parseOffsetRange } from '../records/consume-offset.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -54,12 +55,19 @@ async function reset(topic: string, { group, to, partition, dryRun = false }: Re
     let positions = await admin.queues.reset(name, target, { ...partitions, dryRun: true })
     await describeOrNote(admin, name, 'the reset creates one')
     if (!dryRun) {
-      await confirm(`Reset ${plural(positions.length, 'partition')} of ${topic} for group ${group} to ${to}`, options)
+      const effect = target === 'latest' ? '' : letterEffect(name)
+      await confirm(`Reset ${plural(positions.length, 'partition')} of ${topic} for group ${group} to ${to}${effect}`, options)
       positions = await admin.queues.reset(name, target, partitions)
     }
     await printRows(positions, options.output)
     if (dryRun) note('nothing was changed (--dry-run)')
   })
+}
+
+/** The addition to a confirmation if the queue may track which dead letters are resolved, in a dead-letter topic or in a target. */
+function letterEffect({ topic, group }: QueueName): string {
+  const mayTrackLetters = topic.endsWith('.dead') || group.startsWith('dead.') || group === sqsGroupOf(topic)
+  return mayTrackLetters ? ' (any redriven or dropped dead letters in this topic can reappear, and be redriven again)' : ''
 }
 
 function parseTarget(text: string, nowMs: number): QueueResetTarget {
@@ -80,7 +88,7 @@ async function setFilter(topic: string, { group, filter, none = false }: FilterF
 }
 
 async function remove(name: QueueName, options: GlobalOptions): Promise<void> {
-  await confirm(`Delete the queue of group ${name.group} on topic ${name.topic}`, options)
+  await confirm(`Delete the queue of group ${name.group} on topic ${name.topic}${letterEffect(name)}`, options)
   await withClient(options, ({ admin }) => admin.queues.delete(name))
   note('queue deleted')
 }

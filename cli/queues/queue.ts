@@ -206,7 +206,7 @@ async function purge(
   const jobs = `jobs of group ${group} on topic ${topic}`
   await confirm(
     options.complete
-      ? `Discard all waiting and leased ${jobs}, and cancel its delayed records unless the topic has other groups`
+      ? `Discard all waiting and leased ${jobs}, and cancel its delayed records unless the topic has other groups (consumers without a group are not detected, and will not receive them)`
       : `Discard all waiting ${jobs}`,
     options,
   )

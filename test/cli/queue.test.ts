@@ -203,3 +203,12 @@ describe('queue', () => {
     expect(await cli(args)).toMatchObject({ code: 2, stderr: expect.stringMatching(message) as unknown })
   })
 })
+
+it('names reappearing dead letters and cancelled delayed records in confirmations', async () => {
+  const prompt = async (...args: string[]) => (await cli(['queue', ...args])).stderr
+  await createTopic('mail.g.dead')
+  expect(await prompt('reset', 'mail.g.dead', '-g', 'g', '--to', 'earliest')).toContain('reappear')
+  expect(await prompt('delete', 'target', '-g', 'dead.target')).toContain('reappear')
+  expect(await prompt('delete', 'mail', '-g', 'g')).not.toContain('reappear')
+  expect(await prompt('purge', 'mail', '-g', 'g', '--complete')).toContain('consumers without a group')
+})
