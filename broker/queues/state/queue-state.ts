@@ -10,7 +10,7 @@
  * Offsets are grouped into blocks. Each block is one record of the state log, and is rewritten whenever one of its jobs changes. A block
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
-import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type { QueuePendingLetters, RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
 import { stackBytesOf } from './job-stacks.ts'
 import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './option-state.ts'
@@ -192,26 +192,9 @@ export interface KeyBacklog {
  * Lifetime counters of a queue. Every finished job is counted once, as completed, dead-lettered, expired, compacted, purged, filtered,
  * superseded, cancelled, a duplicate or overdue. The times are in milliseconds since 1970, or 0 if the event has never occurred.
  */
-export interface QueueTotals {
-  readonly completed: number
-  readonly deadLettered: number
-  readonly expired: number
-  readonly compacted: number
-  readonly purged: number
-  readonly filtered: number
-  readonly superseded: number
-  readonly cancelled: number
-  readonly duplicates: number
-  /** The overdue jobs that were dropped. The others are dead-lettered. */
-  readonly overdue: number
-  /** The number of failed attempts. One job can be counted several times. */
-  readonly failed: number
-  readonly lastCompletedMs: number
-  readonly lastDeadLetterMs: number
-  readonly lastExpiredMs: number
-}
+export type QueueTotals = Readonly<typeof NO_TOTALS>
 
-export const NO_TOTALS: QueueTotals = {
+export const NO_TOTALS = {
   completed: 0,
   deadLettered: 0,
   expired: 0,
@@ -221,7 +204,9 @@ export const NO_TOTALS: QueueTotals = {
   superseded: 0,
   cancelled: 0,
   duplicates: 0,
+  /** The overdue jobs that were dropped. The others are dead-lettered. */
   overdue: 0,
+  /** The number of failed attempts. One job can be counted several times. */
   failed: 0,
   lastCompletedMs: 0,
   lastDeadLetterMs: 0,
@@ -270,6 +255,8 @@ export interface QueueProgress {
   readonly review?: Review | undefined
   /** How many failed jobs have been retried. Other queues watch it: see `../retries/failed-dependents.ts`. */
   readonly retryCount?: number | undefined
+  /** See `../dead-letters/writer.ts`. It is removed as soon as one of its jobs is no longer dead. */
+  readonly pendingLetters?: QueuePendingLetters | undefined
   /** Set only in `SHARED_PARTITION`. */
   readonly shared?: SharedState | undefined
 }
