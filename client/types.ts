@@ -127,6 +127,11 @@ export interface ProducerOptions {
    */
   readonly maxInFlight?: number
   /**
+   * Whether aborting a send's `signal` also withdraws the records that have not been sent, or that the leader has refused. Default false:
+   * the abort only ends the wait, and buffered records are still written.
+   */
+  readonly withdrawOnAbort?: boolean
+  /**
    * The time allowed from adding a record to a batch until its acknowledgement, including retries. After that, the record fails with
    * `DELIVERY_TIMED_OUT`. Waiting for buffer space or topic metadata does not count. Default 2 min.
    */

@@ -109,7 +109,7 @@ export class Producer implements AsyncDisposable {
       checkRecords(this.#client.warnings, ref, records)
       if (options !== undefined) checkSendOptions(this.#client.warnings, 'send', options, SIGNAL_ONLY)
       const isSingle = !isMany(records)
-      const group = new SendGroup(isSingle ? 1 : records.length, isSingle, signal && this.#pipeline.sender.withdrawals.track())
+      const group = new SendGroup(isSingle ? 1 : records.length, isSingle, signal && this.#pipeline.sender.withdrawals?.track())
       let sent = group.promise
       if (this.#client.tracing.tracesSends) sent = this.#sendTraced(ref, isMany(records) ? records : [records], group, signal)
       else this.#submit(ref, records, group, signal)

@@ -14,7 +14,7 @@ export function receiptOf(topic: string, partition: number, offset: bigint, time
   return receipt
 }
 
-/** The additional state of a send with a signal: see `withdrawal.ts`. */
+/** The additional state of a send that its signal can withdraw: see `withdrawal.ts`. */
 export interface AbortableSend<Batch = object> {
   /** The batches to which its records were appended. */
   readonly batches: Set<Batch>
@@ -34,6 +34,7 @@ export class SendGroup implements AbortObserver {
   #pendingCount: number
   /** The number of records that have been neither appended to a batch nor failed by `failRest`. */
   #restCount: number
+  #hasAppended = false
   #failure: TidemarkError | undefined
   /** True if at least one record of this send was written, or may have been. */
   #mayBeWritten = false
@@ -63,6 +64,7 @@ export class SendGroup implements AbortObserver {
   /** Counts one more record as appended to a batch. That batch will later report the record's success or failure. */
   appended(): void {
     this.#restCount--
+    this.#hasAppended = true
   }
 
   succeed(index: number, receipt: Receipt): void {
@@ -89,7 +91,7 @@ export class SendGroup implements AbortObserver {
     this.#settle(recordCount)
   }
 
-  /** Rejects the promise when `signal` aborts, and withdraws the records that have not been sent. */
+  /** Rejects the promise when `signal` aborts. Unless they are withdrawn, records that are already in a batch may still be written. */
   listenTo(signal: AbortSignal): void {
     if (signal.aborted) this.onAbort(signal)
     else if (this.#isSettled) this.#markHandled()
@@ -102,7 +104,8 @@ export class SendGroup implements AbortObserver {
   onAbort(signal: AbortSignal): void {
     const { abortable } = this
     if (abortable !== undefined) abortable.isAborted = true
-    const outcome = abortable?.withdraw() && !abortable.hasDelayedRequest && !this.#mayBeWritten ? 'failed' : 'indeterminate'
+    const isWithdrawn = abortable?.withdraw() && !abortable.hasDelayedRequest && !this.#mayBeWritten
+    const outcome = isWithdrawn || !this.#hasAppended ? 'failed' : 'indeterminate'
     this.#failure ??= new TidemarkError('CANCELLED', undefined, { cause: signal.reason, outcome })
     this.#rejectWith(this.#failure, outcome)
   }

@@ -51,7 +51,8 @@ export interface SenderOverrides {
 }
 
 export class Sender {
-  readonly withdrawals: Withdrawals
+  /** Undefined without the option `withdrawOnAbort`. */
+  readonly withdrawals: Withdrawals | undefined
   readonly #client: ClusterClient
   readonly #accumulator: Accumulator
   readonly #recreated: RecreatedTopics
@@ -88,7 +89,8 @@ export class Sender {
     this.#accumulator = accumulator
     this.#recreated = recreated
     this.#settings = settings
-    this.withdrawals = new Withdrawals(accumulator, () => client.runtime.timers.nextTurn(() => this.#scheduleDrain()))
+    if (settings.withdrawsOnAbort)
+      this.withdrawals = new Withdrawals(accumulator, () => client.runtime.timers.nextTurn(() => this.#scheduleDrain()))
     this.#linger = new Linger(client.runtime.timers, settings.lingerMs, () => {
       if (!this.#isClosed) this.#drain(accumulator.busy)
     })
@@ -149,7 +151,7 @@ export class Sender {
   /** Sends all sendable batches of the queues. Each round sends one batch per partition, grouped by node. */
   #drain(queues: ReadonlySet<PartitionQueue>): void {
     const nowMs = this.#client.runtime.clock.monotonic()
-    this.withdrawals.apply()
+    this.withdrawals?.apply()
     this.#accumulator.shed()
     for (let isMore = true; isMore; ) {
       isMore = false

@@ -18,6 +18,7 @@ export interface ProducerSettings {
   readonly inFlightMax: number
   readonly deliveryTimeoutMs: number
   readonly requestTimeoutMs: number
+  readonly withdrawsOnAbort: boolean
 }
 
 const KNOWN_OPTIONS: KnownOptions<ProducerOptions> = {
@@ -31,6 +32,7 @@ const KNOWN_OPTIONS: KnownOptions<ProducerOptions> = {
   maxInFlight: true,
   deliveryTimeout: true,
   requestTimeout: true,
+  withdrawOnAbort: true,
   onFailure: true,
 }
 
@@ -57,5 +59,6 @@ export function producerSettings(options: ProducerOptions): ProducerSettings {
     inFlightMax,
     deliveryTimeoutMs: parseDuration(options.deliveryTimeout ?? '2m', 'deliveryTimeout'),
     requestTimeoutMs: Math.min(parseDuration(options.requestTimeout ?? '30s', 'requestTimeout'), UINT32_MAX),
+    withdrawsOnAbort: options.withdrawOnAbort === true,
   }
 }

@@ -28,7 +28,7 @@ export class SingleBatchWriter {
   async write(topic: string, records: readonly EncodedRecord[], settings: ProducerSettings, signal: AbortSignal): Promise<boolean> {
     const pipeline = this.#pipelineFor(settings)
     if (pipeline === undefined) return false
-    const group = new SendGroup(records.length, false, pipeline.sender.withdrawals.track())
+    const group = new SendGroup(records.length, false)
     const info = this.#client.lastKnownTopic(topic) ?? (await untilAborted(this.#client.refresh(topic, true), signal))
     // A batch may wait a long time for a full partition, and could not be recalled if the transaction timed out meanwhile.
     if (info.batchRecordsMax !== undefined) return false

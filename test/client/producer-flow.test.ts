@@ -183,7 +183,7 @@ describe('signals', () => {
     // The first send is abandoned. Its failure must not be an unhandled rejection.
     const failures = sendAll().slice(1).map(failureOf)
     abort.abort()
-    for (const failure of await Promise.all(failures)) expect(failure).toMatchObject({ code: 'CANCELLED', outcome: 'failed' })
+    for (const failure of await Promise.all(failures)) expect(failure).toMatchObject({ code: 'CANCELLED', outcome: 'indeterminate' })
     expect(getEventListeners(signal, 'abort')).toHaveLength(0)
     responses.release()
   })

@@ -98,7 +98,7 @@ function injectFaults(broker: FakeBroker, steps: readonly Step[]): void {
 }
 
 async function sendAll(tm: Tidemark, bursts: readonly number[], signals: readonly AbortSignal[] = []): Promise<Sent[]> {
-  const producer = tm.producer({ batchBytes: 150, requestTimeout: '1s', deliveryTimeout: '5m' })
+  const producer = tm.producer({ batchBytes: 150, requestTimeout: '1s', deliveryTimeout: '5m', withdrawOnAbort: signals.length > 0 })
   const sent: Sent[] = []
   for (const count of bursts) {
     for (let n = 0; n < count; n++) {

@@ -1,4 +1,4 @@
-/** An aborted send is withdrawn unless it may have been written. */
+/** With `withdrawOnAbort`, an aborted send is withdrawn unless it may have been written. */
 import { describe, expect, it } from 'vitest'
 import { failureOf } from '../../client/support.ts'
 import { shareCluster, TOPOLOGIES } from '../topologies.ts'
@@ -7,12 +7,21 @@ const WITHDRAWN = { code: 'CANCELLED', outcome: 'failed' }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   const shared = shareCluster(deploy)
-  const producerFor = async (name: string, configs = {}) => {
+  const producerFor = async (name: string, configs = {}, withdrawOnAbort = true) => {
     await shared().createTopic(name, { partitions: 1, configs })
-    const producer = shared().tm.producer({ compression: 'gzip' })
+    const producer = shared().tm.producer({ compression: 'gzip', withdrawOnAbort })
     await producer.send(name, { value: 'first' })
     return producer
   }
+
+  it('still writes the record without the option', async () => {
+    const producer = await producerFor('kept', {}, false)
+    const abort = new AbortController()
+    const aborted = failureOf(producer.send('kept', { value: 'x' }, { signal: abort.signal }))
+    abort.abort()
+    expect(await aborted).toMatchObject({ code: 'CANCELLED', outcome: 'indeterminate' })
+    expect(await producer.send('kept', { value: 'a' })).toMatchObject({ offset: 2n })
+  })
 
   it('keeps the other records of the batch in order', async () => {
     const producer = await producerFor('batch')
