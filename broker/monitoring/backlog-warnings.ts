@@ -3,7 +3,7 @@ import type { Access } from '../access/access.ts'
 import type { Backlogs } from '../backlogs/backlogs.ts'
 import type { PartitionBacklog } from '../backlogs/partition-backlog.ts'
 import type { HealthReason } from './operations/health.ts'
-import { blockedProblem, type ResourceType, resourceWarnings } from './resource-warnings.ts'
+import { blockedProblem, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 
 const WARNING_SHARE = 0.7
 

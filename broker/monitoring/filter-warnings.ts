@@ -4,7 +4,7 @@ import { mayDescribeReader } from '../access/topic-visibility.ts'
 import { UNDECODABLE, type UndecodableCount } from '../limits/undecodable-values.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { HealthReason } from './operations/health.ts'
-import { type ResourceType, resourceWarnings } from './resource-warnings.ts'
+import { type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 
 const FILTERS: ResourceType<UndecodableCount> = {
   plural: 'filters',

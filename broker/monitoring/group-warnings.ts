@@ -4,7 +4,7 @@ import { visibleTo } from '../access/topic-visibility.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
 import { filterMismatchTopics } from '../groups/filter-mismatch.ts'
 import type { HealthReason } from './operations/health.ts'
-import { type ResourceType, resourceWarnings } from './resource-warnings.ts'
+import { type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 
 const GROUPS: ResourceType<{ readonly group: string; readonly topic: string | undefined }> = {
   plural: 'groups',

@@ -4,7 +4,7 @@ import type { Access } from '../access/access.ts'
 import { mayDescribe } from '../routes/permissions.ts'
 import type { RouteStatus } from '../routes/routes.ts'
 import type { HealthReason } from './operations/health.ts'
-import { blockedProblem, type ResourceType, resourceWarnings } from './resource-warnings.ts'
+import { blockedProblem, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 
 /** How long a node warns after it has found that records were lost. */
 const LOST_WARNING_MS = 3_600_000

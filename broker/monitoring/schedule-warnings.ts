@@ -4,7 +4,7 @@ import type { DelayStatus } from '../schedules/dispatcher.ts'
 import type { ScheduleStatus } from '../schedules/schedule-runner.ts'
 import type { Schedules } from '../schedules/schedules.ts'
 import type { HealthReason } from './operations/health.ts'
-import { blockedProblem, type ResourceType, resourceWarnings } from './resource-warnings.ts'
+import { blockedProblem, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 
 const mayDescribe = (access: Access, { topic }: { readonly topic: string }): boolean => access.allows('describe', 'topic', topic)
 

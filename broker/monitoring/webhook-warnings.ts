@@ -3,7 +3,7 @@ import type { Access } from '../access/access.ts'
 import { mayDescribeReader } from '../access/topic-visibility.ts'
 import type { WebhookStatus } from '../webhooks/webhooks.ts'
 import type { HealthReason } from './operations/health.ts'
-import { blockedProblem, type ResourceType, resourceWarnings } from './resource-warnings.ts'
+import { blockedProblem, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 
 const WEBHOOKS: ResourceType<WebhookStatus> = {
   plural: 'webhooks',

@@ -1,6 +1,6 @@
 /** Renders a gauge that says which resources are blocked. */
 import type { TopicFilter } from '../../access/topic-visibility.ts'
-import { familyLines } from './metric-lines.ts'
+import { familyLines } from '../../telemetry/metrics.ts'
 
 /** Renders at most `max` series. Blocked resources come first, so that the limit does not hide them from alerts. */
 export function blockedLines<Status extends { readonly topic: string; readonly error: string | undefined }>(

@@ -1,7 +1,7 @@
 /** Metrics of the SQS API. An action has series only once a client has used it. */
 import type { Counters, RequestCounters } from '../../limits/counters.ts'
 import { histogramLines } from './histogram.ts'
-import { counter, type Family, familyLines } from './metric-lines.ts'
+import { counter, type Family, familyLines } from '../../telemetry/metrics.ts'
 
 const FAMILIES: readonly Family<readonly [action: string, counters: RequestCounters]>[] = [
   { name: 'tidemark_sqs_requests_total', help: 'SQS requests completed', type: 'counter', read: ([, { latency }]) => latency.count },

@@ -1,7 +1,7 @@
 import { beforeEach, expect, it } from 'vitest'
 import { type Access, FULL_ACCESS } from '../../../broker/access/access.ts'
 import { FailingTasks, SUBJECTS_MAX } from '../../../broker/limits/failing-tasks.ts'
-import { taskWarnings } from '../../../broker/monitoring/task-warnings.ts'
+import { taskWarnings } from '../../../broker/monitoring/background-tasks.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 
 const TRANSIENT = new TidemarkError('NOT_LEADER')

@@ -1,6 +1,6 @@
 /** Applies the steps of a plan to a simulated cluster through the real client, and collects the outcome. It makes no judgement. */
 import { FULL_ACCESS } from '../../../broker/access/access.ts'
-import { featureWarnings } from '../../../broker/monitoring/feature-warnings.ts'
+import { featureWarnings } from '../../../broker/monitoring/features.ts'
 import type { RouteDescription } from '../../../client/admin/route-admin.ts'
 import { type Tidemark, topic as topicRef } from '../../../client/index.ts'
 import type { Transaction } from '../../../client/transactions/types.ts'

@@ -10,9 +10,9 @@ import { hostOf } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
-import { offlinePartitionCount, underMinIsr, underReplicated } from '../../monitoring/operations/health.ts'
-import { histogramLines } from './histogram.ts'
-import { renderProtocolMetrics } from './protocol-metrics.ts'
+import { offlinePartitionCount, underMinIsr, underReplicated } from './health.ts'
+import { histogramLines } from '../../transport/http/histogram.ts'
+import { renderProtocolMetrics } from '../protocol-metrics.ts'
 
 interface Sample {
   readonly name: string
@@ -336,31 +336,35 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
   await nextTurn(broker.runtime.timers)
   const isShown = notDeniedTo(context, broker)
   const groups =
-    broker.lazyGroups.present === undefined ? '' : await (await import('./group-metrics.ts')).renderGroupMetrics(context, broker, isShown)
+    broker.lazyGroups.present === undefined
+      ? ''
+      : await (await import('../../groups/monitoring.ts')).renderGroupMetrics(context, broker, isShown)
   const queues =
-    broker.lazyQueues.present === undefined ? '' : await (await import('./queue-metrics.ts')).renderQueueMetrics(broker, isShown)
+    broker.lazyQueues.present === undefined ? '' : await (await import('../../queues/monitoring.ts')).renderQueueMetrics(broker, isShown)
   const webhooks =
-    broker.lazyWebhooks.present === undefined ? '' : (await import('./webhook-metrics.ts')).renderWebhookMetrics(broker, isShown)
+    broker.lazyWebhooks.present === undefined ? '' : (await import('../../webhooks/monitoring.ts')).renderWebhookMetrics(broker, isShown)
   const scheduler = broker.lazySchedules.present
   const schedules =
     scheduler === undefined
       ? ''
-      : (await import('./schedule-metrics.ts')).renderScheduleMetrics(scheduler, isShown, broker.config.limits.groupMetricsMax)
+      : (await import('../../schedules/monitoring.ts')).renderScheduleMetrics(scheduler, isShown, broker.config.limits.groupMetricsMax)
   const limited = broker.lazyBacklogs.present
-  const backlogs = limited === undefined ? '' : (await import('./backlog-metrics.ts')).renderBacklogMetrics(broker, limited, isShown)
+  const backlogs =
+    limited === undefined ? '' : (await import('../../backlogs/monitoring.ts')).renderBacklogMetrics(broker, limited, isShown)
   const statuses = broker.lazyRoutes.present?.statuses
-  const routes = statuses === undefined ? '' : (await import('./route-metrics.ts')).renderRouteMetrics(statuses, isShown)
+  const routes = statuses === undefined ? '' : (await import('../../routes/monitoring.ts')).renderRouteMetrics(statuses, isShown)
   const transactions =
     broker.lazyTransactions.present === undefined
       ? ''
-      : (await import('./transaction-metrics.ts')).renderTransactionMetrics(broker, isShown)
+      : (await import('../../transactions/monitoring.ts')).renderTransactionMetrics(broker, isShown)
   const archiver = broker.config.archive.url === '' ? undefined : broker.lazyArchive.present
-  const archive = archiver === undefined ? '' : (await import('./archive-metrics.ts')).renderArchiveMetrics(broker, archiver, isShown)
+  const archive =
+    archiver === undefined ? '' : (await import('../../archive/monitoring.ts')).renderArchiveMetrics(broker, archiver, isShown)
   await nextTurn(broker.runtime.timers)
   const [{ renderDiskMetrics, renderHealthMetrics }, { renderDeadLetterMetrics }, { renderFilterMetrics }] = await Promise.all([
-    import('./health-metrics.ts'),
-    import('./dead-letter-metrics.ts'),
-    import('./filter-metrics.ts'),
+    import('../node-metrics.ts'),
+    import('../../queues/dead-letters/monitoring.ts'),
+    import('../../records/monitoring.ts'),
   ])
   const [health, disk, deadLetters] = await Promise.all([
     renderHealthMetrics(context, broker),

@@ -2,7 +2,7 @@
 import type { Access } from '../access/access.ts'
 import type { TaskFailure } from '../limits/failing-tasks.ts'
 import type { HealthReason } from './operations/health.ts'
-import { type ResourceType, resourceWarnings } from './resource-warnings.ts'
+import { type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 
 const TASK: ResourceType<TaskFailure> = {
   plural: 'tasks',

@@ -1,9 +1,9 @@
 /** The transaction metrics. `limits.group_metrics` bounds the number of partitions that have their own series. */
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
-import { type TransactionalPartition, transactionalPartitions } from '../../transactions/blocked-partitions.ts'
-import type { EndCause } from '../../transactions/producer-records.ts'
-import { counter, type Family, familyLines, gauge } from './metric-lines.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { Broker } from '../broker.ts'
+import { type TransactionalPartition, transactionalPartitions } from './blocked-partitions.ts'
+import type { EndCause } from './producer-records.ts'
+import { counter, type Family, familyLines, gauge } from '../telemetry/metrics.ts'
 
 /** Every cause has a series from the start, so that `increase()` sees the first abort. */
 const NO_ABORTS: Readonly<Record<EndCause, number>> = {

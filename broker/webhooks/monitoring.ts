@@ -1,9 +1,9 @@
 /** The webhook metrics of this node. `limits.group_metrics` bounds their cardinality. */
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
-import type { NamedProgress } from '../../webhooks/webhooks.ts'
-import { blockedLines } from './blocked-metrics.ts'
-import { type Family, familyLines } from './metric-lines.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { Broker } from '../broker.ts'
+import type { NamedProgress } from './webhooks.ts'
+import { blockedLines } from '../transport/http/blocked-metrics.ts'
+import { type Family, familyLines } from '../telemetry/metrics.ts'
 
 const FAMILIES: readonly Family<NamedProgress>[] = [
   {

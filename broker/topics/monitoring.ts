@@ -2,7 +2,7 @@
 import { settingAmbiguity } from '../../protocol/settings/setting-spellings.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import type { PartitionServices } from '../partitions/services.ts'
-import { type HealthReason, listedWarnings } from './operations/health.ts'
+import { type HealthReason, listedWarnings } from '../monitoring/operations/health.ts'
 
 type SettingWarningsDeps = Pick<PartitionServices, 'config' | 'view'>
 

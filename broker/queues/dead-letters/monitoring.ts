@@ -9,7 +9,7 @@ import { waitAtMost } from '../../../protocol/retry.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import type { Partition } from '../../partitions/partition.ts'
-import { type Family, familyLines, gauge } from './metric-lines.ts'
+import { type Family, familyLines, gauge } from '../../telemetry/metrics.ts'
 
 /** How long a scrape waits for the logs. A partition that has not been read by then keeps its previous values. */
 const READ_TIMEOUT_MS = 2000

@@ -8,7 +8,7 @@ import type { Webhooks } from '../webhooks/webhooks.ts'
 import { type CountLimitsDeps, limitWarnings } from './count-limits.ts'
 import { type HealthReason, queueWarnings } from './operations/health.ts'
 import { partitionerWarnings } from './partitioner-warnings.ts'
-import { settingWarnings } from './setting-warnings.ts'
+import { settingWarnings } from '../topics/monitoring.ts'
 
 type FeatureWarningsDeps = CountLimitsDeps &
   Pick<PartitionServices, 'counters' | 'failingTasks' | 'runtime'> & {
@@ -24,7 +24,7 @@ export async function featureWarnings(access: Access, broker: FeatureWarningsDep
   const warnings = [...queueWarnings(access, broker), ...limitWarnings(broker)]
   warnings.push(...partitionerWarnings(access, broker), ...settingWarnings(access, broker))
   const failures = broker.failingTasks.list()
-  if (failures.length > 0) warnings.push(...(await import('./task-warnings.ts')).taskWarnings(access, failures))
+  if (failures.length > 0) warnings.push(...(await import('./background-tasks.ts')).taskWarnings(access, failures))
   if (lazyTransactions.present !== undefined) {
     const { transactionWarnings } = await import('./transaction-warnings.ts')
     warnings.push(...transactionWarnings(access, broker))

@@ -1,14 +1,14 @@
 /** The metrics of this node's health, count limits and disk space. */
-import { waitAtMost } from '../../../protocol/retry.ts'
-import { FULL_ACCESS } from '../../access/access.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import type { Broker } from '../../broker.ts'
-import type { Task } from '../../limits/failing-tasks.ts'
-import { COUNT_LIMITS, type CountLimit } from '../../monitoring/count-limits.ts'
-import { featureWarnings } from '../../monitoring/feature-warnings.ts'
-import { type HealthReason, nodeHealth } from '../../monitoring/operations/health.ts'
-import { type DiskUsage, describeDiskUsage } from '../../records/operations/logs.ts'
-import { type Family, familyLines, gauge } from './metric-lines.ts'
+import { waitAtMost } from '../../protocol/retry.ts'
+import { FULL_ACCESS } from '../access/access.ts'
+import type { RequestContext } from '../access/request-context.ts'
+import type { Broker } from '../broker.ts'
+import type { Task } from '../limits/failing-tasks.ts'
+import { COUNT_LIMITS, type CountLimit } from './count-limits.ts'
+import { featureWarnings } from './features.ts'
+import { type HealthReason, nodeHealth } from './operations/health.ts'
+import { type DiskUsage, describeDiskUsage } from '../records/operations/logs.ts'
+import { type Family, familyLines, gauge } from '../telemetry/metrics.ts'
 
 /** How long a scrape waits for the file system. A disk that hangs must not hide the other metrics. */
 const DISK_TIMEOUT_MS = 2000

@@ -1,15 +1,15 @@
 /** The queue metrics, suitable for autoscaling. `limits.group_metrics` bounds their cardinality. */
-import { waitAtMost } from '../../../protocol/retry.ts'
-import { nextTurn } from '../../../runtime/turns.ts'
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
-import { groupConfigOf } from '../../groups/group-config.ts'
-import { describe, type QueueDescription } from '../../queues/operations/describe-queues.ts'
-import { ownUnstarted } from '../../queues/own-unstarted.ts'
-import type { QueueTotals } from '../../queues/state/queue-state.ts'
-import type { PartitionSummary } from '../../queues/unstarted.ts'
-import { selectSeries } from '../../records/series-selection.ts'
-import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
+import { waitAtMost } from '../../protocol/retry.ts'
+import { nextTurn } from '../../runtime/turns.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { Broker } from '../broker.ts'
+import { groupConfigOf } from '../groups/group-config.ts'
+import { describe, type QueueDescription } from './operations/describe-queues.ts'
+import { ownUnstarted } from './own-unstarted.ts'
+import type { QueueTotals } from './state/queue-state.ts'
+import type { PartitionSummary } from './unstarted.ts'
+import { selectSeries } from '../records/series-selection.ts'
+import { type Family, familyLines, gauge, groupLabels } from '../telemetry/metrics.ts'
 
 /** How long a metrics scrape waits for the other queue coordinators to list their queues. */
 const LIST_MS = 1000

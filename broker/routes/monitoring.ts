@@ -1,7 +1,7 @@
 /** The route metrics of this node. The lag of a route is that of its group. */
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { RouteStatus } from '../../routes/routes.ts'
-import { type Family, familyLines } from './metric-lines.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { RouteStatus } from './routes.ts'
+import { type Family, familyLines } from '../telemetry/metrics.ts'
 
 const FAMILIES: readonly Family<RouteStatus>[] = [
   { name: 'tidemark_route_copied_total', help: 'Records that a route copied', type: 'counter', read: ({ copied }) => copied },

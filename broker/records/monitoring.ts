@@ -1,7 +1,7 @@
 /** The metric of the filters that this node evaluates for routes, queues and webhooks. */
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { UndecodableCount } from '../../limits/undecodable-values.ts'
-import { type Family, familyLines } from './metric-lines.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { UndecodableCount } from '../limits/undecodable-values.ts'
+import { type Family, familyLines } from '../telemetry/metrics.ts'
 
 const UNDECODABLE: Family<UndecodableCount> = {
   name: 'tidemark_filter_undecodable_total',

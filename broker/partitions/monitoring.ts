@@ -1,7 +1,7 @@
 /** The part of `/metrics` about replication throttles. */
-import type { ThrottleDirection } from '../../../controller/metadata/throttles.ts'
-import type { Throttle, Throttles } from '../../partitions/replication/throttle.ts'
-import { type Family, familyLines } from './metric-lines.ts'
+import type { ThrottleDirection } from '../../controller/metadata/throttles.ts'
+import type { Throttle, Throttles } from './replication/throttle.ts'
+import { type Family, familyLines } from '../telemetry/metrics.ts'
 
 const DIRECTIONS: readonly ThrottleDirection[] = ['leader', 'follower']
 

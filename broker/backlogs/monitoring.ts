@@ -1,9 +1,9 @@
 /** The backlog metrics of the partitions that this node leads. */
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { Backlogs } from '../../backlogs/backlogs.ts'
-import type { PartitionBacklog } from '../../backlogs/partition-backlog.ts'
-import type { Broker } from '../../broker.ts'
-import { counter, type Family, familyLines } from './metric-lines.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { Backlogs } from './backlogs.ts'
+import type { PartitionBacklog } from './partition-backlog.ts'
+import type { Broker } from '../broker.ts'
+import { counter, type Family, familyLines } from '../telemetry/metrics.ts'
 
 const FAMILIES: readonly Family<PartitionBacklog>[] = [
   { name: 'tidemark_backlog_records', help: 'Records that count against backlog.max.records', read: ({ records }) => records },

@@ -1,9 +1,9 @@
 /** Metrics for connections by protocol, TLS certificates, and Kafka requests by API. */
-import type { Broker } from '../../broker.ts'
-import type { KafkaApiCounters } from '../../limits/counters.ts'
-import { histogramLines } from './histogram.ts'
-import { sqsLines } from './sqs-metrics.ts'
-import { throttleLines } from './throttle-metrics.ts'
+import type { Broker } from '../broker.ts'
+import type { KafkaApiCounters } from '../limits/counters.ts'
+import { histogramLines } from '../transport/http/histogram.ts'
+import { sqsLines } from '../transport/http/sqs-metrics.ts'
+import { throttleLines } from '../partitions/monitoring.ts'
 
 interface Family {
   readonly name: string

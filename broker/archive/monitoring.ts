@@ -1,8 +1,8 @@
 /** The archive metrics of the partitions that this node leads. `limits.group_metrics` bounds the topics that have their own series. */
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { Archive } from '../../archive/archive.ts'
-import type { Broker } from '../../broker.ts'
-import { counter, type Family, familyLines, gauge } from './metric-lines.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { Archive } from './archive.ts'
+import type { Broker } from '../broker.ts'
+import { counter, type Family, familyLines, gauge } from '../telemetry/metrics.ts'
 
 interface Totals {
   readonly lagMs: number

@@ -1,7 +1,7 @@
 /** The metrics of this node's blocked schedules and delayed records. `limits.group_metrics` bounds their cardinality. */
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { Schedules } from '../../schedules/schedules.ts'
-import { blockedLines } from './blocked-metrics.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { Schedules } from './schedules.ts'
+import { blockedLines } from '../transport/http/blocked-metrics.ts'
 
 const SCHEDULE_BLOCKED = { name: 'tidemark_schedule_blocked', help: 'Whether an error blocks the runs of a schedule: 1 or 0' }
 const DELAYED_BLOCKED = { name: 'tidemark_delayed_blocked', help: '1 for each topic to which a due delayed record cannot be written' }

@@ -1,6 +1,6 @@
 /** Builds the health warnings of named resources, such as routes, webhooks and schedules. */
 import type { Access } from '../access/access.ts'
-import type { HealthReason } from './operations/health.ts'
+import type { HealthReason } from '../monitoring/operations/health.ts'
 
 /** How the warnings about one kind of resource are worded, and who may see them. */
 export interface ResourceType<Status> {

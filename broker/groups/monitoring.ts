@@ -1,10 +1,10 @@
 /** The consumer group metrics. Clients choose the label values, so `limits.group_metrics` bounds their cardinality. */
 
-import type { RequestContext } from '../../access/request-context.ts'
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
-import { type GroupMetric, groupMetrics } from '../../groups/operations/group-lag.ts'
-import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
+import type { RequestContext } from '../access/request-context.ts'
+import type { TopicFilter } from '../access/topic-visibility.ts'
+import type { Broker } from '../broker.ts'
+import { type GroupMetric, groupMetrics } from './operations/group-lag.ts'
+import { type Family, familyLines, gauge, groupLabels } from '../telemetry/metrics.ts'
 
 const FAMILIES: readonly Family<GroupMetric>[] = [
   {
