@@ -1,8 +1,17 @@
-/** The archive metrics of the partitions that this node leads. `limits.group_metrics` bounds the topics that have their own series. */
-import type { TopicFilter } from '../access/topic-visibility.ts'
+/**
+ * The archive metrics and health warnings of the partitions that this node leads. The warnings never make a node unhealthy, because
+ * producers are not blocked.
+ */
+import type { Access } from '../access/access.ts'
+import { visibleTo } from '../access/topic-visibility.ts'
+import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import type { NodeServices } from '../membership/services.ts'
+import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled } from '../telemetry/metrics.ts'
+import type { HealthReason } from '../telemetry/warnings.ts'
 import type { Archive } from './archive.ts'
-import type { Broker } from '../broker.ts'
-import { counter, type Family, familyLines, gauge } from '../telemetry/metrics.ts'
+import { isBehind, type NodeProgress, type PointProgress } from './progress.ts'
+
+export type ArchiveMonitoringDeps = Pick<NodeServices, 'config' | 'time' | 'view'> & { readonly lazyArchive: LazyCoordinator<Archive> }
 
 interface Totals {
   readonly lagMs: number
@@ -22,8 +31,70 @@ const TOPIC_FAMILIES: readonly Family<Totals>[] = [
   { name: 'tidemark_archive_topic_bytes', help: 'Bytes of the topic in the archive', read: ({ sizeBytes }) => sizeBytes },
 ]
 
-export function renderArchiveMetrics({ config, view }: Broker, archive: Archive, isShown: TopicFilter): string {
-  const { uploadedBytes, downloadedBytes, failureCount, cacheBytes } = archive.stats
+export const METRICS: Metrics<ArchiveMonitoringDeps> = [
+  collected(snapshotOf, [
+    unlabelled([
+      {
+        name: 'tidemark_archive_point_age_seconds',
+        help: 'Age of the newest restore point, not counting idle time. Only the node that takes the points reports it',
+        read: ({ point }) => point && point.ageMs / 1000,
+      },
+      {
+        name: 'tidemark_archive_lag_seconds',
+        help: 'How long the oldest unarchived record has waited; 0 if there is none',
+        read: ({ total }) => total.lagMs / 1000,
+      },
+      { name: 'tidemark_archive_pending_bytes', help: 'Bytes that wait to be archived', read: ({ total }) => total.pendingBytes },
+      {
+        name: 'tidemark_archive_bytes',
+        help: 'Archived bytes of the partitions that this node leads',
+        read: ({ total }) => total.sizeBytes,
+      },
+      {
+        name: 'tidemark_archive_borrowed_bytes',
+        help: 'Restored bytes that are still read from the source of the restore',
+        read: ({ total }) => total.borrowedBytes,
+      },
+      {
+        name: 'tidemark_archive_failing_partitions',
+        help: 'Partitions whose last archive operation has failed',
+        read: ({ total }) => total.failingCount,
+      },
+      {
+        name: 'tidemark_archive_cache_bytes',
+        help: 'Memory in use for downloaded records, at most limits.archive_cache',
+        read: ({ stats }) => stats.cacheBytes,
+      },
+      {
+        name: 'tidemark_archive_uploaded_bytes_total',
+        help: 'Bytes of records uploaded to the archive',
+        type: 'counter',
+        read: ({ stats }) => stats.uploadedBytes,
+      },
+      {
+        name: 'tidemark_archive_downloaded_bytes_total',
+        help: 'Bytes of records downloaded from the archive',
+        type: 'counter',
+        read: ({ stats }) => stats.downloadedBytes,
+      },
+      {
+        name: 'tidemark_archive_failures_total',
+        help: 'Background operations on the archive that have failed',
+        type: 'counter',
+        read: ({ stats }) => stats.failureCount,
+      },
+      {
+        name: 'tidemark_archive_topics_unnamed',
+        help: 'Topics omitted from the per-topic archive metrics because of limits.group_metrics',
+        read: ({ topics, named }) => topics.length - named.length,
+      },
+    ]),
+    labelled(({ named }, { isShown }) => named.filter(({ topic }) => isShown(topic)), ['topic'], TOPIC_FAMILIES),
+  ]),
+]
+
+function snapshotOf({ config, view, lazyArchive: { loaded: archive } }: ArchiveMonitoringDeps, { max }: Scrape) {
+  if (config.archive.url === '') return undefined
   const partitions = archive.report().partitions.map(({ topic, partition, progress }) => {
     const { sizeBytes = 0, borrowedBytes = 0 } = view.image.topics.get(topic)?.archives?.get(partition) ?? {}
     const { lagMs = 0, pendingBytes = 0, error } = progress ?? {}
@@ -34,32 +105,7 @@ export function renderArchiveMetrics({ config, view }: Broker, archive: Archive,
     .map(([topic, ofTopic]) => ({ topic, ...totalOf(ofTopic) }))
     // The order is stable, so that a series does not come and go between scrapes.
     .sort((a, b) => (a.topic < b.topic ? -1 : 1))
-  const named = topics.slice(0, config.limits.groupMetricsMax)
-  const point = archive.points.taker.progress
-  const pointHelp = 'Age of the newest restore point, not counting idle time. Only the node that takes the points reports it'
-  const lines = [
-    ...(point === undefined ? [] : gauge('tidemark_archive_point_age_seconds', pointHelp, point.ageMs / 1000)),
-    ...gauge('tidemark_archive_lag_seconds', 'How long the oldest unarchived record has waited; 0 if there is none', total.lagMs / 1000),
-    ...gauge('tidemark_archive_pending_bytes', 'Bytes that wait to be archived', total.pendingBytes),
-    ...gauge('tidemark_archive_bytes', 'Archived bytes of the partitions that this node leads', total.sizeBytes),
-    ...gauge('tidemark_archive_borrowed_bytes', 'Restored bytes that are still read from the source of the restore', total.borrowedBytes),
-    ...gauge('tidemark_archive_failing_partitions', 'Partitions whose last archive operation has failed', total.failingCount),
-    ...gauge('tidemark_archive_cache_bytes', 'Memory in use for downloaded records, at most limits.archive_cache', cacheBytes),
-    ...counter('tidemark_archive_uploaded_bytes_total', 'Bytes of records uploaded to the archive', uploadedBytes),
-    ...counter('tidemark_archive_downloaded_bytes_total', 'Bytes of records downloaded from the archive', downloadedBytes),
-    ...counter('tidemark_archive_failures_total', 'Background operations on the archive that have failed', failureCount),
-    ...gauge(
-      'tidemark_archive_topics_unnamed',
-      'Topics omitted from the per-topic archive metrics because of limits.group_metrics',
-      topics.length - named.length,
-    ),
-    ...familyLines<Totals & { readonly topic: string }>(
-      TOPIC_FAMILIES,
-      named.filter(({ topic }) => isShown(topic)),
-      ({ topic }) => ({ topic }),
-    ),
-  ]
-  return `${lines.join('\n')}\n`
+  return { stats: archive.stats, point: archive.points.taker.progress, total, topics, named: topics.slice(0, max) }
 }
 
 function totalOf(parts: readonly Totals[]): Totals {
@@ -71,4 +117,46 @@ function totalOf(parts: readonly Totals[]): Totals {
     borrowedBytes: sum('borrowedBytes'),
     failingCount: sum('failingCount'),
   }
+}
+
+export function healthWarnings(access: Access, { config, time, lazyArchive: { loaded: archive } }: ArchiveMonitoringDeps): HealthReason[] {
+  return [
+    ...archiveWarnings(access, archive.report(), config.archive.everyMs, time.now()),
+    ...pointWarnings(archive.points.taker.progress),
+    ...divergedWarnings(archive.diverged.count),
+  ]
+}
+
+/** Returns at most one warning. It names the partition that has waited longest among those that the caller may describe. */
+export function archiveWarnings(access: Access, report: Omit<NodeProgress, 'metadata'>, everyMs: number, nowMs: number): HealthReason[] {
+  const isVisible = visibleTo(access)
+  const behind = report.partitions
+    .flatMap(({ topic, partition, progress }) => (progress && isBehind(progress, everyMs) ? [{ topic, partition, ...progress }] : []))
+    .sort((a, b) => b.lagMs - a.lagMs)
+  const named = behind.find(({ topic }) => isVisible(topic))
+  const worst = named ?? behind[0]
+  const warning = (text: string): HealthReason[] => [{ code: 'ARCHIVE_BEHIND', message: `${text}; see \`tidemark archive status\`` }]
+  if (worst === undefined) return report.error === undefined ? [] : warning(`the archive is failing: ${report.error.message}`)
+  const { topic, partition, lagMs, error, stableOffset, highWatermark } = worst
+  const subject = named === undefined ? 'a partition' : `${topic}-${partition}`
+  const state = lagMs > 0 ? `has records that have been waiting since ${new Date(nowMs - lagMs).toISOString()}` : 'is failing'
+  const delay = stableOffset < highWatermark ? 'a transaction is open' : 'uploads are not keeping up'
+  // The message of a hidden partition's error may name its topic.
+  const cause = (named === undefined ? error?.code : error?.message) ?? delay
+  const more = behind.length === 1 ? '' : ` (${behind.length} partitions have this warning)`
+  return warning(`the archive of ${subject} ${state}: ${cause}${more}`)
+}
+
+export function pointWarnings(point: PointProgress | undefined): HealthReason[] {
+  if (point?.behind !== true) return []
+  const state =
+    point.number === 0 ? 'the archive has no restore point' : `the newest restore point is from ${new Date(point.timeMs).toISOString()}`
+  const message = `${state}: ${point.error?.message ?? 'the uploads for the next one have not finished'}; see \`tidemark archive status\``
+  return [{ code: 'RESTORE_POINT_OLD', message }]
+}
+
+function divergedWarnings(count: number): HealthReason[] {
+  const message =
+    "the archive has records or metadata that this cluster has lost in a rollback; restore what you need, then delete the objects in the archive's `diverged` folder"
+  return count === 0 ? [] : [{ code: 'ARCHIVE_DIVERGED', message }]
 }

@@ -1,10 +1,10 @@
-/** The consumer group metrics. Clients choose the label values, so `limits.group_metrics` bounds their cardinality. */
-
-import type { RequestContext } from '../access/request-context.ts'
-import type { TopicFilter } from '../access/topic-visibility.ts'
-import type { Broker } from '../broker.ts'
-import { type GroupMetric, groupMetrics } from './operations/group-lag.ts'
-import { type Family, familyLines, gauge, groupLabels } from '../telemetry/metrics.ts'
+/** The metrics and the health warning of the consumer groups that this node coordinates. */
+import type { Access } from '../access/access.ts'
+import { visibleTo } from '../access/topic-visibility.ts'
+import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled } from '../telemetry/metrics.ts'
+import { type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
+import { filterMismatchTopics } from './filter-mismatch.ts'
+import { type GroupLagDeps, type GroupMetric, groupMetrics } from './operations/group-lag.ts'
 
 const FAMILIES: readonly Family<GroupMetric>[] = [
   {
@@ -30,21 +30,37 @@ const FAMILIES: readonly Family<GroupMetric>[] = [
   { name: 'tidemark_group_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ isPaused }) => Number(isPaused) },
 ]
 
-export async function renderGroupMetrics(context: RequestContext, broker: Broker, isShown: TopicFilter): Promise<string> {
-  const { metrics, groupCount, memberCount, unnamedCount } = await groupMetrics(context, broker)
-  const lines = [
-    ...gauge('tidemark_groups', 'Consumer groups this node coordinates', groupCount),
-    ...gauge('tidemark_group_members', 'Members of the groups this node coordinates', memberCount),
-    ...gauge(
-      'tidemark_group_partitions_unnamed',
-      'Group partitions omitted from the per-partition metrics because of limits.group_metrics',
-      unnamedCount,
-    ),
-    ...familyLines(
-      FAMILIES,
-      metrics.filter(({ topic }) => isShown(topic)),
-      groupLabels,
-    ),
-  ]
-  return `${lines.join('\n')}\n`
+export const METRICS: Metrics<GroupLagDeps> = [
+  collected(
+    (broker: GroupLagDeps, { context }: Scrape) => groupMetrics(context, broker),
+    [
+      unlabelled([
+        { name: 'tidemark_groups', help: 'Consumer groups this node coordinates', read: ({ groupCount }) => groupCount },
+        { name: 'tidemark_group_members', help: 'Members of the groups this node coordinates', read: ({ memberCount }) => memberCount },
+        {
+          name: 'tidemark_group_partitions_unnamed',
+          help: 'Group partitions omitted from the per-partition metrics because of limits.group_metrics',
+          read: ({ unnamedCount }) => unnamedCount,
+        },
+      ]),
+      labelled(({ metrics }, { isShown }) => metrics.filter(({ topic }) => isShown(topic)), ['group', 'topic', 'partition'], FAMILIES),
+    ],
+  ),
+]
+
+const GROUPS: ResourceType<{ readonly group: string; readonly topic: string | undefined }> = {
+  plural: 'groups',
+  command: 'tidemark group describe',
+  subjectOf: ({ group }) => `group ${group}`,
+  mayDescribe: (access, { group }) => access.allows('describe', 'group', group),
+}
+
+export function healthWarnings(access: Access, { groups: coordinator }: GroupLagDeps): HealthReason[] {
+  const { topics } = coordinator
+  const isVisible = visibleTo(access)
+  const groups = coordinator.shards().flatMap((shard) => [...shard.busy])
+  const statuses = groups.map((live) => ({ group: live.state.group, topic: filterMismatchTopics(live, topics).find(isVisible) }))
+  return resourceWarnings(access, GROUPS, statuses, {
+    GROUP_FILTER_MISMATCH: ({ topic }) => topic && `has members that read ${topic} with different filters and skip each other's records`,
+  })
 }

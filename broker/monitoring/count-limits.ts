@@ -5,15 +5,19 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { ROUTES_MAX } from '../../controller/metadata/routes.ts'
 import { clusterPartitionsMax } from '../../controller/metadata/topics.ts'
 import { WEBHOOKS_MAX } from '../../controller/metadata/webhooks.ts'
+import type { Access } from '../access/access.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
 import type { StateMemory } from '../limits/state-memory.ts'
 import { SESSION_PARTITIONS_MAX } from '../partitions/replication/leader-session.ts'
+import type { Queues } from '../queues/queues.ts'
 import type { ShareGroups } from '../queues/shares/share-groups.ts'
 import type { Schedules } from '../schedules/schedules.ts'
 import { PENDING_MAX, SCHEDULES_MAX } from '../schedules/shard-limits.ts'
 import type { Registry } from '../schemas/registry.ts'
+import { labelled, type Metrics } from '../telemetry/metrics.ts'
+import type { HealthReason } from '../telemetry/warnings.ts'
 import type { Transactions } from '../transactions/transactions.ts'
-import type { HealthDeps, HealthReason } from './operations/health.ts'
+import type { HealthDeps } from './operations/health.ts'
 
 /** The alert `TidemarkLimitNear` has the same threshold. */
 const WARNING_PERCENT = 70
@@ -21,6 +25,7 @@ const WARNING_PERCENT = 70
 export type CountLimitsDeps = HealthDeps & {
   readonly stateMemory: StateMemory
   readonly lazyGroups: { readonly present: GroupCoordinator | undefined }
+  readonly lazyQueues: { readonly present: Queues | undefined }
   readonly lazySchedules: { readonly present: Schedules | undefined }
   readonly lazyRegistry: { readonly present: Registry | undefined }
   readonly lazyShares: { readonly present: ShareGroups | undefined }
@@ -171,8 +176,30 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
   },
 ]
 
+export const METRICS: Metrics<CountLimitsDeps> = [
+  labelled(
+    (broker) => COUNT_LIMITS.map(({ name, used, max }) => ({ limit: name, used: used(broker), max: max(broker) })),
+    ['limit'],
+    [
+      { name: 'tidemark_limit_used', help: 'Entries that count against each limit', read: ({ used }) => used },
+      { name: 'tidemark_limit_max', help: 'Maximum number of entries for each limit', read: ({ max }) => max },
+    ],
+  ),
+  labelled(
+    ({ stateMemory }) => stateMemory.usage().filter(({ bytes }) => bytes > 0),
+    ['kind'],
+    [
+      {
+        name: 'tidemark_state_memory_bytes',
+        help: 'The part of limits.state_memory that each kind of state uses',
+        read: ({ bytes }) => bytes,
+      },
+    ],
+  ),
+]
+
 /** One warning for each limit that is nearly or completely used. The messages name no topic or group. */
-export function limitWarnings(broker: CountLimitsDeps): HealthReason[] {
+export function healthWarnings(_access: Access, broker: CountLimitsDeps): HealthReason[] {
   return COUNT_LIMITS.flatMap((limit) => {
     const [used, max] = [limit.used(broker), limit.max(broker)]
     const percent = Math.floor((100 * used) / max)

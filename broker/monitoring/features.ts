@@ -1,56 +1,78 @@
-/** Collects the health warnings of the features that this node has loaded. */
+/** The table of the features that have metrics or health warnings. */
 import type { Access } from '../access/access.ts'
-import type { Archive } from '../archive/archive.ts'
-import type { Backlogs } from '../backlogs/backlogs.ts'
+import type { ArchiveMonitoringDeps } from '../archive/monitoring.ts'
+import type { BacklogMonitoringDeps } from '../backlogs/monitoring.ts'
+import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
 import type { PartitionServices } from '../partitions/services.ts'
-import type { Routes } from '../routes/routes.ts'
-import type { Webhooks } from '../webhooks/webhooks.ts'
-import { type CountLimitsDeps, limitWarnings } from './count-limits.ts'
-import { type HealthReason, queueWarnings } from './operations/health.ts'
-import { partitionerWarnings } from './partitioner-warnings.ts'
-import { settingWarnings } from '../topics/monitoring.ts'
+import type { QueueMonitoringDeps } from '../queues/monitoring.ts'
+import type { RouteMonitoringDeps } from '../routes/monitoring.ts'
+import type { Metrics } from '../telemetry/metrics.ts'
+import type { HealthReason } from '../telemetry/warnings.ts'
+import type { TransactionMonitoringDeps } from '../transactions/monitoring.ts'
+import type { WebhookMonitoringDeps } from '../webhooks/monitoring.ts'
+import * as partitions from '../partitions/monitoring.ts'
+import * as deadLetters from '../queues/dead-letters/monitoring.ts'
+import * as records from '../records/monitoring.ts'
+import * as schedules from '../schedules/monitoring.ts'
+import * as topics from '../topics/monitoring.ts'
+import * as tasks from './background-tasks.ts'
+import * as limits from './count-limits.ts'
+import * as protocols from './protocol-metrics.ts'
 
-type FeatureWarningsDeps = CountLimitsDeps &
-  Pick<PartitionServices, 'counters' | 'failingTasks' | 'runtime'> & {
-    readonly lazyBacklogs: { readonly present: Backlogs | undefined }
-    readonly lazyRoutes: { readonly present: Routes | undefined }
-    readonly lazyWebhooks: { readonly present: Webhooks | undefined }
-    readonly lazyArchive: { readonly present: Archive | undefined }
-  }
+export type MonitoringDeps = PartitionServices &
+  ArchiveMonitoringDeps &
+  BacklogMonitoringDeps &
+  GroupLagDeps &
+  QueueMonitoringDeps &
+  RouteMonitoringDeps &
+  TransactionMonitoringDeps &
+  WebhookMonitoringDeps &
+  limits.CountLimitsDeps &
+  schedules.ScheduleMonitoringDeps
 
-/** The warnings name only resources that the caller may describe. */
-export async function featureWarnings(access: Access, broker: FeatureWarningsDeps): Promise<HealthReason[]> {
-  const { lazyTransactions, lazyRoutes, lazyWebhooks, lazySchedules, lazyArchive, config, runtime } = broker
-  const warnings = [...queueWarnings(access, broker), ...limitWarnings(broker)]
-  warnings.push(...partitionerWarnings(access, broker), ...settingWarnings(access, broker))
-  const failures = broker.failingTasks.list()
-  if (failures.length > 0) warnings.push(...(await import('./background-tasks.ts')).taskWarnings(access, failures))
-  if (lazyTransactions.present !== undefined) {
-    const { transactionWarnings } = await import('./transaction-warnings.ts')
-    warnings.push(...transactionWarnings(access, broker))
-  }
-  const groups = broker.lazyGroups.present
-  if (groups !== undefined) warnings.push(...(await import('./group-warnings.ts')).groupWarnings(access, groups))
-  const backlogs = broker.lazyBacklogs.present
-  if (backlogs !== undefined) warnings.push(...(await import('./backlog-warnings.ts')).backlogWarnings(access, backlogs))
-  if (lazyRoutes.present !== undefined) {
-    const { routeWarnings } = await import('./route-warnings.ts')
-    warnings.push(...routeWarnings(access, lazyRoutes.present.statuses, runtime.clock))
-  }
-  if (lazyWebhooks.present !== undefined) {
-    const { webhookWarnings } = await import('./webhook-warnings.ts')
-    warnings.push(...webhookWarnings(access, lazyWebhooks.present.statuses))
-  }
-  if (lazySchedules.present !== undefined) {
-    const { scheduleWarnings } = await import('./schedule-warnings.ts')
-    warnings.push(...scheduleWarnings(access, lazySchedules.present))
-  }
-  if (broker.counters.undecodable.all.length > 0) warnings.push(...(await import('./filter-warnings.ts')).filterWarnings(access, broker))
-  if (lazyArchive.present !== undefined) {
-    const { archiveWarnings, divergedWarnings, pointWarnings } = await import('./archive-warnings.ts')
-    warnings.push(...archiveWarnings(access, lazyArchive.present.report(), config.archive.everyMs, broker.time.now()))
-    warnings.push(...pointWarnings(lazyArchive.present.points.taker.progress))
-    warnings.push(...divergedWarnings(lazyArchive.present.diverged.count))
-  }
-  return warnings
+/** The exports of a feature's `monitoring.ts`. */
+interface Monitoring {
+  readonly METRICS?: Metrics<MonitoringDeps>
+  /** The warnings must name only resources that the caller may describe. */
+  readonly healthWarnings?: (access: Access, broker: MonitoringDeps) => HealthReason[]
+}
+
+interface Feature {
+  readonly isInUse: (broker: MonitoringDeps) => boolean
+  readonly load: () => Promise<Monitoring>
+}
+
+/** `/healthz` lists the warnings in this order. */
+export const FEATURES: Readonly<Record<string, Feature>> = {
+  deadLetters: always(deadLetters),
+  protocols: always(protocols),
+  queues: { isInUse: ({ lazyQueues }) => lazyQueues.present !== undefined, load: () => import('../queues/monitoring.ts') },
+  limits: always(limits),
+  partitions: always(partitions),
+  topics: always(topics),
+  tasks: always(tasks),
+  transactions: {
+    isInUse: ({ lazyTransactions }) => lazyTransactions.present !== undefined,
+    load: () => import('../transactions/monitoring.ts'),
+  },
+  groups: { isInUse: ({ lazyGroups }) => lazyGroups.present !== undefined, load: () => import('../groups/monitoring.ts') },
+  backlogs: { isInUse: ({ lazyBacklogs }) => lazyBacklogs.present !== undefined, load: () => import('../backlogs/monitoring.ts') },
+  routes: { isInUse: ({ lazyRoutes }) => lazyRoutes.present !== undefined, load: () => import('../routes/monitoring.ts') },
+  webhooks: { isInUse: ({ lazyWebhooks }) => lazyWebhooks.present !== undefined, load: () => import('../webhooks/monitoring.ts') },
+  schedules: always(schedules),
+  records: always(records),
+  archive: { isInUse: ({ lazyArchive }) => lazyArchive.present !== undefined, load: () => import('../archive/monitoring.ts') },
+}
+
+function always(monitoring: Monitoring): Feature {
+  return { isInUse: () => true, load: () => Promise.resolve(monitoring) }
+}
+
+/** Loads the monitoring code of the features that this node uses. */
+export function loadMonitoring(broker: MonitoringDeps): Promise<Monitoring[]> {
+  return Promise.all(Object.values(FEATURES).flatMap(({ isInUse, load }) => (isInUse(broker) ? [load()] : [])))
+}
+
+export async function featureWarnings(access: Access, broker: MonitoringDeps): Promise<HealthReason[]> {
+  return (await loadMonitoring(broker)).flatMap(({ healthWarnings }) => healthWarnings?.(access, broker) ?? [])
 }

@@ -1,15 +1,19 @@
-/** The queue metrics, suitable for autoscaling. `limits.group_metrics` bounds their cardinality. */
+/** The metrics and health warnings of the queues that this node coordinates. `warnings.ts` decides which warnings a queue has. */
 import { waitAtMost } from '../../protocol/retry.ts'
 import { nextTurn } from '../../runtime/turns.ts'
-import type { TopicFilter } from '../access/topic-visibility.ts'
-import type { Broker } from '../broker.ts'
+import type { Access } from '../access/access.ts'
+import { mayDescribeReader } from '../access/topic-visibility.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
-import { describe, type QueueDescription } from './operations/describe-queues.ts'
+import { selectSeries } from '../records/series-selection.ts'
+import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled, worstRows } from '../telemetry/metrics.ts'
+import { type HealthReason, listedWarnings } from '../telemetry/warnings.ts'
+import type { ListQueuesDeps } from './list-queues.ts'
+import { describe, type DescribeQueuesDeps, type QueueDescription } from './operations/describe-queues.ts'
 import { ownUnstarted } from './own-unstarted.ts'
 import type { QueueTotals } from './state/queue-state.ts'
 import type { PartitionSummary } from './unstarted.ts'
-import { selectSeries } from '../records/series-selection.ts'
-import { type Family, familyLines, gauge, groupLabels } from '../telemetry/metrics.ts'
+
+export type QueueMonitoringDeps = DescribeQueuesDeps & ListQueuesDeps
 
 /** How long a metrics scrape waits for the other queue coordinators to list their queues. */
 const LIST_MS = 1000
@@ -63,10 +67,43 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
   ),
 ]
 
-const DEDUPE_IDS: Family<{ readonly group: string; readonly topic: string; readonly count: number }> = {
-  name: 'tidemark_queue_dedupe_ids',
-  help: 'Deduplication values that a queue remembers, for all its partitions',
-  read: ({ count }) => count,
+export const METRICS: Metrics<QueueMonitoringDeps> = [
+  collected(snapshotOf, [
+    unlabelled([
+      {
+        name: 'tidemark_queues',
+        help: 'Queues that this node coordinates, counting each pair of group and partition',
+        read: ({ queueCount }) => queueCount,
+      },
+      {
+        name: 'tidemark_queues_unnamed',
+        help: 'Queues omitted from the per-queue metrics because of limits.group_metrics',
+        read: ({ unnamedCount }) => unnamedCount,
+      },
+    ]),
+    labelled(({ described }) => described, ['group', 'topic', 'partition'], FAMILIES),
+  ]),
+  labelled(
+    largestDedupeTables,
+    ['group', 'topic'],
+    [
+      {
+        name: 'tidemark_queue_dedupe_ids',
+        help: 'Deduplication values that a queue remembers, for all its partitions',
+        read: ({ count }) => count,
+      },
+    ],
+  ),
+]
+
+export function healthWarnings(access: Access, { queues, view }: QueueMonitoringDeps): HealthReason[] {
+  const all = queues.warnings().flatMap(({ group, topicId, warnings }) => {
+    const topic = view.image.topicNamesById.get(topicId)
+    if (warnings.length === 0 || topic === undefined) return []
+    return mayDescribeReader(access, { group, topic }) ? warnings : []
+  })
+  const rest = 'queues have this warning; `tidemark queue list` shows all'
+  return [...Map.groupBy(all, ({ code }) => code)].flatMap(([code, same]) => listedWarnings(code, same, ({ message }) => message, rest))
 }
 
 function total(name: string, field: keyof QueueTotals, help: string): Family<QueueDescription> {
@@ -81,44 +118,29 @@ function hasWarning({ warnings }: Pick<QueueDescription, 'warnings'>, code: stri
   return warnings.some((warning) => warning.code === code)
 }
 
-/** Renders the metrics of the queues that this node coordinates. A queue is omitted if its partition leader does not respond. */
-export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
+/** A queue is omitted if its partition leader does not respond. */
+async function snapshotOf(broker: QueueMonitoringDeps, { isShown, max }: Scrape) {
   const { timers } = broker.runtime
   const unstarted = await unstartedIfKnown(broker)
   // Each step takes time in proportion to the number of queues.
   await nextTurn(timers)
   const queues = [...broker.queues.coordinator.list().queues, ...unstarted]
-  const max = broker.config.limits.groupMetricsMax
   const selected = await selectQueues(broker, queues, max)
   const described = (await describe(broker, selected)).filter(({ error, topic }) => error === undefined && isShown(topic))
   await nextTurn(timers)
-  const lines = [
-    ...gauge('tidemark_queues', 'Queues that this node coordinates, counting each pair of group and partition', queues.length),
-    ...gauge(
-      'tidemark_queues_unnamed',
-      'Queues omitted from the per-queue metrics because of limits.group_metrics',
-      Math.max(0, queues.length - max),
-    ),
-    ...familyLines(FAMILIES, described, groupLabels),
-    ...dedupeLines(broker, isShown, max),
-  ]
-  await nextTurn(timers)
-  return `${lines.join('\n')}\n`
+  return { described, queueCount: queues.length, unnamedCount: Math.max(0, queues.length - max) }
 }
 
-/** One series for each of the `max` queues that remember the most values. */
-function dedupeLines({ queues, view }: Broker, isShown: TopicFilter, max: number): string[] {
+function largestDedupeTables({ queues, view }: QueueMonitoringDeps, scrape: Scrape) {
   const tables = queues.coordinator.states().flatMap(({ state: { queueId, options } }) => {
     const topic = view.image.topicNamesById.get(queueId.topicId)
-    return options.claimCount > 0 && topic !== undefined && isShown(topic)
-      ? [{ group: queueId.group, topic, count: options.claimCount }]
-      : []
+    return options.claimCount > 0 && topic !== undefined ? [{ group: queueId.group, topic, count: options.claimCount }] : []
   })
-  return familyLines([DEDUPE_IDS], tables.sort((a, b) => b.count - a.count).slice(0, max), ({ group, topic }) => ({ group, topic }))
+  return worstRows(tables, scrape, ({ count }) => count)
 }
 
 /** Selects at most `max` queues. Prefers those that an alert could fire for. */
-function selectQueues(broker: Broker, queues: readonly PartitionSummary[], max: number): Promise<readonly PartitionSummary[]> {
+function selectQueues(broker: QueueMonitoringDeps, queues: readonly PartitionSummary[], max: number): Promise<readonly PartitionSummary[]> {
   const { image } = broker.view
   const candidates = queues.flatMap((queue) => {
     const topic = image.topicNamesById.get(queue.topicId)
@@ -134,7 +156,7 @@ function selectQueues(broker: Broker, queues: readonly PartitionSummary[], max: 
 }
 
 /** Empty while another coordinator does not respond. */
-async function unstartedIfKnown(broker: Broker): Promise<PartitionSummary[]> {
+async function unstartedIfKnown(broker: QueueMonitoringDeps): Promise<PartitionSummary[]> {
   let unstarted: PartitionSummary[] = []
   const listed = ownUnstarted(broker).then(
     (found) => void (unstarted = found),

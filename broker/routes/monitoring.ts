@@ -1,27 +1,59 @@
-/** The route metrics of this node. The lag of a route is that of its group. */
-import type { TopicFilter } from '../access/topic-visibility.ts'
-import type { RouteStatus } from './routes.ts'
-import { type Family, familyLines } from '../telemetry/metrics.ts'
+/** The metrics and health warnings of the routes that this node runs. The lag of a route is that of its group. */
+import type { Access } from '../access/access.ts'
+import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import type { NodeServices } from '../membership/services.ts'
+import { blockedValue, labelled, type Metrics, type Scrape, unlessEmpty } from '../telemetry/metrics.ts'
+import { blockedProblem, type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
+import { mayDescribe } from './permissions.ts'
+import type { Routes, RouteStatus } from './routes.ts'
 
-const FAMILIES: readonly Family<RouteStatus>[] = [
-  { name: 'tidemark_route_copied_total', help: 'Records that a route copied', type: 'counter', read: ({ copied }) => copied },
-  {
-    name: 'tidemark_route_filtered_total',
-    help: "Records that did not match a route's filter",
-    type: 'counter',
-    read: ({ filtered }) => filtered,
-  },
-  {
-    name: 'tidemark_route_lost_total',
-    help: 'Offsets that were deleted from the source before a route read them',
-    type: 'counter',
-    read: ({ lost }) => lost,
-  },
-  { name: 'tidemark_route_blocked', help: 'Whether an error blocks a route: 1 or 0', read: ({ error }) => Number(error !== undefined) },
+export type RouteMonitoringDeps = Pick<NodeServices, 'runtime'> & { readonly lazyRoutes: LazyCoordinator<Routes> }
+
+export const METRICS: Metrics<RouteMonitoringDeps> = [
+  labelled(
+    shownRoutes,
+    ['route', 'source', 'target'],
+    [
+      { name: 'tidemark_route_copied_total', help: 'Records that a route copied', type: 'counter', read: ({ status }) => status.copied },
+      {
+        name: 'tidemark_route_filtered_total',
+        help: "Records that did not match a route's filter",
+        type: 'counter',
+        read: ({ status }) => status.filtered,
+      },
+      {
+        name: 'tidemark_route_lost_total',
+        help: 'Offsets that were deleted from the source before a route read them',
+        type: 'counter',
+        read: ({ status }) => status.lost,
+      },
+      { name: 'tidemark_route_blocked', help: 'Whether an error blocks a route: 1 or 0', read: ({ status }) => blockedValue(status) },
+    ],
+  ),
 ]
 
-export function renderRouteMetrics(statuses: readonly RouteStatus[], isShown: TopicFilter): string {
-  const shown = statuses.filter(({ route }) => isShown(route.source) && isShown(route.target))
-  if (shown.length === 0) return ''
-  return `${familyLines(FAMILIES, shown, ({ route: { name, source, target } }) => ({ route: name, source, target })).join('\n')}\n`
+function shownRoutes({ lazyRoutes }: RouteMonitoringDeps, { isShown }: Scrape) {
+  const shown = lazyRoutes.loaded.statuses.filter(({ route }) => isShown(route.source) && isShown(route.target))
+  return unlessEmpty(
+    shown.map((status) => ({ route: status.route.name, source: status.route.source, target: status.route.target, status })),
+  )
+}
+
+/** How long a node warns after it has found that records were lost. */
+const LOST_WARNING_MS = 3_600_000
+
+const ROUTES: ResourceType<RouteStatus> = {
+  plural: 'routes',
+  command: 'tidemark route list',
+  subjectOf: ({ route }) => `route ${route.name}`,
+  mayDescribe: (access, { route }) => mayDescribe(access, route),
+}
+
+export function healthWarnings(access: Access, { lazyRoutes, runtime: { clock } }: RouteMonitoringDeps): HealthReason[] {
+  return resourceWarnings(access, ROUTES, lazyRoutes.loaded.statuses, {
+    ROUTE_BLOCKED: blockedProblem,
+    ROUTE_RECORDS_LOST: ({ route, lost, lostAtMs }) =>
+      clock.monotonic() - lostAtMs < LOST_WARNING_MS ? `has missed ${lost} offsets that were deleted from ${route.source}` : undefined,
+    ROUTE_TABLE_MISMATCH: ({ tableHazard }) => tableHazard && `cannot keep its target equal to its source: ${tableHazard}`,
+  })
 }

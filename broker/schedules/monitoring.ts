@@ -1,14 +1,71 @@
-/** The metrics of this node's blocked schedules and delayed records. `limits.group_metrics` bounds their cardinality. */
-import type { TopicFilter } from '../access/topic-visibility.ts'
+/** The metrics and health warnings of schedules and delayed records. Every node loads this file, so it imports only types of the feature. */
+import type { Access } from '../access/access.ts'
+import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import { blockedValue, labelled, type Metrics, type Scrape, unlabelled, unlessEmpty, worstRows } from '../telemetry/metrics.ts'
+import { blockedProblem, type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
+import type { DelayStatus } from './dispatcher.ts'
+import type { ScheduleStatus } from './schedule-runner.ts'
 import type { Schedules } from './schedules.ts'
-import { blockedLines } from '../transport/http/blocked-metrics.ts'
 
-const SCHEDULE_BLOCKED = { name: 'tidemark_schedule_blocked', help: 'Whether an error blocks the runs of a schedule: 1 or 0' }
-const DELAYED_BLOCKED = { name: 'tidemark_delayed_blocked', help: '1 for each topic to which a due delayed record cannot be written' }
+export interface ScheduleMonitoringDeps {
+  readonly lazySchedules: LazyCoordinator<Schedules>
+}
 
-export function renderScheduleMetrics({ statuses, blockedTopics }: Schedules, isShown: TopicFilter, max: number): string {
+export const METRICS: Metrics<ScheduleMonitoringDeps> = [
+  unlabelled([
+    {
+      name: 'tidemark_delayed_records_waiting',
+      help: 'Delayed records in the partitions that this node leads that are not due yet',
+      read: ({ lazySchedules }) => lazySchedules.present?.counts.waiting ?? 0,
+    },
+    {
+      name: 'tidemark_delayed_records_due',
+      help: 'Delayed records that are due but not yet written to their topic',
+      read: ({ lazySchedules }) => lazySchedules.present?.counts.due ?? 0,
+    },
+    {
+      name: 'tidemark_delayed_overdue_seconds',
+      help: 'Time since the oldest undelivered delayed record became due; 0 if none is due',
+      read: ({ lazySchedules }) => (lazySchedules.present?.overdueMs ?? 0) / 1000,
+    },
+  ]),
+  labelled(
+    shownSchedules,
+    ['schedule', 'topic'],
+    [{ name: 'tidemark_schedule_blocked', help: 'Whether an error blocks the runs of a schedule: 1 or 0', read: blockedValue }],
+  ),
+  labelled(
+    ({ lazySchedules }, scrape) => unlessEmpty(worstRows(lazySchedules.present?.blockedTopics ?? [], scrape, blockedValue)),
+    ['topic'],
+    [{ name: 'tidemark_delayed_blocked', help: '1 for each topic to which a due delayed record cannot be written', read: blockedValue }],
+  ),
+]
+
+function shownSchedules({ lazySchedules }: ScheduleMonitoringDeps, scrape: Scrape) {
+  const shown = worstRows(lazySchedules.present?.statuses ?? [], scrape, blockedValue)
+  return unlessEmpty(shown.map((status) => ({ ...status, schedule: status.name })))
+}
+
+const mayDescribe = (access: Access, { topic }: { readonly topic: string }): boolean => access.allows('describe', 'topic', topic)
+
+const SCHEDULES: ResourceType<ScheduleStatus> = {
+  plural: 'schedules',
+  command: 'tidemark schedule list',
+  subjectOf: ({ name }) => `schedule ${name}`,
+  mayDescribe,
+}
+
+const DELAYS: ResourceType<DelayStatus> = {
+  plural: 'topics',
+  command: 'tidemark delayed count',
+  subjectOf: ({ topic }) => `the delivery of delayed records to ${topic}`,
+  mayDescribe,
+}
+
+export function healthWarnings(access: Access, { lazySchedules }: ScheduleMonitoringDeps): HealthReason[] {
+  const { statuses = [], blockedTopics = [] } = lazySchedules.present ?? {}
   return [
-    blockedLines(SCHEDULE_BLOCKED, statuses, { isShown, max }, ({ name, topic }) => ({ schedule: name, topic })),
-    blockedLines(DELAYED_BLOCKED, blockedTopics, { isShown, max }, ({ topic }) => ({ topic })),
-  ].join('')
+    ...resourceWarnings(access, SCHEDULES, statuses, { SCHEDULE_BLOCKED: blockedProblem }),
+    ...resourceWarnings(access, DELAYS, blockedTopics, { DELAYED_RECORDS_BLOCKED: blockedProblem }),
+  ]
 }

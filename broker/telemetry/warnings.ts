@@ -1,6 +1,14 @@
-/** Builds the health warnings of named resources, such as routes, webhooks and schedules. */
+/** Builds health warnings, and bounds their number. */
 import type { Access } from '../access/access.ts'
-import type { HealthReason } from '../monitoring/operations/health.ts'
+
+/** Maximum number of warnings listed for each warning code. */
+const LISTED_MAX = 10
+
+export interface HealthReason {
+  /** A stable code that programs can match on. */
+  readonly code: string
+  readonly message: string
+}
 
 /** How the warnings about one kind of resource are worded, and who may see them. */
 export interface ResourceType<Status> {
@@ -33,4 +41,16 @@ export function resourceWarnings<Status>(
 
 export function blockedProblem({ error }: { readonly error: string | undefined }): string | undefined {
   return error === undefined ? undefined : `is blocked: ${error}`
+}
+
+/** One warning for each of the first subjects, and one that counts the others, such as `3 more ${rest}`. */
+export function listedWarnings<Subject>(
+  code: string,
+  subjects: readonly Subject[],
+  messageOf: (subject: Subject) => string,
+  rest: string,
+): HealthReason[] {
+  const messages = subjects.slice(0, LISTED_MAX).map(messageOf)
+  if (subjects.length > LISTED_MAX) messages.push(`${subjects.length - LISTED_MAX} more ${rest}`)
+  return messages.map((message) => ({ code, message }))
 }

@@ -2,12 +2,12 @@
 import { settingAmbiguity } from '../../protocol/settings/setting-spellings.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import type { PartitionServices } from '../partitions/services.ts'
-import { type HealthReason, listedWarnings } from '../monitoring/operations/health.ts'
+import { type HealthReason, listedWarnings } from '../telemetry/warnings.ts'
 
 type SettingWarningsDeps = Pick<PartitionServices, 'config' | 'view'>
 
 /** The warnings name only resources that the caller may describe. */
-export function settingWarnings(access: Access, broker: SettingWarningsDeps): HealthReason[] {
+export function healthWarnings(access: Access, broker: SettingWarningsDeps): HealthReason[] {
   const found = [...ambiguities(access, broker)]
   const messageOf = ([resource, ambiguity]: readonly [string, string]): string => `${resource}: ${ambiguity}. It is read as minutes`
   return listedWarnings('AMBIGUOUS_DURATION', found, messageOf, 'settings have this warning')

@@ -1,9 +1,14 @@
-/** The transaction metrics. `limits.group_metrics` bounds the number of partitions that have their own series. */
-import type { TopicFilter } from '../access/topic-visibility.ts'
-import type { Broker } from '../broker.ts'
+/** The metrics and the health warning of the transactions that this node coordinates, and of the partitions that it leads. */
+import { formatTimeSpan } from '../../protocol/times.ts'
+import type { Access } from '../access/access.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled } from '../telemetry/metrics.ts'
+import type { HealthReason } from '../telemetry/warnings.ts'
 import { type TransactionalPartition, transactionalPartitions } from './blocked-partitions.ts'
 import type { EndCause } from './producer-records.ts'
-import { counter, type Family, familyLines, gauge } from '../telemetry/metrics.ts'
+import type { Transactions } from './transactions.ts'
+
+export type TransactionMonitoringDeps = Pick<PartitionServices, 'partitions' | 'time'> & { readonly transactions: Transactions }
 
 /** Every cause has a series from the start, so that `increase()` sees the first abort. */
 const NO_ABORTS: Readonly<Record<EndCause, number>> = {
@@ -14,13 +19,6 @@ const NO_ABORTS: Readonly<Record<EndCause, number>> = {
   operator: 0,
   abandoned: 0,
   refused: 0,
-}
-
-const ABORTED: Family<[string, number]> = {
-  name: 'tidemark_transactions_aborted_total',
-  help: 'Transactions that this node has aborted as their coordinator, by cause',
-  type: 'counter',
-  read: ([, count]) => count,
 }
 
 const PARTITION_FAMILIES: readonly Family<TransactionalPartition>[] = [
@@ -36,46 +34,85 @@ const PARTITION_FAMILIES: readonly Family<TransactionalPartition>[] = [
   },
 ]
 
-/** Renders the metrics of the transactions that this node coordinates, and of the partitions that it leads. */
-export function renderTransactionMetrics(broker: Broker, isShown: TopicFilter): string {
+export const METRICS: Metrics<TransactionMonitoringDeps> = [
+  collected(snapshotOf, [
+    unlabelled([
+      {
+        name: 'tidemark_transactions_committed_total',
+        help: 'Transactions that this node has committed as their coordinator',
+        type: 'counter',
+        read: ({ coordinator }) => coordinator.counts.committed,
+      },
+      {
+        name: 'tidemark_transactions_hanging_aborted_total',
+        help: 'Transactions that a partition on this node has aborted because their coordinator would send no marker',
+        type: 'counter',
+        read: ({ hanging }) => hanging.abortedCount,
+      },
+      {
+        name: 'tidemark_transactions_open',
+        help: 'Open transactions that this node coordinates',
+        read: ({ states }) => states.filter((state) => state === 'open').length,
+      },
+      {
+        name: 'tidemark_transactions_ending',
+        help: 'Transactions whose outcome a participant has not applied yet',
+        read: ({ states }) => states.filter((state) => state === 'ending').length,
+      },
+      {
+        name: 'tidemark_transactional_producers',
+        help: 'Transactional producers that count against limits.transactions',
+        read: ({ coordinator }) => coordinator.producerCount,
+      },
+      {
+        name: 'tidemark_transactions_oldest_seconds',
+        help: 'Age of the oldest open transaction in the partitions that this node leads; 0 if there is none',
+        read: ({ partitions }) => (partitions[0]?.blockedMs ?? 0) / 1000,
+      },
+      {
+        name: 'tidemark_transaction_partitions_unnamed',
+        help: 'Partitions omitted from the per-partition transaction metrics because of limits.group_metrics',
+        read: ({ partitions, named }) => partitions.length - named.length,
+      },
+    ]),
+    labelled(
+      ({ aborted }) => aborted.map(([cause, count]) => ({ cause, count })),
+      ['cause'],
+      [
+        {
+          name: 'tidemark_transactions_aborted_total',
+          help: 'Transactions that this node has aborted as their coordinator, by cause',
+          type: 'counter',
+          read: ({ count }) => count,
+        },
+      ],
+    ),
+    labelled(({ named }, { isShown }) => named.filter(({ topic }) => isShown(topic)), ['topic', 'partition'], PARTITION_FAMILIES),
+  ]),
+]
+
+function snapshotOf(broker: TransactionMonitoringDeps, { max }: Scrape) {
   const { coordinator, hanging } = broker.transactions
   const shards = coordinator.shards()
   const states = shards.flatMap(({ watched }) => Array.from(watched, (producer) => coordinator.describeProducer(producer)?.state))
-  const countOf = (state: string): number => states.filter((one) => one === state).length
-  const { producerCount } = coordinator
   const aborted = Object.entries({ ...NO_ABORTS, ...Object.fromEntries(coordinator.counts.aborted) })
   const partitions = transactionalPartitions(broker)
-  const named = partitions.slice(0, broker.config.limits.groupMetricsMax)
-  const lines = [
-    ...counter(
-      'tidemark_transactions_committed_total',
-      'Transactions that this node has committed as their coordinator',
-      coordinator.counts.committed,
-    ),
-    ...familyLines([ABORTED], aborted, ([cause]) => ({ cause })),
-    ...counter(
-      'tidemark_transactions_hanging_aborted_total',
-      'Transactions that a partition on this node has aborted because their coordinator would send no marker',
-      hanging.abortedCount,
-    ),
-    ...gauge('tidemark_transactions_open', 'Open transactions that this node coordinates', countOf('open')),
-    ...gauge('tidemark_transactions_ending', 'Transactions whose outcome a participant has not applied yet', countOf('ending')),
-    ...gauge('tidemark_transactional_producers', 'Transactional producers that count against limits.transactions', producerCount),
-    ...gauge(
-      'tidemark_transactions_oldest_seconds',
-      'Age of the oldest open transaction in the partitions that this node leads; 0 if there is none',
-      (partitions[0]?.blockedMs ?? 0) / 1000,
-    ),
-    ...gauge(
-      'tidemark_transaction_partitions_unnamed',
-      'Partitions omitted from the per-partition transaction metrics because of limits.group_metrics',
-      partitions.length - named.length,
-    ),
-    ...familyLines(
-      PARTITION_FAMILIES,
-      named.filter(({ topic }) => isShown(topic)),
-      ({ topic, partition }) => ({ topic, partition }),
-    ),
+  return { coordinator, hanging, states, aborted, partitions, named: partitions.slice(0, max) }
+}
+
+/** Twice the default transaction timeout of Kafka's clients, so that a transaction that is about to time out causes no warning. */
+export const BLOCKED_WARNING_MS = 120_000
+
+/** One warning that names the longest blocked partition among those that this node leads and the caller may describe. */
+export function healthWarnings(access: Access, broker: TransactionMonitoringDeps): HealthReason[] {
+  const [example, ...others] = transactionalPartitions(broker).filter(
+    ({ topic, blockedMs }) => blockedMs >= BLOCKED_WARNING_MS && access.allows('describe', 'topic', topic),
+  )
+  if (example === undefined) return []
+  const { topic, partition, producerId, lastStableOffset, blockedMs } = example
+  const blocked = `a transaction of producer ${producerId} has blocked consumers of ${topic}-${partition} at offset ${lastStableOffset}`
+  const more = others.length === 0 ? '' : ` (${others.length + 1} partitions that this node leads are blocked)`
+  return [
+    { code: 'TRANSACTION_BLOCKING', message: `${blocked} for ${formatTimeSpan(blockedMs)}${more}; see \`tidemark transaction list\`` },
   ]
-  return `${lines.join('\n')}\n`
 }

@@ -1,40 +1,61 @@
-/** The webhook metrics of this node. `limits.group_metrics` bounds their cardinality. */
-import type { TopicFilter } from '../access/topic-visibility.ts'
-import type { Broker } from '../broker.ts'
-import type { NamedProgress } from './webhooks.ts'
-import { blockedLines } from '../transport/http/blocked-metrics.ts'
-import { type Family, familyLines } from '../telemetry/metrics.ts'
+/** The metrics and health warnings of the webhooks that this node delivers. */
+import type { Access } from '../access/access.ts'
+import { mayDescribeReader } from '../access/topic-visibility.ts'
+import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import { blockedValue, labelled, type Metrics, unlessEmpty, worstRows } from '../telemetry/metrics.ts'
+import { blockedProblem, type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
+import type { NamedProgress, Webhooks, WebhookStatus } from './webhooks.ts'
 
-const FAMILIES: readonly Family<NamedProgress>[] = [
-  {
-    name: 'tidemark_push_delivered_total',
-    help: 'Records that a webhook delivered successfully',
-    type: 'counter',
-    read: ({ progress }) => progress.delivered,
-  },
-  {
-    name: 'tidemark_push_failed_total',
-    help: 'Webhook requests that failed',
-    type: 'counter',
-    read: ({ progress }) => progress.failed,
-  },
-  {
-    name: 'tidemark_push_held',
-    help: 'Whether the node is backing off from a failing webhook endpoint: 1 or 0',
-    read: ({ progress }) => Number(progress.heldUntilMs > 0),
-  },
+export interface WebhookMonitoringDeps {
+  readonly lazyWebhooks: LazyCoordinator<Webhooks>
+}
+
+export const METRICS: Metrics<WebhookMonitoringDeps> = [
+  labelled(
+    ({ lazyWebhooks }, scrape) => withSubscription(worstRows(lazyWebhooks.loaded.statuses, scrape, blockedValue)),
+    ['subscription', 'topic'],
+    [{ name: 'tidemark_push_blocked', help: 'Whether an error blocks a webhook: 1 or 0', read: blockedValue }],
+  ),
+  labelled(
+    ({ lazyWebhooks }, scrape) => withSubscription(worstRows(lazyWebhooks.loaded.progress, scrape, heldValue)),
+    ['subscription', 'topic'],
+    [
+      {
+        name: 'tidemark_push_delivered_total',
+        help: 'Records that a webhook delivered successfully',
+        type: 'counter',
+        read: ({ progress }) => progress.delivered,
+      },
+      {
+        name: 'tidemark_push_failed_total',
+        help: 'Webhook requests that failed',
+        type: 'counter',
+        read: ({ progress }) => progress.failed,
+      },
+      { name: 'tidemark_push_held', help: 'Whether the node is backing off from a failing webhook endpoint: 1 or 0', read: heldValue },
+    ],
+  ),
 ]
 
-const BLOCKED = { name: 'tidemark_push_blocked', help: 'Whether an error blocks a webhook: 1 or 0' }
+function withSubscription<Row extends { readonly name: string }>(rows: readonly Row[]) {
+  return unlessEmpty(rows.map((row) => ({ ...row, subscription: row.name })))
+}
 
-export function renderWebhookMetrics({ lazyWebhooks, config }: Broker, isShown: TopicFilter): string {
-  const max = config.limits.groupMetricsMax
-  const labels = ({ name, topic }: Pick<NamedProgress, 'name' | 'topic'>) => ({ subscription: name, topic })
-  const blocked = blockedLines(BLOCKED, lazyWebhooks.present?.statuses ?? [], { isShown, max }, labels)
-  const webhooks = (lazyWebhooks.present?.progress ?? [])
-    .filter(({ topic }) => isShown(topic))
-    // Failing webhooks come first, so that the limit does not hide them from alerts.
-    .sort((a, b) => Number(b.progress.heldUntilMs > 0) - Number(a.progress.heldUntilMs > 0))
-    .slice(0, max)
-  return webhooks.length === 0 ? blocked : `${blocked}${familyLines(FAMILIES, webhooks, labels).join('\n')}\n`
+function heldValue({ progress }: NamedProgress): number {
+  return Number(progress.heldUntilMs > 0)
+}
+
+const WEBHOOKS: ResourceType<WebhookStatus> = {
+  plural: 'webhooks',
+  command: 'tidemark webhook list',
+  subjectOf: ({ name }) => `webhook ${name}`,
+  mayDescribe: (access, { name, topic }) => mayDescribeReader(access, { group: name, topic }),
+}
+
+export function healthWarnings(access: Access, { lazyWebhooks }: WebhookMonitoringDeps): HealthReason[] {
+  return resourceWarnings(access, WEBHOOKS, lazyWebhooks.loaded.statuses, {
+    WEBHOOK_BLOCKED: blockedProblem,
+    WEBHOOK_FAILING: ({ isBackingOff }) =>
+      isBackingOff ? 'is backing off, because its endpoint keeps failing or has asked for a delay' : undefined,
+  })
 }

@@ -53,6 +53,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'limits',
   'membership',
   'access',
+  'telemetry',
   'partitions',
   'topics',
   'records',

@@ -1,16 +1,11 @@
 /** Computes the node's readiness, health problems and warnings. */
-import { machinesIn } from '../../../controller/machines.ts'
 import { demotionReasonOf } from '../../../controller/metadata/degradation.ts'
 import type { NodeMetadata } from '../../../controller/metadata/image.ts'
-import { requiredIsrSize } from '../../../controller/metadata/lookup.ts'
 import { formatTimeSpan, isoOf } from '../../../protocol/times.ts'
-import type { Access } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { mayDescribeReader } from '../../access/topic-visibility.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
-import type { Partition } from '../../partitions/partition.ts'
+import { underReplicated } from '../../partitions/monitoring.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
-import type { Queues } from '../../queues/queues.ts'
+import { type HealthReason, listedWarnings } from '../../telemetry/warnings.ts'
 import type { NodeStatus, ServingState } from '../node-status.ts'
 import { machineHealth } from './machine-health.ts'
 import { recoveryReasons, salvageWarnings } from './recovery-health.ts'
@@ -18,20 +13,10 @@ import { recoveryReasons, salvageWarnings } from './recovery-health.ts'
 export type HealthDeps = Pick<PartitionServices, 'config' | 'damage' | 'partitions' | 'time' | 'view'> & {
   readonly state: ServingState
   readonly status: NodeStatus
-  readonly lazyQueues: LazyCoordinator<Queues>
 }
-
-/** Maximum number of warnings listed for each warning code. */
-const LISTED_MAX = 10
 
 const NO_CLUSTER_TIME =
   'time-based retention is suspended, because at most half of the registered nodes have reported their clocks. Start the missing nodes or their replacements, or reassign the replicas of the lost nodes and run `tidemark cluster remove-node`'
-
-export interface HealthReason {
-  /** A stable code that programs can match on. */
-  readonly code: string
-  readonly message: string
-}
 
 export interface NodeHealth {
   /** True when the node serves requests. */
@@ -165,30 +150,6 @@ function clockWarnings({ time, config }: HealthDeps): HealthReason[] {
   return [{ code: 'CLOCK_OFF', message }]
 }
 
-/** Warnings for the queues that this node coordinates and the caller has permission to describe. */
-export function queueWarnings(access: Access, { lazyQueues, view }: HealthDeps): HealthReason[] {
-  const queues = lazyQueues.present?.warnings() ?? []
-  const all = queues.flatMap(({ group, topicId, warnings }) => {
-    const topic = view.image.topicNamesById.get(topicId)
-    if (warnings.length === 0 || topic === undefined) return []
-    return mayDescribeReader(access, { group, topic }) ? warnings : []
-  })
-  const rest = 'queues have this warning; `tidemark queue list` shows all'
-  return [...Map.groupBy(all, ({ code }) => code)].flatMap(([code, same]) => listedWarnings(code, same, ({ message }) => message, rest))
-}
-
-/** One warning for each of the first subjects, and one that counts the others, such as `3 more ${rest}`. */
-export function listedWarnings<Subject>(
-  code: string,
-  subjects: readonly Subject[],
-  messageOf: (subject: Subject) => string,
-  rest: string,
-): HealthReason[] {
-  const messages = subjects.slice(0, LISTED_MAX).map(messageOf)
-  if (subjects.length > LISTED_MAX) messages.push(`${subjects.length - LISTED_MAX} more ${rest}`)
-  return messages.map((message) => ({ code, message }))
-}
-
 function certificateWarnings(broker: HealthDeps): HealthReason[] {
   return (broker.status.certificate()?.warnings ?? []).map((message) => ({ code: 'CERTIFICATE', message }))
 }
@@ -221,24 +182,4 @@ function replicaReasons(broker: HealthDeps): HealthReason[] {
   const more = others.length === 0 ? '' : `, and ${others.length} more partitions that this node leads are under-replicated`
   const message = `${name} has ${metadata.isr.length} of ${metadata.replicas.length} replicas in sync, without node ${missing.join(', ')}${more}`
   return [{ code: 'UNDER_REPLICATED', message }]
-}
-
-/** Partitions that this node leads without all of their replicas in sync. */
-export function underReplicated(broker: HealthDeps): Partition[] {
-  return broker.partitions.open().filter(({ isLeader, metadata }) => isLeader && metadata.isr.length < metadata.replicas.length)
-}
-
-/** Partitions that this node leads and that reject writes with `NOT_ENOUGH_REPLICAS`. */
-export function underMinIsr(broker: HealthDeps): Partition[] {
-  const machineOf = machinesIn(broker.view.image)
-  return underReplicated(broker).filter(
-    ({ config, metadata: { replicas, isr } }) => isr.length < requiredIsrSize(config, replicas, isr, machineOf),
-  )
-}
-
-/** The number of partitions in the cluster that have no leader. */
-export function offlinePartitionCount({ view }: HealthDeps): number {
-  let count = 0
-  for (const { partitions } of view.image.topics.values()) for (const { leader } of partitions) if (leader < 0) count++
-  return count
 }

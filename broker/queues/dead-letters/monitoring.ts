@@ -6,10 +6,9 @@ import { truncatedCompanionSource } from '../../../protocol/jobs/companion-topic
 import { deadLetterSources } from '../../../protocol/jobs/dead-letters.ts'
 import { countOffsets, type Gaps } from '../../../protocol/offset-gaps.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
-import type { TopicFilter } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
 import type { Partition } from '../../partitions/partition.ts'
-import { type Family, familyLines, gauge } from '../../telemetry/metrics.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled, worstRows } from '../../telemetry/metrics.ts'
 
 /** How long a scrape waits for the logs. A partition that has not been read by then keeps its previous values. */
 const READ_TIMEOUT_MS = 2000
@@ -36,12 +35,25 @@ const FAMILIES: readonly Family<DeadLetters>[] = [
   },
 ]
 
+export const METRICS: Metrics<PartitionServices> = [
+  collected(snapshotOf, [
+    unlabelled([
+      {
+        name: 'tidemark_dead_letter_partitions_unnamed',
+        help: 'Partitions omitted from the dead-letter metrics because of limits.group_metrics',
+        read: ({ unnamedCount }) => unnamedCount,
+      },
+    ]),
+    labelled(({ named }) => named, ['topic', 'partition'], FAMILIES),
+  ]),
+]
+
 /** The last result for each partition, so that a scrape reads only the logs that have grown. */
 const results = new WeakMap<Partition, DeadLetters>()
 /** The partitions with a read in progress. Reads must not pile up on a disk that hangs. */
 const reads = new WeakMap<Partition, Promise<void>>()
 
-export async function renderDeadLetterMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
+async function snapshotOf(broker: PartitionServices, scrape: Scrape) {
   const { topics } = broker.view.image
   // The name of a dead-letter topic contains the name of its source.
   const sourcesOf = (topic: string): string[] => deadLetterSources(topic).filter((source) => topics.has(source))
@@ -52,24 +64,10 @@ export async function renderDeadLetterMetrics(broker: Broker, isShown: TopicFilt
       ({ isLeader, topic }) =>
         isLeader && (targets.has(topic) || sourcesOf(topic).length > 0 || truncatedCompanionSource(topic, ['dead']) !== undefined),
     )
-  if (partitions.length === 0) return ''
+  if (partitions.length === 0) return undefined
   await waitAtMost(broker.runtime.timers, READ_TIMEOUT_MS, Promise.all(partitions.map(refresh)))
-  const max = broker.config.limits.groupMetricsMax
-  const named = partitions
-    .flatMap((partition) => results.get(partition) ?? [])
-    .filter(({ topic }) => isShown(topic) && sourcesOf(topic).every(isShown))
-    // Newest first, so that the limit does not hide a new dead letter from alerts.
-    .sort((a, b) => b.newestMs - a.newestMs)
-    .slice(0, max)
-  const lines = [
-    ...gauge(
-      'tidemark_dead_letter_partitions_unnamed',
-      'Partitions omitted from the dead-letter metrics because of limits.group_metrics',
-      Math.max(0, partitions.length - max),
-    ),
-    ...familyLines(FAMILIES, named, ({ topic, partition }) => ({ topic, partition })),
-  ]
-  return `${lines.join('\n')}\n`
+  const rows = partitions.flatMap((partition) => results.get(partition) ?? []).filter(({ topic }) => sourcesOf(topic).every(scrape.isShown))
+  return { named: worstRows(rows, scrape, ({ newestMs }) => newestMs), unnamedCount: Math.max(0, partitions.length - scrape.max) }
 }
 
 async function refresh(partition: Partition): Promise<void> {

@@ -14,11 +14,11 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { featureWarnings } from '../../monitoring/features.ts'
 import { isNodeReady, type NodeHealth, nodeHealth } from '../../monitoring/operations/health.ts'
+import { renderMetrics } from '../../monitoring/operations/metrics.ts'
 import { peerOf } from '../port.ts'
 import { accessOf, challengeOf, clientAddressOf, contextOf, type Exchange, pathOf, reply, setErrorHeaders } from './exchange.ts'
 import type { HttpNode } from './http-node.ts'
 import { renderMetricTargets } from './metric-targets.ts'
-import { METRICS_CONTENT_TYPE, renderMetrics } from '../../monitoring/operations/metrics.ts'
 import { httpStatusOf } from './status.ts'
 
 /**
@@ -35,6 +35,8 @@ const KEEP_ALIVE_MS = 5000
 const REQUESTS_PER_TURN = 100
 /** How often connections are checked for a header timeout. */
 const CHECK_EVERY_MS = 1000
+
+const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 const HEALTH_PAGES: ReadonlySet<string> = new Set(['/livez', '/readyz', '/healthz', '/metrics', '/metrics/targets'])
 

@@ -1,7 +1,7 @@
 import { beforeEach, expect, it } from 'vitest'
 import { type Access, FULL_ACCESS } from '../../../broker/access/access.ts'
 import { FailingTasks, SUBJECTS_MAX } from '../../../broker/limits/failing-tasks.ts'
-import { taskWarnings } from '../../../broker/monitoring/background-tasks.ts'
+import { healthWarnings } from '../../../broker/monitoring/background-tasks.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 
 const TRANSIENT = new TidemarkError('NOT_LEADER')
@@ -43,9 +43,9 @@ it('bounds the subjects of each task separately', () => {
 it('warns only callers that may describe both the topic and the group', () => {
   tasks.failed('queue-timeouts', { name: 'queue crew of jobs-0', topic: 'jobs', group: 'crew' }, PERMANENT)
   const without = (denied: string): Access => ({ ...FULL_ACCESS, allows: (_operation, _type, name) => name !== denied })
-  expect(taskWarnings(without('jobs'), tasks.list())).toEqual([])
-  expect(taskWarnings(without('crew'), tasks.list())).toEqual([])
-  expect(taskWarnings(without('other'), tasks.list())).toEqual([
+  expect(healthWarnings(without('jobs'), { failingTasks: tasks })).toEqual([])
+  expect(healthWarnings(without('crew'), { failingTasks: tasks })).toEqual([])
+  expect(healthWarnings(without('other'), { failingTasks: tasks })).toEqual([
     { code: 'BACKGROUND_TASK_FAILING', message: 'the background task queue-timeouts for queue crew of jobs-0 is failing: damaged' },
   ])
 })

@@ -1,7 +1,7 @@
 /** The health warning and the metrics of the archive. */
 import { describe, expect, it } from 'vitest'
 import { FULL_ACCESS } from '../../../broker/access/access.ts'
-import { archiveWarnings } from '../../../broker/monitoring/archive-warnings.ts'
+import { archiveWarnings } from '../../../broker/archive/monitoring.ts'
 import { OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { Bucket, contentOf, produce, TIERED, untilTiered } from './archive-support.ts'
 

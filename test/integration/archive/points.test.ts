@@ -1,6 +1,6 @@
 /** Taking restore points, and restoring a cluster or a table as it was at one. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { pointWarnings } from '../../../broker/monitoring/archive-warnings.ts'
+import { pointWarnings } from '../../../broker/archive/monitoring.ts'
 import { ScheduleShard } from '../../../broker/schedules/schedule-shard.ts'
 import type { RestoreClusterOptions, Tidemark } from '../../../client/index.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'

@@ -2,7 +2,7 @@
 import kafkajs from 'kafkajs'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
-import type { HealthReason } from '../../../broker/monitoring/operations/health.ts'
+import type { HealthReason } from '../../../broker/telemetry/warnings.ts'
 import type { Configuration } from '../../../client/index.ts'
 import type { ConfigResource } from '../../../controller/requests.ts'
 import { Bucket, produce } from '../archive/archive-support.ts'

@@ -1,5 +1,5 @@
 /** Checks what `/healthz` and `/readyz` report during a lasting fault, and after it. */
-import type { HealthReason } from '../../../broker/monitoring/operations/health.ts'
+import type { HealthReason } from '../../../broker/telemetry/warnings.ts'
 import type { SimNode } from '../node.ts'
 import type { LastingFault, Target } from './faults.ts'
 import type { WorkloadParts } from './workload.ts'

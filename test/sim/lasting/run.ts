@@ -3,8 +3,8 @@
  *
  * The nodes have the production timeouts, because the limits are those of the manual, and because the timeouts of the clients do not scale.
  */
-import { readdirSync } from 'node:fs'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
+import { FEATURES } from '../../../broker/monitoring/features.ts'
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import '../../../broker/schedules/cron.ts'
 import '../../../broker/schedules/operations/delayed-writes.ts'
@@ -23,8 +23,7 @@ import { SimHttp } from './http.ts'
 import type { OperationKind } from './progress.ts'
 import { createTopics, ORDERS, Workload, type WorkloadParts } from './workload.ts'
 
-const MONITORING = new URL('../../../broker/monitoring/', import.meta.url)
-for (const file of readdirSync(MONITORING)) if (file.endsWith('-warnings.ts')) await import(new URL(file, MONITORING).href)
+for (const { load } of Object.values(FEATURES)) await load()
 
 const HEALTHY_MS = 8000
 const FAULT_MS = 45_000

@@ -1,5 +1,5 @@
 /** Runs one seed: generates its plan, applies it to three simulated nodes, and compares the outcome with the reference model. */
-import { readdirSync } from 'node:fs'
+import { FEATURES } from '../../../broker/monitoring/features.ts'
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import '../../../broker/routes/routes.ts'
 import '../../../broker/schemas/decoder.ts'
@@ -20,8 +20,7 @@ import { describePlan, planOf } from './plan.ts'
 import { type Counts, Verdict } from './verdict.ts'
 
 // Each feature's health warnings are imported lazily too.
-const MONITORING = new URL('../../../broker/monitoring/', import.meta.url)
-for (const file of readdirSync(MONITORING)) if (file.endsWith('-warnings.ts')) await import(new URL(file, MONITORING).href)
+for (const { load } of Object.values(FEATURES)) await load()
 
 /** Heartbeats are rare and the internal topics small, because idle virtual time costs CPU time too. */
 export const CALM_CONFIG = {

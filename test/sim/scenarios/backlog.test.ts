@@ -2,7 +2,7 @@
 import { expect, it, vi } from 'vitest'
 import { FULL_ACCESS } from '../../../broker/access/access.ts'
 import '../../../broker/backlogs/backlogs.ts'
-import { backlogWarnings } from '../../../broker/monitoring/backlog-warnings.ts'
+import { healthWarnings } from '../../../broker/backlogs/monitoring.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { sleep } from '../../../protocol/retry.ts'
@@ -23,8 +23,8 @@ function createJobs(s: Scenario, limit: number): Promise<unknown> {
 }
 
 function warningsOf(s: Scenario): string[] | undefined {
-  const backlogs = s.cluster.leaderOf('jobs')?.life?.inside?.broker()?.lazyBacklogs.present
-  return backlogs && backlogWarnings(FULL_ACCESS, backlogs).map(({ code }) => code)
+  const broker = s.cluster.leaderOf('jobs')?.life?.inside?.broker()
+  return broker?.lazyBacklogs.present && healthWarnings(FULL_ACCESS, broker).map(({ code }) => code)
 }
 
 /** Overloads a queue for as long as `during` runs, drains it, and checks that exactly the accepted jobs ran. */
