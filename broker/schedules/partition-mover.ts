@@ -21,7 +21,7 @@ import type { NodeServices } from '../membership/services.ts'
 import type { AppendDeps } from '../records/append.ts'
 import { writeAsNode } from '../records/append.ts'
 import type { Position } from './due-index.ts'
-import { headersWhenMoved } from './reserved-headers.ts'
+import { headersWhenMoved } from '../records/reserved-headers.ts'
 import type { Move } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 

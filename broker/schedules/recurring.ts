@@ -4,7 +4,7 @@ import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ANONYMOUS } from '../access/access.ts'
 import { checkUnambiguous } from './cron-ambiguity.ts'
-import { SCHEDULE_HEADER, withoutReservedHeaders } from './reserved-headers.ts'
+import { SCHEDULE_HEADER, withoutReservedHeaders } from '../records/reserved-headers.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 
 /** The record that a schedule writes, and its cron expression. */

@@ -10,7 +10,7 @@ import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { refusalOf } from '../../records/new-records.ts'
 import { checkSchemas, type SchemaCheckDeps } from '../../records/schema-check.ts'
-import { headersWhenMoved, withoutReservedHeaders } from '../reserved-headers.ts'
+import { headersWhenMoved, withoutReservedHeaders } from '../../records/reserved-headers.ts'
 import type { Schedules } from '../schedules.ts'
 import type { WaitingRecord } from '../waiting-record.ts'
 

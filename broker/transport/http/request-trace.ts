@@ -2,7 +2,7 @@
 import type http from 'node:http'
 import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
 import { isHeaderNamed, TRACEPARENT, validTraceHeaders } from '../../../protocol/trace-context.ts'
-import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
+import { headersWhenMoved } from '../../records/reserved-headers.ts'
 import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
 
 /** The `traceparent` and `tracestate` of a request as record headers. Empty if it has no valid `traceparent`. */

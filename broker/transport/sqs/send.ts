@@ -1,7 +1,7 @@
 /** `SendMessage` and `SendMessageBatch`. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import type { WrittenRecord } from '../../records/topic-writer.ts'
-import { headersWhenMoved } from '../../schedules/reserved-headers.ts'
+import { headersWhenMoved } from '../../records/reserved-headers.ts'
 import { openWriter } from '../http/record-writes.ts'
 import { batchResponse, type EntryResult, entriesOf, runEntries, singleResponse } from './batches.ts'
 import { type Action, type Call, isFifo, queueOf } from './call.ts'

@@ -6,7 +6,7 @@ import { describeArchive, reportArchive } from '../../../archive/operations/desc
 import type { Broker } from '../../../broker.ts'
 import { encodeDescription, encodeReport } from './archive-codec.ts'
 import { handlersFor, same, signalOf, unary } from '../calls.ts'
-import { withStoreWatchdog } from '../store-watchdog.ts'
+import { withStoreWatchdog } from '../../../archive/operations/store-watchdog.ts'
 
 /** The operations that use the store are loaded on demand, so that a status request to a node without an archive does not load them. */
 export function createArchiveService(broker: Broker): ArchiveServer {

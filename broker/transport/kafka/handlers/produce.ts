@@ -35,7 +35,7 @@ import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { PRODUCE } from '../schemas/data.ts'
-import { BacklogHold, HOLD_POLL_MS } from './backlog-hold.ts'
+import { BacklogHold, HOLD_POLL_MS } from '../../../backlogs/operations/backlog-hold.ts'
 import { loadTransactionHandlers } from './lazy-transactions.ts'
 import { endpointsOf, leaderOf } from './nodes.ts'
 
@@ -163,7 +163,7 @@ function completeWithoutResponse(response: Deferred<Response | undefined>, resul
   else response.reject(failed)
 }
 
-/** Like `whenMemoryAvailable`, but also waits for room in the partitions if the request must be held: see `backlog-hold.ts`. */
+/** Like `whenMemoryAvailable`, but also waits for room in the partitions if the request must be held: see `../../../backlogs/operations/backlog-hold.ts`. */
 function whenAdmitted(
   call: KafkaCall,
   request: Request,

@@ -1,8 +1,8 @@
-/** Applies `schema.required` to all batches of a held request before any of them is appended. See `backlog-hold.ts`. */
-import { producerOf } from '../../../../log/append-checks.ts'
-import { TidemarkError } from '../../../../protocol/errors.ts'
-import type { ProduceDeps, ProducePartition } from '../../../records/operations/produce.ts'
-import { BatchCheck, requiresSchema } from '../../../records/schema-check.ts'
+/** Applies `schema.required` to all batches of a held request before any of them is appended. See `operations/backlog-hold.ts`. */
+import { producerOf } from '../../log/append-checks.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { ProduceDeps, ProducePartition } from '../records/operations/produce.ts'
+import { BatchCheck, requiresSchema } from '../records/schema-check.ts'
 
 export class HeldValidation {
   readonly #broker: ProduceDeps

@@ -8,7 +8,7 @@ import { sleep } from '../../../protocol/retry.ts'
 import { type LinkedAbort, linkAbort } from '../../../runtime/abort.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import type { Operation } from './calls.ts'
+import type { Operation } from '../../transport/grpc/calls.ts'
 
 const PROBE_INTERVAL_MS = 3000
 const PROBE_TIMEOUT_MS = 20_000

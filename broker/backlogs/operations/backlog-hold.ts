@@ -7,14 +7,14 @@
  *
  * For the same reason, `schema.required` refuses its requests as a whole, and holds them while the schema registry is unavailable.
  */
-import { hasClientProducerId } from '../../../../protocol/records/batch-header.ts'
-import { TidemarkError } from '../../../../protocol/errors.ts'
-import type { RequestContext } from '../../../access/request-context.ts'
-import { backlogRefusal } from '../../../records/backlog-check.ts'
-import type { ProducePartition } from '../../../records/operations/produce.ts'
-import { requiresSchema } from '../../../records/schema-check.ts'
-import type { KafkaCall } from '../call.ts'
-import { HeldValidation } from './held-validation.ts'
+import { hasClientProducerId } from '../../../protocol/records/batch-header.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { backlogRefusal } from '../../records/backlog-check.ts'
+import type { ProducePartition } from '../../records/operations/produce.ts'
+import { requiresSchema } from '../../records/schema-check.ts'
+import type { KafkaCall } from '../../transport/kafka/call.ts'
+import { HeldValidation } from '../held-validation.ts'
 
 /** kafkajs is recognized by what it lacks: this Produce version, and a software name in ApiVersions. */
 const RETRIES_SAFELY_SINCE = 8
