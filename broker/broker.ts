@@ -65,6 +65,7 @@ import { ProducerPool } from './records/producer-pool.ts'
 import type { RemoteNode } from './records/remote-node.ts'
 import { Router, type RouterParts } from './records/router.ts'
 import type { SchemaValidator } from './records/schema-check.ts'
+import type { NewRecord, WrittenRecord } from './records/topic-writer.ts'
 import type { Routes } from './routes/routes.ts'
 import type { RemoteRoutes } from './routes/services.ts'
 import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
@@ -321,6 +322,10 @@ export class Broker implements PartitionServices {
 
   async deleteArchivedTopics(context: RequestContext, request: DeleteTopicsRequest): Promise<TopicResults> {
     return (await import('./archive/operations/delete-topics.ts')).deleteArchivedTopics(context, this, request)
+  }
+
+  async writeDelayed(context: RequestContext, topic: TopicMetadata, records: readonly NewRecord[]): Promise<WrittenRecord[]> {
+    return (await import('./schedules/operations/delayed-writes.ts')).writeDelayed(context, this, topic, records)
   }
 
   /** Loads the feature that owns a participant of a transaction. */

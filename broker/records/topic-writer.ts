@@ -22,6 +22,7 @@ import { append } from './append.ts'
 import { currentTopic } from './current-topic.ts'
 import { partitionOf, pickAvailablePartition, refusalOf, type UnplacedRecord } from './new-records.ts'
 import { internalTopicError } from './operations/produce.ts'
+import { headersWhenMoved } from './reserved-headers.ts'
 import { findInvalid, type InvalidRecord, invalidRecordError, requiresSchema } from './schema-check.ts'
 
 export type TopicWriterDeps = Pick<NodeServices, 'time'> & TopicsDeps & AppendDeps
@@ -114,6 +115,11 @@ export class TopicWriter {
     } catch (error) {
       return TidemarkError.from(error)
     }
+  }
+
+  /** Like `refusalOf`, but validates a delayed record with the headers that it will have when it is due. */
+  deliveryRefusalOf(record: NewRecord): TidemarkError | undefined {
+    return this.refusalOf(record.due === undefined ? record : { ...record, headers: headersWhenMoved(record) })
   }
 
   /**

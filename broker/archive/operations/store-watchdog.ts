@@ -3,12 +3,16 @@
  * operation from a hung store. Instead, the store is probed for as long as the operation runs.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { ArchiveSource } from '../../../protocol/gen/tidemark/v1/archive.ts'
 import { sleep } from '../../../protocol/retry.ts'
-import { type LinkedAbort, linkAbort } from '../../../runtime/abort.ts'
+import { linkAbort, type LinkedAbort } from '../../../runtime/abort.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { Broker } from '../../broker.ts'
-import type { Operation } from '../../transport/grpc/calls.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import type { ArchiveServices } from '../services.ts'
+import type { ArchiveSource } from './source.ts'
+
+type WatchdogDeps = Pick<NodeServices, 'config' | 'runtime'> & { readonly lazyArchive: { readonly present: ArchiveServices | undefined } }
+
+type Operation<Deps, Request, Result> = (context: RequestContext, broker: Deps, request: Request) => Promise<Result>
 
 const PROBE_INTERVAL_MS = 3000
 const PROBE_TIMEOUT_MS = 20_000
@@ -16,9 +20,9 @@ const PROBE_TIMEOUT_MS = 20_000
 /** No object has this key. Any response, including an error, shows that the store is up. */
 const PROBE_KEY = 'probe'
 
-export function withStoreWatchdog<Request extends object, Result>(
-  load: () => Promise<Operation<Request, Result>>,
-): Operation<Request, Result> {
+export function withStoreWatchdog<Deps, Request extends object, Result>(
+  load: () => Promise<Operation<Deps, Request, Result>>,
+): Operation<Deps & WatchdogDeps, Request, Result> {
   return async (context, broker, request) => {
     const operation = await load()
     const abort = linkAbort(context.signal)
@@ -35,7 +39,7 @@ export function withStoreWatchdog<Request extends object, Result>(
   }
 }
 
-async function probe(broker: Broker, url: string, signal: AbortSignal, onOutage: (error: TidemarkError) => void): Promise<void> {
+async function probe(broker: WatchdogDeps, url: string, signal: AbortSignal, onOutage: (error: TidemarkError) => void): Promise<void> {
   const { timers } = broker.runtime
   for (;;) {
     await sleep(PROBE_INTERVAL_MS, timers, signal)

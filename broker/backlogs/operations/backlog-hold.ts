@@ -7,17 +7,13 @@
  *
  * For the same reason, `schema.required` refuses its requests as a whole, and holds them while the schema registry is unavailable.
  */
-import { hasClientProducerId } from '../../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { hasClientProducerId } from '../../../protocol/records/batch-header.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { backlogRefusal } from '../../records/backlog-check.ts'
-import type { ProducePartition } from '../../records/operations/produce.ts'
+import type { ProduceDeps, ProducePartition } from '../../records/operations/produce.ts'
 import { requiresSchema } from '../../records/schema-check.ts'
-import type { KafkaCall } from '../../transport/kafka/call.ts'
 import { HeldValidation } from '../held-validation.ts'
-
-/** kafkajs is recognized by what it lacks: this Produce version, and a software name in ApiVersions. */
-const RETRIES_SAFELY_SINCE = 8
 
 /** The hold must end before the client times out and retries. kafkajs does so after 30 s, even if the request has a longer timeout. */
 const HOLD_SHARE = 0.75
@@ -32,35 +28,44 @@ const QUEUED_MS = 1000
 /** The last hold of each connection, if requests were queued behind it. Their timeouts were running, so they inherit its start. */
 const blockingHolds = new WeakMap<RequestContext, { readonly sinceMs: number; readonly checkedMs: number }>()
 
+export interface HoldOptions {
+  readonly timeoutMs: number
+  /** Whether `schema.required` must refuse the request as a whole. */
+  readonly validatesFirst: boolean
+}
+
 export class BacklogHold {
-  readonly #call: KafkaCall
+  readonly #context: RequestContext
+  readonly #broker: ProduceDeps
   readonly #holdMs: number
   readonly #validation: HeldValidation | undefined
   #sinceMs: number | undefined
 
-  private constructor(call: KafkaCall, timeoutMs: number, validates: boolean) {
-    this.#validation = validates ? new HeldValidation(call.broker) : undefined
-    this.#call = call
+  private constructor(context: RequestContext, broker: ProduceDeps, timeoutMs: number, validates: boolean) {
+    this.#context = context
+    this.#broker = broker
+    this.#validation = validates ? new HeldValidation(broker) : undefined
     this.#holdMs = Math.min(HOLD_MAX_MS, HOLD_SHARE * timeoutMs)
   }
 
-  /** Returns undefined if the request never needs to be held. */
-  static of(call: KafkaCall, entries: readonly ProducePartition[], acks: number, timeoutMs: number): BacklogHold | undefined {
-    const retriesSafely = call.version >= RETRIES_SAFELY_SINCE || call.client.hasSoftwareName
-    if (acks !== 0 && retriesSafely) return undefined
-    const { topics } = call.broker.view.image
-    const validates = !retriesSafely && entries.some(({ topic }) => requiresSchema(topics.get(topic)))
+  /** Returns undefined if the request never needs to be held. All requests of a connection must have the same `context`. */
+  static of(
+    context: RequestContext,
+    broker: ProduceDeps,
+    entries: readonly ProducePartition[],
+    { timeoutMs, validatesFirst }: HoldOptions,
+  ): BacklogHold | undefined {
+    const { topics } = broker.view.image
+    const validates = validatesFirst && entries.some(({ topic }) => requiresSchema(topics.get(topic)))
     return validates || entries.some(({ topic }) => Number.isFinite(topics.get(topic)?.config.backlogMaxRecords))
-      ? new BacklogHold(call, timeoutMs, validates)
+      ? new BacklogHold(context, broker, timeoutMs, validates)
       : undefined
   }
 
-  /** Decides whether to append the batches now, to keep holding them, or to refuse them all. */
-  check(entries: readonly ProducePartition[]): 'append' | 'hold' | TidemarkError {
-    const { broker, context, client } = this.#call
-    const waitingApi = client.waitingApi()
+  /** Decides whether to append the batches now, to keep holding them, or to refuse them all. `queued` is the next request, if any. */
+  check(entries: readonly ProducePartition[], queued: { readonly isProduce: boolean } | undefined): 'append' | 'hold' | TidemarkError {
     // An idempotent kafkajs producer sends another request only if it has abandoned this one, and is reusing its sequence numbers.
-    if (this.#sinceMs !== undefined && waitingApi === 'Produce' && entries.some(({ batch }) => hasClientProducerId(batch)))
+    if (this.#sinceMs !== undefined && queued?.isProduce && entries.some(({ batch }) => hasClientProducerId(batch)))
       return new TidemarkError('BACKLOG_FULL')
     let refusal: TidemarkError | undefined
     try {
@@ -71,17 +76,17 @@ export class BacklogHold {
     }
     if (refusal?.code === 'INVALID_RECORD') return refusal
     if (refusal === undefined && this.#sinceMs === undefined) return 'append'
-    const nowMs = broker.runtime.clock.monotonic()
-    const earlier = blockingHolds.get(context)
+    const nowMs = this.#broker.runtime.clock.monotonic()
+    const earlier = blockingHolds.get(this.#context)
     this.#sinceMs ??= earlier !== undefined && nowMs - earlier.checkedMs < QUEUED_MS ? earlier.sinceMs : nowMs
     const isExpired = nowMs - this.#sinceMs >= this.#holdMs
-    if (waitingApi !== undefined) blockingHolds.set(context, { sinceMs: this.#sinceMs, checkedMs: nowMs })
+    if (queued !== undefined) blockingHolds.set(this.#context, { sinceMs: this.#sinceMs, checkedMs: nowMs })
     if (refusal === undefined) return 'append'
     return isExpired ? refusal : 'hold'
   }
 
   #refusalOf(entries: readonly ProducePartition[]): TidemarkError | undefined {
-    const { broker, context } = this.#call
+    const [context, broker] = [this.#context, this.#broker]
     broker.checkServing()
     let refusal: TidemarkError | undefined
     for (const entry of entries) {

@@ -1,21 +1,21 @@
 /** `POST /queues/TOPIC/add`: adds one job or a list of jobs, and returns their ids. All are validated before any is written. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { formatJobId } from '../../../protocol/jobs/job-ids.ts'
-import { type CheckedJob, checkJobOptions, type JobOptions, partitionOfJob, planJob } from '../../../protocol/jobs/job-options.ts'
+import { type CheckedJob, checkJobOptions, type JobOptions } from '../../../protocol/jobs/job-options.ts'
 import { elementSources, memberSources } from '../../../protocol/json/json-source.ts'
 import { parseRecord, RECORD_FIELDS, type RecordInput } from '../../../protocol/json/record-input.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { prepareJobs } from '../../queues/operations/job-dependencies.ts'
+import { type JobRecord, planJobs } from '../../queues/operations/plan-jobs.ts'
+import { openWriter } from '../../records/operations/open-writer.ts'
 import { invalidRecordError } from '../../records/schema-check.ts'
 import type { NewRecord, TopicWriter } from '../../records/topic-writer.ts'
-import { headersWhenMoved } from '../../records/reserved-headers.ts'
 import { replyError } from './exchange.ts'
 import { isObject, type ParsedJson, withoutNulls } from './json.ts'
 import { checkFields, parseBody } from './queue-jobs.ts'
 import { checkDeliverAt } from './record-json.ts'
-import { BODY_BYTES_MAX, openWriter, replyWritten } from './record-writes.ts'
+import { BODY_BYTES_MAX, replyWritten } from './record-writes.ts'
 import type { BodyExchange } from './request-body.ts'
 import { RequestEncoding, withCause } from './request-encoding.ts'
 import { requestTraceOf, withRequestTrace } from './request-trace.ts'
@@ -37,7 +37,7 @@ interface Batch {
   readonly isOne: boolean
   readonly writer: TopicWriter
   readonly encoding: RequestEncoding
-  readonly records: readonly (NewRecord & { readonly token: string })[]
+  readonly records: readonly JobRecord[]
 }
 
 /** The error of a job, with its position if the body is a list. */
@@ -62,14 +62,13 @@ export async function addJobs(exchange: BodyExchange, broker: Broker, context: R
   const { group, isOne, writer, encoding, records } = batch
   const results = await writer.write(records, { retryMs: broker.router.failoverMs })
   replyWritten(exchange, results, isOne ? undefined : 'jobs', encoding, (written, index) => {
-    const { token, partition = written.partition as number } = records[index] as Batch['records'][number]
+    const { token, partition = written.partition as number } = records[index] as JobRecord
     return { id: formatJobId({ topic, group, partition, token, offset: written.offset }) }
   })
 }
 
 /** Reads and validates the jobs of the body, checks their dependencies, and builds their records. */
 async function readBatch(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<Batch> {
-  const { random } = broker.runtime
   const { group, isOne, list } = await readList(exchange)
   const eachJob = <Job, Result>(all: readonly Job[], step: (job: Job, index: number) => Result): Result[] =>
     all.map((job, index) => {
@@ -91,25 +90,10 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
     (index) => `job ${index}`,
   )
   if (encoded.refusal !== undefined) throw new InvalidJob(encoded.refusal, isOne ? undefined : encoded.records.length)
-  await broker.lazyQueues.load()
-  await broker.catchUp.ensurePartitions(topic, encoded.records)
-  const dependencies = [...new Set(jobs.flatMap(({ options }) => options.after))]
-  const delayMs = jobs.reduce((longest, { options: { due } }) => Math.max(longest, Math.ceil((due?.atMs ?? 0) - nowMs)), 0)
-  const prepared = await prepareJobs(context, broker, { topic, group, dependencies, unwritten: [], delayMs })
   const trace = requestTraceOf(exchange.request)
-  const records = eachJob(jobs, ({ options }, index) => {
-    const given = encoded.records[index] as NewRecord
-    const { token, headers, due } = planJob(options, given, { topic, random, prepared })
-    const partition = partitionOfJob(given, options, token, {
-      partitioner: writer.config.partitioner,
-      count: prepared.partitionCount,
-      random,
-    })
-    const record = withRequestTrace({ ...given, headers, partition, due }, trace, writer)
-    const refusal = writer.refusalOf(due === undefined ? record : { ...record, headers: headersWhenMoved(record) })
-    if (refusal !== undefined) throw refusal
-    return { ...record, token }
-  })
+  const decorate = (record: NewRecord): NewRecord => withRequestTrace(record, trace, writer)
+  const encodedJobs = jobs.map(({ options }, index) => ({ options, record: encoded.records[index] as NewRecord }))
+  const records = eachJob(encodedJobs, await planJobs(context, broker, { topic, group, writer, jobs: encodedJobs, nowMs, decorate }))
   const [invalid] = await writer.findInvalid(records)
   if (invalid !== undefined)
     throw new InvalidJob(withCause(invalidRecordError(invalid.reason), encoded, invalid.index), isOne ? undefined : invalid.index)

@@ -3,9 +3,10 @@ import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/erro
 import { RECORD_FIELDS, type RecordInput } from '../../../protocol/json/record-input.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
-import type { ClusterTime } from '../../membership/cluster-time.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
+import type { ClusterTime } from '../../membership/cluster-time.ts'
+import { openWriter } from '../../records/operations/open-writer.ts'
+import type { NewRecord, TopicWriter, WrittenRecord } from '../../records/topic-writer.ts'
 import { replyError, replyJson } from './exchange.ts'
 import { type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
@@ -66,25 +67,6 @@ export async function writeRecords(exchange: BodyExchange, broker: Broker, conte
     await runLongRequest(broker, context, [['write', 'topic', topic]], async (caller) =>
       writeLines(exchange, broker, await open(caller), caller.signal),
     )
-}
-
-export async function openWriter(
-  context: RequestContext,
-  broker: Broker,
-  topic: string,
-  options?: { readonly forQueue: boolean },
-): Promise<TopicWriter> {
-  await broker.time.whenKnown()
-  return TopicWriter.open(
-    context,
-    broker,
-    topic,
-    async (metadata, records) => {
-      const { writeDelayed } = await import('../../schedules/operations/delayed-writes.ts')
-      return writeDelayed(context, broker, metadata, records)
-    },
-    options,
-  )
 }
 
 /** Writes the records of a JSON body and responds. All records are validated before any is written. */

@@ -4,6 +4,7 @@ import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { RequiredPermission } from '../../access/required-permissions.ts'
 import type { Broker } from '../../broker.ts'
+import { type ManagedQueue, syncMetadata } from '../../queues/operations/managed-queues.ts'
 import type { Exchange } from '../http/exchange.ts'
 import { nameInUrl } from './addresses.ts'
 import { quoted, SqsError } from './errors.ts'
@@ -30,7 +31,7 @@ export interface Action {
 export async function queueOf(call: Call, name = nameInUrl(call.fields.requiredText('QueueUrl'))): Promise<TopicMetadata> {
   const { broker, context, permissions } = call
   for (const { operation, type } of permissions) context.access.check(operation, type, type === 'group' ? sqsGroupOf(name) : name)
-  if (!isQueue(broker.view.image.topics.get(name))) await syncMetadata(call)
+  if (!isQueue(broker.view.image.topics.get(name))) await syncMetadata(context, broker)
   const topic = broker.view.image.topics.get(name)
   if (topic !== undefined && isQueue(topic)) return topic
   throw new SqsError('QueueDoesNotExist', topic === undefined ? `no queue named ${quoted(name)}` : notAQueue(name))
@@ -42,14 +43,8 @@ export async function currentQueueOf(call: Call, name?: string): Promise<TopicMe
   return queueOf(call, name)
 }
 
-/** Call this before reporting that a queue does not exist, because frameworks then stop or create it. */
-export function syncMetadata(call: Call): Promise<void> {
-  return retried(call, () => call.broker.catchUp.requireSync())
-}
-
-/** Repeats an idempotent operation for the duration of a failover, because the retries of an SDK last less than a second. */
-export function retried<Result>({ broker: { router }, context }: Call, operation: () => Promise<Result>): Promise<Result> {
-  return router.retry(context, router.failoverMs, operation)
+export function managedQueue(name: string): ManagedQueue {
+  return { topic: name, group: sqsGroupOf(name), purpose: 'SQS queues' }
 }
 
 export function isQueue(topic: TopicMetadata | undefined): boolean {

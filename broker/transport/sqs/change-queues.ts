@@ -1,23 +1,19 @@
 /** The actions that create, change, purge and delete queues. */
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
-import { companionTopics } from '../../../protocol/jobs/companion-topics.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
 import { parseTopicConfig, type TopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { audited } from '../../access/audit/audited.ts'
-import { withCurrentImage } from '../../membership/current-image.ts'
 import { COMPLETE_PURGE } from '../../queues/audit-changes.ts'
-import { ensureQueue } from '../../queues/operations/ensure-queue.ts'
-import { nodeContext } from '../../records/node-context.ts'
+import { alterManagedQueue, createManagedQueue, deleteManagedQueue, findDeadLetterTarget } from '../../queues/operations/managed-queues.ts'
 import { purgeCompletely } from '../../schedules/operations/complete-purge.ts'
-import { alterConfigs } from '../../topics/operations/configs.ts'
-import { createTopics, deleteTopicsById } from '../../topics/operations/topics.ts'
 import { queueUrl } from './addresses.ts'
-import { type Action, type Call, currentQueueOf, isQueue, notAQueue, originOf, queueOf, retried, syncMetadata } from './call.ts'
+import { type Action, type Call, currentQueueOf, isFifo, isQueue, managedQueue, notAQueue, originOf, queueOf } from './call.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'
 import { missing } from './fields.ts'
-import { initialSettings, readAttribute, settingsOf, type Texts, tagSettings, tagsOf } from './queue-attributes.ts'
+import { initialSettings, readAttribute, settingsOf, tagSettings, tagsOf, type Texts } from './queue-attributes.ts'
 
 export const createQueue: Action = {
   parameters: ['QueueName', 'Attributes', 'tags'],
@@ -30,14 +26,10 @@ export const createQueue: Action = {
     const initial = initialSettings(isFifo, broker.time.now())
     const configs = { ...initial, ...(await requestedSettings(call, parseTopicConfig(initial))), ...(tags.size > 0 && tagSettings(tags)) }
     checkAllNodesSupport(broker.view.image, 'sqs')
-    const request = { topics: [{ name, partitions: 1, configs }], validateOnly: false }
-    const { topics } = await retried(call, () => createTopics(call.context, broker, request))
-    const error = topics[0]?.error
-    if (error?.code === 'INVALID_TOPIC_NAME') throw new SqsError('QueueNameExists', error.message)
-    if (error?.code === 'TOPIC_ALREADY_EXISTS') await checkSameQueue(call, name, parseTopicConfig(configs))
-    else if (error !== undefined) throw error
-    await broker.lazyQueues.load()
-    await ensureQueue(nodeContext(broker, 'SQS queues'), broker, { topic: name, group: sqsGroupOf(name) })
+    const checkExisting = (topic: TopicMetadata | undefined): void => checkSameQueue(call, name, topic, parseTopicConfig(configs))
+    await createManagedQueue(call.context, broker, { ...managedQueue(name), configs, checkExisting }).catch((error: unknown) => {
+      throw TidemarkError.is(error) && error.code === 'INVALID_TOPIC_NAME' ? new SqsError('QueueNameExists', error.message) : error
+    })
     return { QueueUrl: queueUrl(originOf(call), name) }
   },
 }
@@ -89,12 +81,7 @@ export const deleteQueue: Action = {
   async run(call) {
     const { broker, context } = call
     const { name, topicId } = await currentQueueOf(call)
-    // Deduplication gives a FIFO queue a results topic, which an SQS client cannot see or delete.
-    const companionIds = companionTopics(name, sqsGroupOf(name), 'results')
-      .filter((companion) => context.access.allows('delete', 'topic', companion))
-      .flatMap((companion) => broker.view.image.topics.get(companion)?.topicId ?? [])
-    for (const { error } of await retried(call, () => deleteTopicsById(context, broker, [topicId, ...companionIds])))
-      if (error !== undefined && error.code !== 'UNKNOWN_TOPIC_ID') throw error
+    await deleteManagedQueue(context, broker, { ...managedQueue(name), topicId })
     return {}
   },
 }
@@ -107,9 +94,7 @@ function checkName(name: string, isFifo: boolean): void {
 }
 
 /** Creating a queue again succeeds if it has the attributes and tags that the request names. */
-async function checkSameQueue(call: Call, name: string, wanted: TopicConfig): Promise<void> {
-  await syncMetadata(call)
-  const topic = call.broker.view.image.topics.get(name)
+function checkSameQueue(call: Call, name: string, topic: TopicMetadata | undefined, wanted: TopicConfig): void {
   if (topic === undefined) throw new SqsError('ServiceUnavailable', `queue ${name} was deleted during its creation`)
   if (!isQueue(topic)) throw new SqsError('QueueNameExists', notAQueue(name))
   const attribute = differingAttribute(call, topic.config, wanted)
@@ -133,22 +118,16 @@ async function requestedSettings(call: Call, config: TopicConfig): Promise<Texts
   const settings = settingsOf(fields.textMap('Attributes'), config, broker.time.now())
   const target = settings['jobs.dead.letter.topic']
   if (!target) return settings
-  context.access.check('write', 'topic', target)
-  await syncMetadata(call)
-  if (broker.view.image.topics.get(target)?.config.sqsQueue === config.sqsQueue) return settings
+  if ((await findDeadLetterTarget(context, broker, target))?.config.sqsQueue === config.sqsQueue) return settings
   throw invalidParameter(
     `the dead-letter target ${target} in RedrivePolicy does not exist, or is not a ${config.sqsQueue} queue like its source`,
   )
 }
 
-/** Applies settings that depend on the current ones, and starts again if another client changes those first. */
 async function alter(call: Call, settingsFor: (queue: TopicMetadata) => Texts | Promise<Texts>): Promise<object> {
-  const [result] = await withCurrentImage(call.broker, [call], async (_, { version: asOfVersion }) => {
+  await alterManagedQueue(call.context, call.broker, async () => {
     const queue = await queueOf(call)
-    const change = { resource: { scope: 'topic', name: queue.name }, set: await settingsFor(queue), reset: [] } as const
-    const request = { resources: [change], validateOnly: false, asOfVersion }
-    return (await retried(call, () => alterConfigs(call.context, call.broker, request))).resources
+    return { topic: queue.name, set: await settingsFor(queue) }
   })
-  if (result?.error !== undefined) throw result.error
   return {}
 }

@@ -1,17 +1,14 @@
 /** The actions that list and describe queues. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicNameProblem } from '../../../protocol/names.ts'
-import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
-import { describeQueues, type QueueDescription } from '../../queues/operations/describe-queues.ts'
-import { ensureQueue } from '../../queues/operations/ensure-queue.ts'
-import { nodeContext } from '../../records/node-context.ts'
-import { countDelayedRecords } from '../../schedules/operations/delayed-admin.ts'
+import { countJobs, listManagedQueues, retried, syncMetadata } from '../../queues/operations/managed-queues.ts'
+import { countDelayedJobs } from '../../schedules/operations/delayed-jobs.ts'
 import { queueArn, queueUrl } from './addresses.ts'
-import { type Action, type Call, currentQueueOf, isQueue, originOf, regionOf, retried, syncMetadata } from './call.ts'
+import { type Action, type Call, currentQueueOf, isQueue, managedQueue, originOf, regionOf } from './call.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'
 import { ATTRIBUTE_NAMES, readAttribute, tagsOf } from './queue-attributes.ts'
 
-export const VISIBLE = 'ApproximateNumberOfMessages'
+const VISIBLE = 'ApproximateNumberOfMessages'
 const IN_FLIGHT = 'ApproximateNumberOfMessagesNotVisible'
 const DELAYED = 'ApproximateNumberOfMessagesDelayed'
 const READABLE = ['QueueArn', VISIBLE, IN_FLIGHT, DELAYED, ...ATTRIBUTE_NAMES]
@@ -32,7 +29,7 @@ export const listQueues: Action = {
   parameters: ['QueueNamePrefix', 'MaxResults', 'NextToken'],
   async run(call) {
     const prefix = call.fields.text('QueueNamePrefix') ?? ''
-    await syncMetadata(call)
+    await syncMetadata(call.context, call.broker)
     const { urls, next } = pageOf(call, ({ name }) => name.startsWith(prefix))
     return { QueueUrls: urls.length > 0 ? urls : undefined, NextToken: next }
   },
@@ -64,7 +61,7 @@ export const getQueueAttributes: Action = {
     if (unknown !== undefined) throw new SqsError('InvalidAttributeName', `a queue has no attribute ${quoted(unknown)}`)
     const names = READABLE.filter((name) => requested.includes('All') || requested.includes(name))
     const region = regionOf(call)
-    const counts = await retried(call, () => countsOf(call, queue.name, names))
+    const counts = await retried(call.context, call.broker, () => countsOf(call, queue.name, names))
     const textOf = (name: string): string | undefined =>
       name === 'QueueArn' ? queueArn(region, queue.name) : (counts.get(name)?.toString() ?? readAttribute(name, queue.config, region))
     const attributes = names.map((name) => [name, textOf(name)]).filter(([, text]) => text !== undefined)
@@ -79,10 +76,7 @@ function pageOf(call: Call, isListed: (queue: TopicMetadata) => boolean): { read
   const token = fields.text('NextToken')
   const after = token ? /^after:([\w.-]+)$/.exec(token)?.[1] : ''
   if (after === undefined) throw invalidParameter(`NextToken is ${quoted(token)}, expected that of the previous response`)
-  const names = [...broker.view.image.topics.values()]
-    .filter((topic) => isQueue(topic) && topic.name > after && isListed(topic) && context.access.allows('describe', 'topic', topic.name))
-    .map(({ name }) => name)
-    .sort()
+  const names = listManagedQueues(context, broker, (topic) => isQueue(topic) && topic.name > after && isListed(topic))
   const origin = originOf(call)
   return {
     urls: names.slice(0, max).map((name) => queueUrl(origin, name)),
@@ -90,23 +84,11 @@ function pageOf(call: Call, isListed: (queue: TopicMetadata) => boolean): { read
   }
 }
 
-/** Uses the node's own permissions, because Celery's producers read the counts and have no access to the group. */
-export async function countsOf({ broker }: Call, topic: string, names: readonly string[]): Promise<Map<string, number>> {
-  const context = nodeContext(broker, 'SQS queues')
+async function countsOf({ broker }: Call, topic: string, names: readonly string[]): Promise<Map<string, number>> {
   const counts = new Map<string, number>()
   // Delayed messages are counted first, so that one that becomes due meanwhile is not missed.
-  if (names.includes(DELAYED)) {
-    await broker.lazySchedules.load()
-    const { waiting = 0, due = 0 } = (await countDelayedRecords(context, broker, { topic })).topics[0] ?? {}
-    counts.set(DELAYED, waiting + due)
-  }
+  if (names.includes(DELAYED)) counts.set(DELAYED, await countDelayedJobs(broker, managedQueue(topic)))
   if (!names.includes(VISIBLE) && !names.includes(IN_FLIGHT)) return counts
-  const queue = { topic, group: sqsGroupOf(topic) }
-  await broker.lazyQueues.load()
-  let partitions = await describeQueues(context, broker, queue)
-  if (partitions.length === 0) partitions = await ensureQueue(context, broker, queue).then(() => describeQueues(context, broker, queue))
-  for (const { error } of partitions) if (error !== undefined) throw error
-  const sum = (countOf: (partition: QueueDescription) => number): number => partitions.reduce((total, one) => total + countOf(one), 0)
-  const [visible, inFlight] = [sum(({ ready }) => ready), sum(({ leased, delayed, dead }) => leased + delayed + dead)]
-  return counts.set(VISIBLE, visible).set(IN_FLIGHT, inFlight)
+  const { ready, inFlight } = await countJobs(broker, managedQueue(topic))
+  return counts.set(VISIBLE, ready).set(IN_FLIGHT, inFlight)
 }

@@ -9,10 +9,10 @@ import { ownerOf } from '../../access/owner-access.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import { MOVE_TASK_CHANGE } from '../../queues/audit-changes.ts'
 import { MOVE_RATE_MAX, TASKS_MAX } from '../../queues/move-tasks/task-state.ts'
+import { countJobs, retried } from '../../queues/operations/managed-queues.ts'
 import { logRangeOf } from '../../records/read-batches.ts'
 import { nameInArn, queueArn } from './addresses.ts'
-import { type Action, type Call, currentQueueOf, isQueue, regionOf, retried } from './call.ts'
-import { countsOf, VISIBLE } from './describe-queues.ts'
+import { type Action, type Call, currentQueueOf, isQueue, managedQueue, regionOf } from './call.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'
 
 export const startMessageMoveTask: Action = {
@@ -23,8 +23,8 @@ export const startMessageMoveTask: Action = {
     const queue = await resourceOf(call, nameIn(call, 'SourceArn'))
     const destination = await destinationOf(call, queue)
     const { name: topic, topicId, partitions } = queue
-    const counts = await retried(call, () => countsOf(call, topic, [VISIBLE]))
-    const ranges = await retried(call, () =>
+    const counts = await retried(context, broker, () => countJobs(broker, managedQueue(topic)))
+    const ranges = await retried(context, broker, () =>
       Promise.all(partitions.map((_, partition) => logRangeOf(broker, { topic, topicId, partition }))),
     )
     const start: MoveTask = {
@@ -35,7 +35,7 @@ export const startMessageMoveTask: Action = {
       destination,
       rate,
       startedMs: Math.floor(broker.time.now()),
-      totalCount: counts.get(VISIBLE) ?? 0,
+      totalCount: counts.ready,
       endOffsets: ranges.map(({ stableOffset }) => stableOffset),
     }
     await update(call, queue, { start })

@@ -1,6 +1,7 @@
 /** Translates the attributes and tags of a queue to topic settings, and back. Pure. */
 import type { TopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { formatDuration } from '../../../protocol/units.ts'
+import { DEFAULT_SETTINGS } from '../../queues/operations/managed-queues.ts'
 import { isObject } from '../http/json.ts'
 import { nameInArn, queueArn } from './addresses.ts'
 import { invalidParameter, quoted, SqsError } from './errors.ts'
@@ -96,13 +97,7 @@ export function initialSettings(isFifo: boolean, nowMs: number): Texts {
   return {
     'sqs.queue': isFifo ? 'fifo' : 'standard',
     'sqs.metadata': JSON.stringify({ CreatedTimestamp: timestampOf(nowMs) }),
-    'jobs.retention.ms': '4d',
-    'retention.hold.unfinished': 'true',
-    'max.message.bytes': '2MiB',
-    // Otherwise a Kafka record with an old timestamp would exceed the retention period on arrival.
-    'message.timestamp.type': 'append',
-    // A cluster-wide default of `compact` would remove unreceived messages.
-    'cleanup.policy': 'delete',
+    ...DEFAULT_SETTINGS,
   }
 }
 

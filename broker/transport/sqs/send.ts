@@ -1,9 +1,8 @@
 /** `SendMessage` and `SendMessageBatch`. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { openWriter } from '../../records/operations/open-writer.ts'
 import type { WrittenRecord } from '../../records/topic-writer.ts'
-import { headersWhenMoved } from '../../records/reserved-headers.ts'
-import { openWriter } from '../http/record-writes.ts'
-import { batchResponse, type EntryResult, entriesOf, runEntries, singleResponse } from './batches.ts'
+import { batchResponse, entriesOf, type EntryResult, runEntries, singleResponse } from './batches.ts'
 import { type Action, type Call, isFifo, queueOf } from './call.ts'
 import { invalidParameter, SqsError } from './errors.ts'
 import type { Fields } from './fields.ts'
@@ -37,8 +36,7 @@ async function send({ exchange, broker, context }: Call, queue: TopicMetadata, e
   const digits = random.bytes(16 * entries.length).toString('hex')
   const parse = (entry: Fields, at: number): SentMessage => {
     const message = parseMessage(entry, queue, { id: uuidOf(digits.slice(32 * at)), nowMs, trace })
-    const { record } = message
-    const refusal = writer.refusalOf(record.due === undefined ? record : { ...record, headers: headersWhenMoved(record) })
+    const refusal = writer.deliveryRefusalOf(message.record)
     if (refusal !== undefined) throw refusal
     return message
   }

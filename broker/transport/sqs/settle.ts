@@ -1,12 +1,11 @@
 /** `DeleteMessage`, `ChangeMessageVisibility` and their batch forms. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { sqsGroupOf } from '../../../protocol/jobs/queue-rules.ts'
-import { describeJobs } from '../../queues/operations/job-status.ts'
-import { type SettleResult, settleJobs } from '../../queues/operations/jobs.ts'
+import { confirmSettlements } from '../../queues/operations/confirm-settlements.ts'
+import { settleJobs, type SettleResult } from '../../queues/operations/jobs.ts'
 import { blockedJobsError } from '../../queues/operations/receipts.ts'
 import type { Settlement, SettlementOutcome } from '../../queues/state/round.ts'
-import { nodeContext } from '../../records/node-context.ts'
-import { batchResponse, type EntryResult, entriesOf, runEntries, singleResponse } from './batches.ts'
+import { batchResponse, entriesOf, type EntryResult, runEntries, singleResponse } from './batches.ts'
 import { type Action, type Call, isFifo, queueOf } from './call.ts'
 import { invalidParameter, SqsError } from './errors.ts'
 import { type Fields, missing } from './fields.ts'
@@ -70,10 +69,7 @@ async function settle(call: Call, change: Change, entries: readonly Fields[]): P
   })
 }
 
-/**
- * Settles leases of one worker and partition. A retry after a failover finds a lease lost both if the first attempt has deleted the message
- * and if the visibility timeout has ended meanwhile. A FIFO queue must tell them apart, so only messages that still exist are reported as lost.
- */
+/** Settles leases of one worker and partition. A FIFO queue reports a failed deletion, so it must know the outcome after a failover. */
 async function settleLeases(
   { broker, context }: Call,
   queue: TopicMetadata,
@@ -82,12 +78,7 @@ async function settleLeases(
 ): Promise<SettleResult> {
   const name = { topic: queue.name, group: sqsGroupOf(queue.name) }
   const result = await settleJobs(context, broker, { ...name, worker }, partition, settlements)
-  const offsets = result.lost.filter(({ outcome }) => outcome.kind === 'done').map(({ offset }) => offset)
-  if (!result.isIndeterminate || !isFifo(queue) || offsets.length === 0) return result
-  const request = { ...name, partition, offsets, maxWaitMs: 0, finishedOnly: false, omitsResults: true }
-  const jobs = await describeJobs(nodeContext(broker, 'SQS deletions', { signal: context.signal }), broker, request)
-  const deleted = new Set(jobs.filter(({ state }) => state === 'completed' || state === 'finished').map(({ offset }) => offset))
-  return { ...result, lost: result.lost.filter(({ offset }) => !deleted.has(offset)), isIndeterminate: false }
+  return isFifo(queue) ? confirmSettlements(context, broker, { ...name, partition, purpose: 'SQS deletions' }, result) : result
 }
 
 function resultOf({ broker }: Call, queue: TopicMetadata, { offset, attempt, outcome }: Settlement, result: SettleResult): EntryResult {

@@ -1,13 +1,8 @@
-/**
- * Parses and verifies AWS Signature Version 4. Pure. Errors never quote the credential, because they are logged.
- *
- * `@smithy/signature-v4` can verify a request only by signing it again, which takes several times as long. The tests compare with it.
- */
-import { createHmac, createSecretKey, hash, type KeyObject, timingSafeEqual } from 'node:crypto'
+/** Parses an AWS Signature Version 4 and builds its canonical request. Pure. Errors never quote the credential, because they are logged. */
 import type http from 'node:http'
+import { ALGORITHM, type Signature } from '../../access/signatures.ts'
 import { SqsError } from './errors.ts'
 
-const ALGORITHM = 'AWS4-HMAC-SHA256'
 const AUTHORIZATION = /^AWS4-HMAC-SHA256 +Credential=([^ ,]+), *SignedHeaders=([^ ,]+), *Signature=([\da-f]{64})$/
 const CREDENTIAL = /^([^/]+)\/(\d{8}\/[^/]{0,64}\/sqs\/aws4_request)$/
 const TIMESTAMP = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/
@@ -16,18 +11,6 @@ const TIMESTAMP = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/
 const REQUIRED_HEADERS = ['host', 'x-amz-target']
 
 export type RequestHead = Pick<http.IncomingMessage, 'method' | 'url' | 'headersDistinct'>
-
-export interface Signature {
-  readonly accessKeyId: string
-  /** `DATE/REGION/sqs/aws4_request`. */
-  readonly scope: string
-  /** The `X-Amz-Date` header. */
-  readonly timestamp: string
-  readonly signedAtMs: number
-  /** The canonical request without its last line, which is the digest of the body. */
-  readonly canonicalHead: string
-  readonly value: Buffer
-}
 
 /** Whether an `Authorization` header has an AWS signature of any version. */
 export function isSignature(authorization: string | undefined): boolean {
@@ -48,18 +31,6 @@ export function parseSignature({ method, url = '/', headersDistinct: headers }: 
   if (!scope.startsWith(timestamp.slice(0, 8))) throw incomplete('the date in the credential of the signature differs from X-Amz-Date')
   const canonicalHead = `${method}\n${canonicalUrl(url)}\n${canonicalHeaders(names.split(';'), headers)}\n${names}\n`
   return { accessKeyId, scope, timestamp, signedAtMs, canonicalHead, value: Buffer.from(hex, 'hex') }
-}
-
-/** Returns a `KeyObject`, because `createHmac` of Node.js 24 takes several times as long with a buffer. */
-export function signingKeyOf(secret: string, scope: string): KeyObject {
-  return scope.split('/').reduce((key, part) => createSecretKey(hmac(key, part)), createSecretKey(`AWS4${secret}`, 'utf8'))
-}
-
-/** Compares in constant time. The body is always hashed here: `X-Amz-Content-Sha256` is only the client's claim. */
-export function verifySignature({ scope, timestamp, canonicalHead, value }: Signature, signingKey: KeyObject, body: Buffer): boolean {
-  // Node.js decodes headers as Latin-1, so this encoding restores the bytes that were sent.
-  const digest = hash('sha256', Buffer.from(canonicalHead + hash('sha256', body), 'latin1'))
-  return timingSafeEqual(hmac(signingKey, `${ALGORITHM}\n${timestamp}\n${scope}\n${digest}`), value)
 }
 
 function canonicalHeaders(names: readonly string[], headers: RequestHead['headersDistinct']): string {
@@ -101,10 +72,6 @@ function canonicalUrl(url: string): string {
 
 function percentEncode(text: string): string {
   return encodeURIComponent(text).replace(/[!'()*]/g, (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`)
-}
-
-function hmac(key: KeyObject, text: string): Buffer {
-  return createHmac('sha256', key).update(text, 'latin1').digest()
 }
 
 function incomplete(problem: string): SqsError {

@@ -1,6 +1,7 @@
 /** A fuzz target for Signature Version 4. An input has one line each for the URL, the body and the values of `HEADERS`. */
 import { SqsError } from '../../../broker/transport/sqs/errors.ts'
-import { parseSignature, signingKeyOf, verifySignature } from '../../../broker/transport/sqs/signature.ts'
+import { signingKeyOf, verifySignature } from '../../../broker/access/signatures.ts'
+import { parseSignature } from '../../../broker/transport/sqs/signature.ts'
 import { headOf, type SignOptions, sign } from '../../support/signed-requests.ts'
 import { must, type Target } from '../target.ts'
 

@@ -163,7 +163,10 @@ function completeWithoutResponse(response: Deferred<Response | undefined>, resul
   else response.reject(failed)
 }
 
-/** Like `whenMemoryAvailable`, but also waits for room in the partitions if the request must be held: see `../../../backlogs/operations/backlog-hold.ts`. */
+/** kafkajs is recognized by what it lacks: this Produce version, and a software name in ApiVersions. */
+const RETRIES_SAFELY_SINCE = 8
+
+/** Like `whenMemoryAvailable`, but also waits for room in the partitions if the request must be held: see `BacklogHold`. */
 function whenAdmitted(
   call: KafkaCall,
   request: Request,
@@ -172,11 +175,16 @@ function whenAdmitted(
   reject: (error: unknown, errorCode?: number) => void,
 ): () => void {
   const timeoutMs = timeoutOf(request)
-  const hold = BacklogHold.of(call, entries, request.acks, timeoutMs)
+  const retriesSafely = call.version >= RETRIES_SAFELY_SINCE || call.client.hasSoftwareName
+  const hold =
+    request.acks !== 0 && retriesSafely
+      ? undefined
+      : BacklogHold.of(call.context, call.broker, entries, { timeoutMs, validatesFirst: !retriesSafely })
   if (hold === undefined) return whenMemoryAvailable(call, entries, timeoutMs, start, reject)
   let timer: Timer | undefined
   const decide = (): void => {
-    const decision = hold.check(entries)
+    const queued = call.client.waitingApi()
+    const decision = hold.check(entries, queued === undefined ? undefined : { isProduce: queued === 'Produce' })
     if (decision === 'append') start()
     else if (decision === 'hold') timer = call.broker.runtime.timers.after(HOLD_POLL_MS, () => (stopWaiting = attempt()))
     else if (decision.code === 'INVALID_RECORD') reject(decision)

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
-import { parseSignature, type RequestHead, signingKeyOf, verifySignature } from '../../../../broker/transport/sqs/signature.ts'
+import { signingKeyOf, verifySignature } from '../../../../broker/access/signatures.ts'
+import { parseSignature, type RequestHead } from '../../../../broker/transport/sqs/signature.ts'
 import { fc } from '../../../support/properties.ts'
 import { headOf, sign } from '../../../support/signed-requests.ts'
 
