@@ -4,6 +4,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
+import { accessesState, checkMonitoring, checkMonitoringIsListed, checkTransport, STATE_USERS, TRANSPORT_IMPORTS } from './broker-rules.ts'
 import { checkCode, checkComments, checkFunctions, LOCAL_CLOCK_USERS, readsLocalClock } from './code-rules.ts'
 import { BROKER_LAYERS, checkCycles, checkImports, PURE, MODULES } from './import-rules.ts'
 import { describeFinding, type Finding, parseSource } from './source.ts'
@@ -45,6 +46,21 @@ describe('the repository', () => {
   })
 
   it('has no import cycle', () => expectNone(checkCycles(sources)))
+
+  it('declares metrics and warnings in their features', () => expectNone(sources.flatMap(checkMonitoring)))
+
+  it('loads the metrics and warnings of every feature', () => expectNone(checkMonitoringIsListed(sources)))
+
+  it('has transports that only translate', () => expectNone(sources.flatMap(checkTransport)))
+
+  it('has no unused exception for a transport', () => {
+    const transports = sources.filter(({ path }) => path.startsWith('broker/transport/'))
+    const imported = transports.flatMap(({ imports }) => imports.flatMap(({ valueNames }) => valueNames))
+    const allowed = Object.values(TRANSPORT_IMPORTS).flatMap((names) => names.split(/\s+/))
+    expect(allowed.filter((name) => !imported.includes(name))).toEqual([])
+    const users = transports.filter(({ nodes }) => nodes.some(accessesState)).map(({ path }) => path)
+    expect(Object.keys(STATE_USERS).filter((path) => !users.includes(path))).toEqual([])
+  })
 
   it('uses nothing that is banned', () => expectNone(sources.flatMap(checkCode)))
 

@@ -16,6 +16,8 @@ export interface Import {
   readonly isDynamic: boolean
   /** The imported names, before any `as`. Empty if the whole module is imported. */
   readonly names: readonly string[]
+  /** The names that are not types. `*` stands for the whole module, a default import or a re-export. */
+  readonly valueNames: readonly string[]
   readonly line: number
 }
 
@@ -74,5 +76,9 @@ function importsOf(node: SyntaxNode, lineAt: (position: number) => number): Impo
     node.exportKind === 'type' ||
     (specifiers.length > 0 && specifiers.every((specifier) => specifier.importKind === 'type' || specifier.exportKind === 'type'))
   const names = specifiers.flatMap((specifier) => (isNode(specifier.imported) ? [String(specifier.imported.name)] : []))
-  return [{ specifier: from.value, isTypeOnly, isDynamic: node.type === 'ImportExpression', names, line: lineAt(node.start) }]
+  const values = specifiers
+    .filter(({ importKind }) => importKind !== 'type')
+    .map(({ imported }) => (isNode(imported) ? String(imported.name) : '*'))
+  const valueNames = isTypeOnly ? [] : specifiers.length === 0 ? ['*'] : values
+  return [{ specifier: from.value, isTypeOnly, isDynamic: node.type === 'ImportExpression', names, valueNames, line: lineAt(node.start) }]
 }
