@@ -42,6 +42,7 @@ export const METRICS: Metrics<ArchiveMonitoringDeps> = [
       {
         name: 'tidemark_archive_lag_seconds',
         help: 'How long the oldest unarchived record has waited; 0 if there is none',
+        note: 'Values up to `archive.every` are normal.',
         read: ({ total }) => total.lagMs / 1000,
       },
       { name: 'tidemark_archive_pending_bytes', help: 'Bytes that wait to be archived', read: ({ total }) => total.pendingBytes },
@@ -53,6 +54,7 @@ export const METRICS: Metrics<ArchiveMonitoringDeps> = [
       {
         name: 'tidemark_archive_borrowed_bytes',
         help: 'Restored bytes that are still read from the source of the restore',
+        note: 'Keep the source until this is 0 on all nodes.',
         read: ({ total }) => total.borrowedBytes,
       },
       {
@@ -80,6 +82,7 @@ export const METRICS: Metrics<ArchiveMonitoringDeps> = [
       {
         name: 'tidemark_archive_failures_total',
         help: 'Background operations on the archive that have failed',
+        note: 'The log event `archive.failed` has the error.',
         type: 'counter',
         read: ({ stats }) => stats.failureCount,
       },

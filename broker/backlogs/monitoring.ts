@@ -27,6 +27,7 @@ export const METRICS: Metrics<BacklogMonitoringDeps> = [
     {
       name: 'tidemark_backlog_refused_total',
       help: 'Batches refused because of backlog.max.records',
+      note: 'Retries count again.',
       type: 'counter',
       read: ({ counters }) => counters.backlogRefusedCount,
     },

@@ -20,6 +20,7 @@ const FAMILIES: readonly Family<GroupMetric>[] = [
   {
     name: 'tidemark_group_blocked_records',
     help: 'Unread offsets of a partition that a group cannot read yet because of an open transaction',
+    note: 'They are not part of the lag.',
     read: ({ blockedRecords }) => blockedRecords,
   },
   {
@@ -27,7 +28,12 @@ const FAMILIES: readonly Family<GroupMetric>[] = [
     help: 'Time for which a group has had lag in a partition without advancing its committed offset; 0 without lag',
     read: ({ noProgressMs }) => noProgressMs / 1000,
   },
-  { name: 'tidemark_group_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ isPaused }) => Number(isPaused) },
+  {
+    name: 'tidemark_group_paused',
+    help: 'Whether an operator has paused the group: 1 or 0',
+    note: 'Lag is expected during a pause.',
+    read: ({ isPaused }) => Number(isPaused),
+  },
 ]
 
 export const METRICS: Metrics<GroupLagDeps> = [

@@ -15,6 +15,7 @@ export const METRICS: Metrics<TaskDeps> = [
       {
         name: 'tidemark_background_task_failing',
         help: 'Partitions or other subjects for which a background task keeps failing',
+        note: 'They are counted up to 100. Other tasks have no series.',
         read: ({ failures }) => failures.length,
       },
     ],

@@ -22,18 +22,39 @@ export const NODE_METRICS: Metrics<MonitoringDeps> = [
     labelled(
       ({ reasons }) => codesOf(reasons),
       ['code'],
-      [{ name: 'tidemark_node_problem', help: '1 for each code in the reasons of /healthz', read: () => 1 }],
+      [
+        {
+          name: 'tidemark_node_problem',
+          help: '1 for each code in the reasons of /healthz',
+          note: 'Other codes have no series.',
+          read: () => 1,
+        },
+      ],
     ),
     labelled(
       ({ warnings }) => codesOf(warnings),
       ['code'],
-      [{ name: 'tidemark_node_warning', help: '1 for each code in the warnings of /healthz', read: () => 1 }],
+      [
+        {
+          name: 'tidemark_node_warning',
+          help: '1 for each code in the warnings of /healthz',
+          note: 'Other codes have no series.',
+          read: () => 1,
+        },
+      ],
     ),
   ]),
   labelled(
     degradedNodes,
     ['node', 'cause'],
-    [{ name: 'tidemark_cluster_degraded_node', help: '1 for each degraded node of the cluster', read: () => 1 }],
+    [
+      {
+        name: 'tidemark_cluster_degraded_node',
+        help: '1 for each degraded node of the cluster',
+        note: 'Every node reports the whole cluster.',
+        read: () => 1,
+      },
+    ],
   ),
   unlabelled([
     {
@@ -76,7 +97,12 @@ export const NODE_METRICS: Metrics<MonitoringDeps> = [
   ]),
   collected(diskUsageOf, [
     unlabelled([
-      { name: 'tidemark_storage_used_bytes', help: 'Size of the logs of all replicas on this node', read: ({ logBytes }) => logBytes },
+      {
+        name: 'tidemark_storage_used_bytes',
+        help: 'Size of the logs of all replicas on this node',
+        note: 'It excludes indexes, the journal and the cluster metadata.',
+        read: ({ logBytes }) => logBytes,
+      },
       {
         name: 'tidemark_storage_free_bytes',
         help: 'Space available to the node on the file system of its data directory',

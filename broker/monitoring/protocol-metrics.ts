@@ -121,6 +121,7 @@ export const METRICS: Metrics<AccessServices & { readonly status: NodeStatus }> 
     {
       name: 'tidemark_sqs_stale_receipts_total',
       help: 'SQS deletions and visibility changes that had no effect',
+      note: 'If it rises, messages probably run twice: raise the visibility timeout.',
       type: 'counter',
       read: ({ counters }) => counters.sqsStaleReceiptCount,
     },

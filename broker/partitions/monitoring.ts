@@ -72,6 +72,7 @@ export const METRICS: Metrics<PartitionServices> = [
     {
       name: 'tidemark_compaction_seconds_total',
       help: 'Time spent compacting',
+      note: 'If it grows by one second per second, raise `limits.compaction_bytes_per_second` (32 MiB).',
       type: 'counter',
       read: (broker) => broker.counters.compaction.totalMs / 1000,
     },

@@ -19,15 +19,26 @@ export type QueueMonitoringDeps = DescribeQueuesDeps & ListQueuesDeps
 const LIST_MS = 1000
 
 const FAMILIES: readonly Family<QueueDescription>[] = [
-  { name: 'tidemark_queue_ready', help: 'Jobs of a group in a partition that are ready to be leased', read: ({ ready }) => ready },
+  {
+    name: 'tidemark_queue_ready',
+    help: 'Jobs of a group in a partition that are ready to be leased',
+    note: 'Use it to scale workers.',
+    read: ({ ready }) => ready,
+  },
   {
     name: 'tidemark_queue_blocked',
     help: 'The part of tidemark_queue_ready that is waiting for dependencies',
+    note: 'Subtract it when you scale workers.',
     read: ({ blocked }) => blocked,
   },
   { name: 'tidemark_queue_delayed', help: 'Jobs that are waiting for a retry', read: ({ delayed }) => delayed },
   { name: 'tidemark_queue_leased', help: 'Jobs that are leased to workers', read: ({ leased }) => leased },
-  { name: 'tidemark_queue_dead', help: 'Failed jobs that have not been copied to the dead-letter topic yet', read: ({ dead }) => dead },
+  {
+    name: 'tidemark_queue_dead',
+    help: 'Failed jobs that have not been copied to the dead-letter topic yet',
+    note: 'If it stays above 0, the warning `QUEUE_DEAD_LETTERS_BLOCKED` gives the reason.',
+    read: ({ dead }) => dead,
+  },
   {
     name: 'tidemark_queue_oldest_seconds',
     help: 'Age of the oldest unfinished job, by record timestamp; 0 if there is none',
@@ -90,6 +101,7 @@ export const METRICS: Metrics<QueueMonitoringDeps> = [
       {
         name: 'tidemark_queue_dedupe_ids',
         help: 'Deduplication values that a queue remembers, for all its partitions',
+        note: 'A queue without any has no series.',
         read: ({ count }) => count,
       },
     ],
@@ -111,7 +123,12 @@ function total(name: string, field: keyof QueueTotals, help: string): Family<Que
 }
 
 function condition(name: string, code: string, help: string): Family<QueueDescription> {
-  return { name: `tidemark_queue_${name}`, help, read: (queue) => Number(hasWarning(queue, code)) }
+  return {
+    name: `tidemark_queue_${name}`,
+    help,
+    note: `This is the warning \`${code}\`.`,
+    read: (queue) => Number(hasWarning(queue, code)),
+  }
 }
 
 function hasWarning({ warnings }: Pick<QueueDescription, 'warnings'>, code: string): boolean {

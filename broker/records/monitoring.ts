@@ -35,6 +35,7 @@ export const METRICS: Metrics<PartitionServices> = [
     {
       name: 'tidemark_schema_refused_total',
       help: 'Records refused because of schema.required',
+      note: 'Retries count again.',
       type: 'counter',
       read: (broker) => broker.counters.schemaRefusedCount,
     },

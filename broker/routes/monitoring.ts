@@ -27,7 +27,12 @@ export const METRICS: Metrics<RouteMonitoringDeps> = [
         type: 'counter',
         read: ({ status }) => status.lost,
       },
-      { name: 'tidemark_route_blocked', help: 'Whether an error blocks a route: 1 or 0', read: ({ status }) => blockedValue(status) },
+      {
+        name: 'tidemark_route_blocked',
+        help: 'Whether an error blocks a route: 1 or 0',
+        note: 'This includes an error in one of the partitions that this node copies.',
+        read: ({ status }) => blockedValue(status),
+      },
     ],
   ),
 ]

@@ -26,6 +26,7 @@ export const METRICS: Metrics<ScheduleMonitoringDeps> = [
     {
       name: 'tidemark_delayed_overdue_seconds',
       help: 'Time since the oldest undelivered delayed record became due; 0 if none is due',
+      note: 'If it keeps growing, a destination partition has no leader or no disk space, or the topic rejects a record.',
       read: ({ lazySchedules }) => (lazySchedules.present?.overdueMs ?? 0) / 1000,
     },
   ]),

@@ -46,12 +46,14 @@ export const METRICS: Metrics<TransactionMonitoringDeps> = [
       {
         name: 'tidemark_transactions_hanging_aborted_total',
         help: 'Transactions that a partition on this node has aborted because their coordinator would send no marker',
+        note: 'A late write is one cause.',
         type: 'counter',
         read: ({ hanging }) => hanging.abortedCount,
       },
       {
         name: 'tidemark_transactions_open',
         help: 'Open transactions that this node coordinates',
+        note: 'A transaction of the client library counts only after about 2 s.',
         read: ({ states }) => states.filter((state) => state === 'open').length,
       },
       {

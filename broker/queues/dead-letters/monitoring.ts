@@ -25,12 +25,14 @@ const FAMILIES: readonly Family<DeadLetters>[] = [
   {
     name: 'tidemark_dead_letters_total',
     help: 'Dead letters written to a partition of a dead-letter topic, as its high watermark',
+    note: 'It includes resolved letters, and the markers and aborted records of a transactional consumer.',
     type: 'counter',
     read: ({ gaps, highWatermark }) => countOffsets(gaps, 0, highWatermark),
   },
   {
     name: 'tidemark_dead_letter_last_timestamp_seconds',
     help: 'Unix time of the newest dead letter in a partition of a dead-letter topic; 0 if there is none',
+    note: "A consumer group's dead letters have the time of the consumer's clock.",
     read: ({ newestMs }) => newestMs / 1000,
   },
 ]

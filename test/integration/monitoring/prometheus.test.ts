@@ -4,9 +4,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
+import { API_VERSIONS } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import type { Tidemark } from '../../../client/index.ts'
 import { root } from '../../../scripts/tools.ts'
 import { type PrometheusApi, promtool, requirePrometheus, startPrometheus } from '../../support/prometheus.ts'
+import { RawClient } from '../../support/raw-kafka-client.ts'
 import { type SecuredProcesses, startSecuredProcesses } from '../secured-processes.ts'
 import { authority } from '../tls-support.ts'
 import { Receiver } from '../webhooks/push-support.ts'
@@ -78,7 +80,7 @@ async function emptyQueries(api: PrometheusApi, { templating, panels }: Dashboar
 /** The metrics that the rules, dashboards and manual name, and that no node has declared. */
 async function unknownMetrics(api: PrometheusApi): Promise<string[]> {
   const known = new Set([...Object.keys(await api<object>('metadata')), ...NOT_METRICS])
-  const pages = readdirSync(join(root, 'docs')).filter((name) => name.endsWith('.md'))
+  const pages = readdirSync(join(root, 'docs'), { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.md'))
   const text = [JSON.stringify([ALERTS, DASHBOARDS]), ...pages.map((page) => read(`docs/${page}`))].join('\n')
   return [...new Set(text.match(/\btidemark_\w*[a-z]\b/g))].filter((name) => !known.has(name.replace(/_bucket$/, '')))
 }
@@ -101,9 +103,14 @@ it('Prometheus serves every dashboard query, and alerts on the first dead letter
   promtool(programs, 'check', 'config', config)
   const api = await startPrometheus(programs, config)
   await useFeatures(cluster.tm, receiver)
+  using kafka = await RawClient.connect(cluster.nodes[0]?.port ?? 0)
+  await kafka.ask(API_VERSIONS, 0, {})
 
   for (const dashboard of DASHBOARDS) await expect.poll(() => emptyQueries(api, dashboard), SLOW).toEqual([])
   await expect.poll(() => unknownMetrics(api), SLOW).toEqual([])
+  const declared = Object.keys(await api<object>('metadata')).filter((name) => /^tidemark_(?!nodejs_|process_)/.test(name))
+  const documented = read('docs/reference/metrics.md').match(/(?<=^\| `)tidemark_\w+/gm)
+  expect(documented?.toSorted()).toEqual(declared.toSorted())
 
   const { blocks, bsize } = statfsSync(cluster.directory)
   const sized = `count(tidemark_storage_total_bytes == ${blocks * bsize} > tidemark_storage_free_bytes)`
