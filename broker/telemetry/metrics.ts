@@ -29,6 +29,8 @@ interface Description {
 /** A string is a number that is already formatted. */
 type Value = number | string | LatencyHistogram
 
+type Labels<Label extends string> = Readonly<Record<Label, string | number>>
+
 export interface Family<Row, Result = Value> extends Description {
   readonly read: (row: Row) => Result
 }
@@ -55,12 +57,12 @@ export function unlabelled<Source>(families: readonly Family<NoInfer<Source>, Va
 }
 
 /** Metrics with one series for each row. `labels` names fields of the rows. The metrics are omitted while `rowsOf` returns undefined. */
-export function labelled<Source, Label extends string, Row extends Readonly<Record<Label, string | number>>>(
-  rowsOf: (source: Source, scrape: Scrape) => readonly Row[] | undefined,
+export function labelled<Source, Row, Label extends string>(
+  rowsOf: (source: Source, scrape: Scrape) => readonly (Row & Labels<NoInfer<Label>>)[] | undefined,
   labels: readonly Label[],
-  families: readonly Family<NoInfer<Row>>[],
+  families: readonly Family<Row>[],
 ): MetricSet<Source> {
-  const labelsOf = (row: Row): string => labels.map((label) => `${label}="${escaped(String(row[label]))}"`).join(',')
+  const labelsOf = (row: Labels<Label>): string => labels.map((label) => `${label}="${escaped(String(row[label]))}"`).join(',')
   return {
     definitions: families.map((family) => ({ ...family, labels })),
     render(source, scrape) {

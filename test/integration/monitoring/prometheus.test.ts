@@ -104,7 +104,7 @@ it('Prometheus serves every dashboard query, and alerts on the first dead letter
   const api = await startPrometheus(programs, config)
   await useFeatures(cluster.tm, receiver)
   using kafka = await RawClient.connect(cluster.nodes[0]?.port ?? 0)
-  await kafka.ask(API_VERSIONS, 0, {})
+  await kafka.ask(API_VERSIONS, 3, { clientSoftwareName: 'test', clientSoftwareVersion: '1' })
 
   for (const dashboard of DASHBOARDS) await expect.poll(() => emptyQueries(api, dashboard), SLOW).toEqual([])
   await expect.poll(() => unknownMetrics(api), SLOW).toEqual([])
