@@ -1,7 +1,7 @@
 /** The rate-limited warnings of a client: problems that no promise or callback reports to the application. */
 import type { Clock } from '../runtime/runtime.ts'
 
-/** The `code` of a process warning. The codes are public, and `docs/troubleshooting.md` lists them. */
+/** The `code` of a process warning. The codes are public, and `docs/operations/client-warnings.md` lists them. */
 export type WarningCode =
   | 'TIDEMARK_CLOSE_ERROR'
   | 'TIDEMARK_COMMIT_FAILED'

@@ -1,4 +1,4 @@
-/** The table of all error codes, and the `TidemarkError` class. `docs/errors.md` is generated from the table. */
+/** The table of all error codes, and the `TidemarkError` class. `docs/reference/errors.md` is generated from the table. */
 import { brand, isError, thrownMessage } from '../runtime/identity.ts'
 
 /** gRPC status codes, duplicated here so that this module does not depend on the gRPC library. */
@@ -588,7 +588,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'listening on a non-loopback address requires authentication',
-    help: 'Listen on 127.0.0.1, configure TLS and authentication (docs/security.md), or pass --insecure on a trusted network.',
+    help: 'Listen on 127.0.0.1, configure TLS and authentication (docs/operations/authentication.md), or pass --insecure on a trusted network.',
   },
   TLS_REQUIRED: {
     number: 1046,
@@ -958,7 +958,7 @@ export const ERRORS = {
   },
 } as const satisfies Record<string, ErrorEntry>
 
-/** The code of an error. docs/errors.md describes each. */
+/** The code of an error. docs/reference/errors.md describes each. */
 export type ErrorCode = keyof typeof ERRORS
 
 /** The current leader of a partition, as reported in an error. */

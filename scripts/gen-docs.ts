@@ -12,6 +12,7 @@ import { httpPage } from './docs/http.ts'
 import { clientList, kafkaTable } from './docs/kafka.ts'
 import { entryPoints, libraryPages } from './docs/library.ts'
 import { figuresOfLongRuns } from './docs/long-runs.ts'
+import { metricsPage } from './docs/metrics.ts'
 import { permissionsPage } from './docs/permissions.ts'
 import { settingsPage } from './docs/settings.ts'
 import { performanceBlocks, readCluster } from './performance-tables.ts'
@@ -26,6 +27,7 @@ const pages: Readonly<Record<string, string>> = {
   'docs/reference/http-api.md': httpPage(),
   'docs/reference/settings.md': settingsPage(),
   'docs/reference/errors.md': errorsPage(),
+  'docs/reference/metrics.md': metricsPage(),
   'docs/reference/permissions.md': permissionsPage(),
   'docs/benchmarks/cluster.svg': clusterChart(readCluster()),
   'docs/benchmarks/latency.svg': latencyChart(readCluster()),

@@ -1,5 +1,5 @@
 /**
- * Copies the results of long test runs into docs/figures.json, from which the table in docs/reliability.md is generated:
+ * Copies the results of long test runs into docs/figures.json, from which the table in docs/reference/testing.md is generated:
  *
  *     TIDEMARK_FIGURES=/tmp/figures npm run crash -- --images 1000000
  *     node scripts/run.mjs scripts/publish-figures.ts /tmp/figures && node scripts/run.mjs scripts/gen-docs.ts

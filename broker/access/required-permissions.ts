@@ -1,6 +1,6 @@
 /**
  * The permissions that each gRPC method, Kafka API and HTTP route requires. Tests verify these tables against a running node, and the table
- * in docs/security.md is generated from them. When ACLs are enforced, a gRPC method that is not listed here is denied.
+ * in docs/reference/permissions.md is generated from them. When ACLs are enforced, a gRPC method that is not listed here is denied.
  *
  * The checks themselves are in the operations, which all transports share. A single check before dispatch would not be enough: results are
  * authorized per topic or partition, lists are filtered, and parked requests are authorized again after a revocation.

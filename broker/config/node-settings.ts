@@ -1,4 +1,4 @@
-/** The table of all node settings. It drives validation, `config describe` and docs/configuration.md. */
+/** The table of all node settings. It drives validation, `config describe` and docs/reference/settings.md. */
 
 import type { NodeConfig } from './node-config.ts'
 import { duration, integer, type NodeSettingType, size } from './setting-values.ts'

@@ -160,5 +160,5 @@ function messageOf({ name, config: { partitioner } }: TopicMetadata): string {
     partitioner === 'murmur2'
       ? 'Make every Kafka client use murmur2 (librdkafka: partitioner=murmur2_random), and do not choose partitions explicitly'
       : 'Kafka clients cannot follow murmur3 and the setting cannot be changed, so move the data and the writers to a new topic with partitioner=murmur2'
-  return `${problem}. ${remedy}. Repeat the affected deletions with \`tidemark table delete\`; see "Kafka producers" in docs/tables.md`
+  return `${problem}. ${remedy}. Repeat the affected deletions with \`tidemark table delete\`; see "Kafka producers" in docs/streams/tables.md`
 }

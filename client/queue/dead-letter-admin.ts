@@ -28,7 +28,7 @@ export interface DeadLetter extends Message<Buffer, Buffer> {
   readonly redriven: number
 }
 
-/** The reason why a redrive or drop skipped a dead letter. docs/dead-letters.md explains each reason. */
+/** The reason why a redrive or drop skipped a dead letter. docs/jobs/dead-letters.md explains each reason. */
 export type DeadLetterSkipReason = SkipReason
 
 /** A dead letter that matched the filter but was skipped, and so was neither redriven nor dropped. */

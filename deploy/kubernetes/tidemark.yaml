@@ -8,7 +8,7 @@ metadata:
   name: tidemark
   namespace: tidemark
   labels: { app.kubernetes.io/name: tidemark }
-# Node settings (docs/configuration.md). A pod reads them when it starts.
+# Node settings (docs/reference/settings.md). A pod reads them when it starts.
 data:
   TIDEMARK_LISTEN: 0.0.0.0:9092
   TIDEMARK_DATA_DIR: /data/tidemark

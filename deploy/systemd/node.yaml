@@ -1,4 +1,4 @@
-# The settings of one machine (docs/configuration.md). Install this file as /etc/tidemark/<node id>.yaml.
+# The settings of one machine (docs/reference/settings.md). Install this file as /etc/tidemark/<node id>.yaml.
 
 # The address of the first node. Additional nodes use the following ports.
 listen: db1:9092

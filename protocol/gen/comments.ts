@@ -1,7 +1,7 @@
 /** The comments of protocol/proto/ by what they are about. Made by scripts/gen-proto.ts. */
 export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.ErrorDetail": "A structured error. It appears in the result for the affected topic or partition or, if the whole call failed, in the binary trailer `tidemark-error-bin`.",
- "tidemark.v1.ErrorDetail.code": "Stable name, such as UNKNOWN_TOPIC. docs/errors.md lists them all.",
+ "tidemark.v1.ErrorDetail.code": "Stable name, such as UNKNOWN_TOPIC. docs/reference/errors.md lists them all.",
  "tidemark.v1.ErrorDetail.message": "Human-readable description.",
  "tidemark.v1.ErrorDetail.retriable": "Whether retrying the same request may succeed.",
  "tidemark.v1.ErrorDetail.retry_after_ms": "How long to wait before retrying, in milliseconds. If 0, the client uses its own backoff.",
@@ -659,7 +659,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.DeadLetter.redriven": "How many times the record has been redriven.",
  "tidemark.v1.DeadLetterReasonCount": "The number of letters with one failure reason.",
  "tidemark.v1.SkippedDeadLetter": "A dead letter that matches the filter but was skipped, and therefore remains unresolved.",
- "tidemark.v1.SkippedDeadLetter.reason": "Why the letter was skipped: exhausted, superseded, unverifiable, no-key, no-schema, too-large, no-partition or leased. See docs/dead-letters.md.",
+ "tidemark.v1.SkippedDeadLetter.reason": "Why the letter was skipped: exhausted, superseded, unverifiable, no-key, no-schema, too-large, no-partition or leased. See docs/jobs/dead-letters.md.",
  "tidemark.v1.Groups": "Consumer groups: partition assignment and committed offsets. The coordinator of a group is the leader of partition `p` of the internal topic `__consumer_offsets`, where p = (MurmurHash3 x86 32, seed 0, of the UTF-8 bytes of the group id, without its sign bit) modulo the partition count. This is the same mapping as for record keys with the murmur3 partitioner. A client can compute it from the topic's metadata, or call FindCoordinators, which also creates the topic if needed. A call to the wrong node fails with NOT_COORDINATOR and a hint to the coordinator. A call fails with COORDINATOR_LOAD_IN_PROGRESS while a new coordinator replays its log, and with COORDINATOR_NOT_AVAILABLE while there is no coordinator. All three are retriable. A response is sent only after the state that it reports is committed: on disk on as many replicas as `__consumer_offsets` requires. Requests that change state are safe to retry: a request that was already applied gets the same response again.",
  "tidemark.v1.Groups.FindCoordinators": "Returns the coordinator of each group. Any node accepts this call.",
  "tidemark.v1.Groups.Heartbeat": "Joins a group, stays in it or leaves it. The request lists the partitions that the member owns, and the response has its assignment. Supports long polling.",

@@ -1,5 +1,5 @@
 /**
- * The table of topic settings. It drives validation, `topic create`, `config describe` and docs/configuration.md.
+ * The table of topic settings. It drives validation, `topic create`, `config describe` and docs/reference/settings.md.
  *
  * Values are sent and stored as the strings that the user entered, except as `storedSpelling` changes them. `TopicConfig` holds the parsed
  * and validated values.

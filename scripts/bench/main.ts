@@ -4,7 +4,7 @@
  *   npm run bench                    all benchmarks, about half an hour
  *   npm run bench -- produce         only those with this word in their name
  *   npm run bench -- --json out.json
- *   npm run bench -- --publish       those of docs/performance.md; see `publish.ts`
+ *   npm run bench -- --publish       those of docs/reference/performance.md; see `publish.ts`
  *
  * Each benchmark measures a baseline in the same run and prints the ratio, which varies less between machines than absolute values.
  * `compare.ts` compares two result files.

@@ -1,5 +1,5 @@
 /**
- * Measures everything in docs/performance.md at the current commit, and regenerates the page's tables and charts.
+ * Measures everything in docs/reference/performance.md at the current commit, and regenerates the page's tables and charts.
  *
  *   npm run bench:publish -- [--resume]
  *

@@ -1,4 +1,4 @@
-/** The benchmarks of `main.ts` that docs/performance.md shows. */
+/** The benchmarks of `main.ts` that docs/reference/performance.md shows. */
 import { archiveProduce, archiveReads } from './archive.ts'
 import { filters } from './filters.ts'
 import type { Case } from './harness.ts'

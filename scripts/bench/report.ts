@@ -84,7 +84,7 @@ export function readReport(path: string): Report {
   return JSON.parse(readFileSync(path, 'utf8')) as Report
 }
 
-/** The reports that docs/performance.md shows, in the order in which `publish.ts` measures them. */
+/** The reports that docs/reference/performance.md shows, in the order in which `publish.ts` measures them. */
 export const PAGE_REPORTS = ['queues', 'job-results', 'single-jobs', 'sqs', 'celery', 'broadcast', 'peers', 'nodes', 'cluster'] as const
 export type PageReport = (typeof PAGE_REPORTS)[number]
 

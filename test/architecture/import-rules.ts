@@ -1,4 +1,4 @@
-/** The allowed dependencies, as drawn in docs/ARCHITECTURE.md. Type-only and dynamic imports follow the same rules. */
+/** The allowed dependencies, as drawn in docs/internals/architecture.md. Type-only and dynamic imports follow the same rules. */
 import { posix } from 'node:path'
 import type { Finding, Import, Source } from './source.ts'
 

@@ -1,5 +1,5 @@
 /**
- * Follows docs/migrating-from-kafka.md from Apache Kafka to three nodes with TLS and authentication, and compares the two clusters.
+ * Follows docs/start/migrating-from-kafka.md from Apache Kafka to three nodes with TLS and authentication, and compares the two clusters.
  *
  *   node scripts/run.mjs test/kafka-clients/migrate.ts
  *

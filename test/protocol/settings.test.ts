@@ -138,8 +138,8 @@ describe('errors', () => {
     expect(new Set(numbers).size).toBe(numbers.length)
   })
 
-  it('each have a section in docs/errors.md, and nothing else has one', () => {
-    const sections = [...readFileSync(new URL('../../docs/errors.md', import.meta.url), 'utf8').matchAll(/^## (\w+)$/gm)].map(
+  it('each have a section in docs/reference/errors.md, and nothing else has one', () => {
+    const sections = [...readFileSync(new URL('../../docs/reference/errors.md', import.meta.url), 'utf8').matchAll(/^## (\w+)$/gm)].map(
       ([, code]) => code,
     )
     expect(new Set(sections)).toEqual(new Set(Object.keys(ERRORS)))

@@ -1,4 +1,4 @@
-/** Prints the daily requests and bytes of the example under "Cost" in docs/archive.md. The argument is the number of simulated days. */
+/** Prints the daily requests and bytes of the example under "Cost" in docs/operations/tiered-storage.md. The argument is the number of simulated days. */
 import { loadNodeConfig } from '../../broker/config/config.ts'
 import { ARCHIVE_CONFIG, untilArchiving } from './archive-workload.ts'
 import { SimCluster } from './cluster.ts'

@@ -1,5 +1,5 @@
 /**
- * The supported Kafka APIs and versions. The ApiVersions response and the table in docs/kafka.md are generated from this list.
+ * The supported Kafka APIs and versions. The ApiVersions response and the table in docs/clients/kafka.md are generated from this list.
  *
  * Clients enable features when they see an API or a version, so list only what is fully implemented. The version ranges must match a single
  * Kafka release.

@@ -1,5 +1,5 @@
 /**
- * One side of `../against.ts --published`: runs tidemark alone in the single-node workloads of docs/performance.md, except those of the
+ * One side of `../against.ts --published`: runs tidemark alone in the single-node workloads of docs/reference/performance.md, except those of the
  * SQS API and the job options, which 0.2.0 lacks. The arguments select workloads by name.
  */
 import { refuse } from '../../flags.ts'

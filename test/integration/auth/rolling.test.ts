@@ -1,4 +1,4 @@
-/** Enables authentication and ACLs in a running cluster, as described in docs/security.md. */
+/** Enables authentication and ACLs in a running cluster, as described in docs/operations/authentication.md. */
 import { expect, it } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import type { AuthSettings } from '../../../broker/config/node-config.ts'

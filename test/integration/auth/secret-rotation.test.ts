@@ -1,4 +1,4 @@
-/** The rotation of the cluster secret as docs/security.md describes it. */
+/** The rotation of the cluster secret as docs/operations/authentication.md describes it. */
 import { expect, it } from 'vitest'
 import { NodeSecret } from '../../../broker/access/node-secret.ts'
 import { loadNodeConfig } from '../../../broker/config/config.ts'

@@ -1,4 +1,4 @@
-/** The console for an administrator who has a client certificate and no password, as after the set-up in docs/security.md. */
+/** The console for an administrator who has a client certificate and no password, as after the set-up in docs/operations/authentication.md. */
 import type { Page } from 'playwright-core'
 import { expect, it } from 'vitest'
 import { openConsole } from '../../../cli/console-files.ts'

@@ -21,8 +21,8 @@ describe.skipIf(process.platform === 'win32')('the tutorials', () => {
 
     await tutorial.run('topic create emails')
     tutorial.save('queue.ts')
-    tutorial.save('worker.js')
-    const worker = await tutorial.start('node worker.js')
+    tutorial.save('mailer.js')
+    const worker = await tutorial.start('node mailer.js')
     tutorial.save('submit.js')
     await tutorial.run('node submit.js')
     await expect.poll(() => total(tutorial, 'emails', 'mailers', 'deadLettered')).toBe(1)

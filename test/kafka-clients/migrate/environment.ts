@@ -1,4 +1,4 @@
-/** The two clusters of a migration on 127.0.0.1, and a shell that runs the commands of docs/migrating-from-kafka.md against them. */
+/** The two clusters of a migration on 127.0.0.1, and a shell that runs the commands of docs/start/migrating-from-kafka.md against them. */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setDefaultCACertificates } from 'node:tls'

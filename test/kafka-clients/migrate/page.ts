@@ -1,9 +1,9 @@
-/** Reads the commands, the MirrorMaker configuration and the table of defaults from docs/migrating-from-kafka.md. */
+/** Reads the commands, the MirrorMaker configuration and the table of defaults from docs/start/migrating-from-kafka.md. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { DifferingDefault } from './comparison.ts'
 
-const PAGE = join(import.meta.dirname, '../../../docs/migrating-from-kafka.md')
+const PAGE = join(import.meta.dirname, '../../../docs/start/migrating-from-kafka.md')
 
 export class Page {
   readonly #text = readFileSync(PAGE, 'utf8')

@@ -140,7 +140,7 @@ export interface SkippedDeadLetter {
   originOffset: number;
   /**
    * Why the letter was skipped: exhausted, superseded, unverifiable, no-key, no-schema, too-large, no-partition or leased.
-   * See docs/dead-letters.md.
+   * See docs/jobs/dead-letters.md.
    */
   reason: string;
 }

@@ -13,7 +13,7 @@ export const protobufFileName = "tidemark/v1/errors.proto";
  * `tidemark-error-bin`.
  */
 export interface ErrorDetail {
-  /** Stable name, such as UNKNOWN_TOPIC. docs/errors.md lists them all. */
+  /** Stable name, such as UNKNOWN_TOPIC. docs/reference/errors.md lists them all. */
   code: string;
   /** Human-readable description. */
   message: string;
