@@ -309,7 +309,7 @@ describe('closing', () => {
   })
 
   it('aborts the handler after closeTimeout, and its message is redelivered', async () => {
-    const { tm } = await start()
+    const { node, tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 3)
     const member = tm.consumer('orders', { group: 'billing', start: 'earliest', closeTimeout: '50ms' })
@@ -322,6 +322,8 @@ describe('closing', () => {
     await tm.close()
     expect(signal.aborted).toBe(true)
     await run
+    await using next = (await node.connect()).consumer('orders', { group: 'billing', start: 'latest' })
+    expect((await next[Symbol.asyncIterator]().next()).value).toMatchObject({ offset: 0n })
   })
 
   it('follows a handler that fails: its record is not committed, and run rejects with its error', async () => {
