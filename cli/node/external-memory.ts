@@ -33,15 +33,15 @@ export function growthPercent(nodeCount: number, memoryBytes: number): number {
 }
 
 /**
- * Sets the V8 flags for buffer accounting and heap growth, with immediate effect. Passing `false` restores V8's defaults. Loads its modules
- * lazily to keep them off the startup path.
+ * Sets the V8 flags for buffer accounting and heap growth, with immediate effect. Loads its modules lazily to keep them off the
+ * startup path.
  */
-export function tuneBufferAccounting(nodeCount: number, isEnabled = true): void {
+export function tuneBufferAccounting(nodeCount: number): void {
   if (Number.parseInt(process.versions.v8, 10) < MIN_V8_VERSION) return
   const require = createRequire(import.meta.url)
   const v8 = require('node:v8') as typeof import('node:v8')
   const memoryBytes = totalMemoryBytes()
   if (memoryBytes < MEMORY_MIN_BYTES) return
-  v8.setFlagsFromString(`--${isEnabled ? '' : 'no-'}external-memory-accounted-in-global-limit`)
-  v8.setFlagsFromString(`--heap-growing-percent=${isEnabled ? growthPercent(nodeCount, memoryBytes) : 0}`)
+  v8.setFlagsFromString('--external-memory-accounted-in-global-limit')
+  v8.setFlagsFromString(`--heap-growing-percent=${growthPercent(nodeCount, memoryBytes)}`)
 }

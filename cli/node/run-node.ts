@@ -54,7 +54,7 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   useNativeChecksumOnceNeeded()
   // Tune V8's garbage collection after a short delay, so that it does not slow down the first requests.
   const tuning = setTimeout(() => tuneBufferAccounting(config.machine.nodeCount), TUNED_AFTER_MS)
-  const housekeeping = releaseMemoryWhenIdle(config.machine.nodeCount)
+  const housekeeping = releaseMemoryWhenIdle()
   const garbageLimit = limitGarbage(runtime.timers)
   const reason = await Promise.race([stopping.promise, node.failed])
   if (reason !== 'signal') {
@@ -63,8 +63,8 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   }
   clearTimeout(tuning)
   garbageLimit.cancel()
+  housekeeping.cancel()
   await node.close()
-  await housekeeping.stop()
 }
 
 /** Loads the console code on the first request for it. */

@@ -1,6 +1,6 @@
-/** The steps that the bundles of the library and the CLI share. */
-import { readdirSync, readFileSync } from 'node:fs'
-import { isAbsolute, join, relative, sep } from 'node:path'
+/** The steps that the bundles of the client library and the server share. */
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { basename, isAbsolute, join, relative, sep } from 'node:path'
 import { type CodeSplittingGroup, type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import { root } from '../tools.ts'
 import { SHORT_NAMES } from './short-names.ts'
@@ -9,37 +9,24 @@ import { SHORT_NAMES } from './short-names.ts'
 export const compiled = join(root, 'dist.pieces')
 export const output = join(root, 'dist')
 
-/** Large modules without imports or state. Both bundles write them to the same files, so the package has one copy. */
-const SHARED_DATA = ['protocol/gen/comments', 'protocol/gen/descriptors']
-
-/** The entry point of schema threads. It is part of the library, and the CLI uses that copy too. */
-export const SCHEMA_THREAD = 'broker/schemas/thread-main'
-
-/** Makes the module that starts schema threads look for their entry point in its original directory, not beside its chunk. */
-const THREAD_LOCATION: Plugin = {
-  name: 'thread-location',
-  transform: {
-    filter: { id: /broker\/schemas\/threads\.js$/ },
-    handler: (code) => code.replaceAll('import.meta.url', `new URL('../${SCHEMA_THREAD}.js', import.meta.url).href`),
-  },
-}
-
 /** Returns a test for the named modules and everything that they import statically. */
 type LoadedBy = (names: readonly string[]) => (id: string) => boolean
 
 interface BundleOptions {
   readonly entries: readonly string[]
+  /** Further entry points: the import specifier for each path in `dist/`. */
+  readonly renamed?: Readonly<Record<string, string>>
   /** The import specifiers of the dependencies to include. The others stay external, so users get their fixes without a tidemark release. */
   readonly bundled: readonly string[]
   /** The directory of the chunks, in `dist/`. */
   readonly directory: string
-  readonly plugins?: readonly Plugin[]
+  readonly plugins: readonly Plugin[]
   /** Assigns modules that are loaded together to one chunk. */
   readonly groups: (loadedBy: LoadedBy) => CodeSplittingGroup[]
 }
 
-/** Writes a CommonJS bundle to `dist/`, and returns its chunks. A dynamic `import()` becomes a lazy `require`. */
-export async function bundle({ entries, bundled, directory, plugins = [], groups }: BundleOptions): Promise<OutputChunk[]> {
+/** Writes a CommonJS bundle and its license notices to `dist/`, and returns its chunks. A dynamic `import()` becomes a lazy `require`. */
+export async function bundle({ entries, renamed, bundled, directory, plugins, groups }: BundleOptions): Promise<OutputChunk[]> {
   const imports = new Map<string, readonly string[]>()
   const pathOf = (name: string): string => join(compiled, `${name}.js`)
   const loadedBy: LoadedBy = (names) => {
@@ -49,17 +36,12 @@ export async function bundle({ entries, bundled, directory, plugins = [], groups
   }
   const build = await rolldown({
     cwd: compiled,
-    input: Object.fromEntries([...entries, ...SHARED_DATA].map((name) => [name, pathOf(name)])),
+    input: { ...Object.fromEntries(entries.map((name) => [name, pathOf(name)])), ...renamed },
     external: (id) => !id.startsWith('.') && !isAbsolute(id) && !bundled.includes(id),
     platform: 'node',
     // After bundling, a dynamically imported module may be in a chunk that is already loaded.
     checks: { ineffectiveDynamicImport: false, pluginTimings: false },
-    plugins: [
-      { name: 'imports', moduleParsed: ({ id, importedIds }) => void imports.set(id, importedIds) },
-      THREAD_LOCATION,
-      ...plugins,
-      SHORT_NAMES,
-    ],
+    plugins: [{ name: 'imports', moduleParsed: ({ id, importedIds }) => void imports.set(id, importedIds) }, ...plugins, SHORT_NAMES],
   })
   const written = await build.write({
     dir: output,
@@ -72,7 +54,15 @@ export async function bundle({ entries, bundled, directory, plugins = [], groups
     chunkFileNames: `${directory}/[name]-[hash].cjs`,
     codeSplitting: { groups: groups(loadedBy) },
   })
-  return written.output.filter((file) => file.type === 'chunk')
+  const chunks = written.output.filter((file) => file.type === 'chunk')
+  writeFileSync(join(output, directory, 'licenses.txt'), licensesOf(chunks))
+  return chunks
+}
+
+/** Writes an ES module beside each of the CommonJS `entries`, which re-exports it. */
+export function writeEsModules(entries: readonly string[], chunks: readonly OutputChunk[]): void {
+  for (const { name, exports } of chunks.filter((chunk) => entries.includes(chunk.name)))
+    writeFileSync(join(output, `${name}.js`), `export { ${exports.join(', ')} } from './${basename(name)}.cjs'\n`)
 }
 
 /** The expression with which the chunk `fileName` loads the entry point `entry`. */

@@ -1,22 +1,25 @@
 /**
- * Bundles the library. The implementation is CommonJS, which Jest requires, and the ES module entry points re-export it. An application
+ * Bundles the client library. The implementation is CommonJS, which Jest requires, and the ES module entry points re-export it. An application
  * that uses both `import` and `require` therefore loads one copy.
  */
-import { cpSync, writeFileSync } from 'node:fs'
+import { cpSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { join } from 'node:path'
 import type { OutputChunk, Plugin } from 'rolldown'
 import { FORMAT_PACKAGES } from '../../schemas/formats.ts'
-import { bundle, compiled, licensesOf, output, packageOf, requireOf, SCHEMA_THREAD } from './bundle.ts'
+import { bundle, compiled, output, packageOf, requireOf, writeEsModules } from './bundle.ts'
 import { writeDeclarations } from './declarations.ts'
 import { REAL_TIMERS, USE_REAL_TIMERS } from './real-timers.ts'
 
 export const CLIENT = 'client/index'
 export const SCHEMAS = 'client/schemas/index'
+export const TESTING = 'testing/index'
 /** The entry point of handler threads. It stays an ES module, because it imports the application's handler. */
 export const THREAD_MAIN = 'library/thread-main.js'
+/** The entry point through which the server loads the library's copy of grpc-js. */
+export const GRPC = 'library/grpc-js'
 const VERSION_CHECK = 'runtime/node-prerequisites'
-const ENTRIES = [CLIENT, SCHEMAS, 'testing/index']
+const ENTRIES = [CLIENT, SCHEMAS, TESTING]
 
 const BUNDLED = [
   // As a dependency, grpc-js would install protobufjs, which has an install script, and add it to the application's bundle.
@@ -24,11 +27,9 @@ const BUNDLED = [
   '@js-sdsl/ordered-map',
   // The client needs only this small part of the package.
   '@bufbuild/protobuf/wire',
-  // This has no CommonJS build, so Jest cannot load it.
-  'jose',
 ]
 
-const PORTABLE_REQUIRES: Plugin = {
+export const PORTABLE_REQUIRES: Plugin = {
   name: 'portable-requires',
   transform: {
     filter: { code: ['createRequire(', '@grpc/proto-loader'] },
@@ -40,9 +41,9 @@ const PORTABLE_REQUIRES: Plugin = {
         .replaceAll("require('@grpc/proto-loader')", '({})'),
   },
   renderChunk(code, { name, fileName }) {
-    // In an application that esbuild bundles as an ES module, `require` cannot load built-in modules.
+    // In an application that esbuild bundles as an ES module, `require` cannot load built-in modules. Commander shadows `process`.
     const portable = code.replaceAll(/\brequire\("([^"]+)"\)/g, (call, id: string) =>
-      isBuiltin(id) ? `process.getBuiltinModule("${id}")` : call,
+      isBuiltin(id) ? `globalThis.process.getBuiltinModule("${id}")` : call,
     )
     return ENTRIES.includes(name) ? portable.replace('"use strict";', `$&\n${requireOf(VERSION_CHECK, fileName)};`) : portable
   },
@@ -60,7 +61,7 @@ const OPTIONAL_REQUIRES: Plugin = {
 }
 
 /** Exports constants and functions by assignment. The bundler's getters would add 25 kB to an application's minified bundle. */
-const PLAIN_EXPORTS: Plugin = {
+export const PLAIN_EXPORTS: Plugin = {
   name: 'plain-exports',
   renderChunk(code) {
     const constants = new Set(code.match(/(?<=^(?:const|function|async function) )[\w$]+/gm))
@@ -119,22 +120,20 @@ const SWITCH_ON_TAG: Plugin = {
 
 export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
-    entries: [...ENTRIES, SCHEMA_THREAD, VERSION_CHECK, REAL_TIMERS],
+    entries: [CLIENT, SCHEMAS, VERSION_CHECK, REAL_TIMERS],
+    renamed: { [GRPC]: '@grpc/grpc-js' },
     bundled: BUNDLED,
     directory: 'library',
     plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE, SWITCH_ON_TAG],
-    // The server has no group, because that chunk would absorb modules that the client loads lazily.
     groups: (loadedBy) => [
+      { name: 'grpc', priority: 3, test: /node_modules[\\/]@grpc/ },
       { name: 'client', priority: 2, test: loadedBy(['client/connect']) },
       { name: 'transport', priority: 1, test: loadedBy(['client/transport/grpc-transport']) },
     ],
   })
-  for (const { name, exports } of chunks)
-    if (ENTRIES.includes(name)) writeFileSync(join(output, `${name}.js`), `export { ${exports.join(', ')} } from './index.cjs'\n`)
-  writeFileSync(join(output, `${SCHEMA_THREAD}.js`), "import './thread-main.cjs'\n")
+  writeEsModules([CLIENT, SCHEMAS], chunks)
   cpSync(join(compiled, 'client/queue/threads/thread-main.js'), join(output, THREAD_MAIN))
   cpSync(join(compiled, 'client/queue/threads/copies.js'), join(output, 'library/copies.js'))
-  writeFileSync(join(output, 'library/licenses.txt'), licensesOf(chunks))
   writeDeclarations(ENTRIES, output)
   return chunks
 }

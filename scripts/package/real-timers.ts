@@ -20,7 +20,7 @@ export const USE_REAL_TIMERS: Plugin = {
       .replaceAll('new Date()', 'new Date(__real.now())')
       .replaceAll(/(?<![\w.])performance\.now\(/g, '__real.monotonic(')
       .replaceAll(/(?<![\w.])process\.nextTick\(/g, '__real.nextTick(')
-      .replaceAll(/\b(?:require|process\.getBuiltinModule)(?=\("(?:node:)?(?:net|tls|https?|http2)"\))/g, '__real.builtin')
+      .replaceAll(/\b(?:require|(?:globalThis\.)?process\.getBuiltinModule)(?=\("(?:node:)?(?:net|tls|https?|http2)"\))/g, '__real.builtin')
     if (!/\b(__real|(set|clear)(Timeout|Interval)|setImmediate|queueMicrotask)\b/.test(replaced)) return null
     return `"use strict";\nconst __real = ${requireOf(REAL_TIMERS, fileName)}, { ${SHADOWED_GLOBALS} } = __real;\n${replaced}`
   },

@@ -94,7 +94,7 @@ describe('the packed package', () => {
 
   it.each([
     ['tidemark', 'console', ['preact', 'uplot']],
-    ['tidemark', 'cli', ['commander']],
+    ['tidemark', 'cli', ['commander', 'jose']],
     ['tidemark', 'library', ['@grpc/grpc-js', '@js-sdsl/ordered-map']],
     ['tidemark-client', 'library', ['@grpc/grpc-js', '@js-sdsl/ordered-map']],
   ])('has the versions and licenses of the packages that %s bundles in its %s', async (packed, part, names) => {
@@ -103,7 +103,7 @@ describe('the packed package', () => {
     for (const name of names) {
       const read = (file: string) => readFile(join(root, 'node_modules', name, file), 'utf8')
       const { version, license } = JSON.parse(await read('package.json'))
-      expect(stdout).toContain(`${name} ${version} (${license})\n\n${await read('LICENSE')}`)
+      expect(stdout).toContain(`${name} ${version} (${license})\n\n${await read(name === 'jose' ? 'LICENSE.md' : 'LICENSE')}`)
     }
   })
 
@@ -162,32 +162,17 @@ describe('the packed package', () => {
     expect(await new TestRegistry(new URL(address).origin).register('orders-value', avroRecord('Order'))).toBe(1)
   })
 
-  it('caches compiled code, which V8 reuses at the next start', async () => {
+  it('caches compiled code while the node runs, which V8 reuses at the next start', async () => {
     const cache = join(directory.path, 'compiled')
     const command = join(installed, 'dist/cli/tidemark.mjs')
     const options = { cwd: directory.path, env: { ...environmentWithNode(process.execPath), NODE_COMPILE_CACHE: cache } }
     await using server = new Server(process.execPath, [command, 'dev', '--temporary', '--port', '0'], options)
     await server.said(/Metrics/)
-    let kept: readonly string[] = []
-    while (kept.length < 3) {
-      await new Promise((resolve) => setTimeout(resolve, 50))
-      kept = (await readdir(cache, { recursive: true })).filter((name) => name.endsWith('.js.compiled'))
-    }
-    expect(new Set(kept.map((name) => /tidemark-(\w+)/.exec(name)?.[1]))).toEqual(new Set(['command', 'node', 'shared']))
-    await write(
-      'takes.mjs',
-      `import { readFileSync } from 'node:fs'
-import { basename } from 'node:path'
-import { Script } from 'node:vm'
-for (const file of process.argv.slice(2)) {
-  const source = '${join(installed, 'dist/cli')}/' + basename(file).replace(/^tidemark-|\\.compiled$/g, '')
-  console.log(new Script(readFileSync(source, 'utf8'), { cachedData: readFileSync(file) }).cachedDataRejected)
-}
-`,
-    )
-    const files = kept.map((name) => join(cache, name))
-    const { stdout } = await run(process.execPath, ['takes.mjs', ...files], { cwd: directory.path })
-    expect(stdout).toBe('false\n'.repeat(files.length))
+    const entries = () => readdir(cache, { recursive: true, withFileTypes: true })
+    await expect.poll(async () => (await entries()).some((entry) => entry.isFile())).toBe(true)
+    const next = () =>
+      runOk(process.execPath, [command, 'version'], { ...options, env: { ...options.env, NODE_DEBUG_NATIVE: 'COMPILE_CACHE' } })
+    await expect.poll(async () => (await next()).stderr).toMatch(/command-\S+\.cjs was accepted/)
   })
 
   it('reports an unsupported Node version in one sentence, from the command, the library and a bundle of it', async (context) => {
@@ -278,9 +263,12 @@ console.log(JSON.stringify({ connect: typeof connect, loaded }))
   it.each(['memory', 'disk'])('starts a real node in the process of a test, with its data in %s', async (storage) => {
     await write(
       'node.mjs',
-      `import { startTidemark } from 'tidemark/testing'
+      `import { TidemarkError } from 'tidemark'
+import { startTidemark } from 'tidemark/testing'
 const node = await startTidemark({ storage: '${storage}' })
 const tm = await node.connect()
+const missing = await tm.admin.describeTopic('missing').catch((error) => error)
+if (missing.constructor !== TidemarkError) throw new Error('the client comes from another copy of the library')
 await tm.admin.createTopic('greetings', { partitions: 1 })
 await tm.producer().send('greetings', { key: 'a', value: 'hello' })
 for await (const message of tm.consumer('greetings', { start: 'earliest' })) {

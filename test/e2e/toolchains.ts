@@ -113,10 +113,18 @@ export function describeToolchains(packed: () => Packed): void {
 
     it('loads every part of the library without an ES module or import(), which Jest does not support', async () => {
       const dist = path('express/node_modules/tidemark/dist')
-      const files = (await readdir(dist, { recursive: true })).filter((file) => /^(client|testing|library)\/.*\.cjs$/.test(file))
-      const code = (await Promise.all(files.map((file) => readFile(join(dist, file), 'utf8')))).join('\n')
+      const files = new Set((await readdir(dist, { recursive: true })).filter((file) => /^(client|testing|library)\/.*\.cjs$/.test(file)))
+      let code = ''
+      for (const file of files) {
+        const text = await readFile(join(dist, file), 'utf8')
+        // `tidemark/testing` loads the server's chunks, which share a directory with those of the CLI.
+        for (const [, id = ''] of text.matchAll(/\brequire\("(\.[^"]+)"\)/g)) files.add(join(file, '..', id))
+        code += text
+      }
       expect(code.match(/(?<![\w.#])import\(.*/g)).toBeNull()
-      const program = [...new Set(code.match(/\brequire\("[^."][^"]*"\)/g)), ...files.map((file) => `require("./${file}")`)].join('\n')
+      const program = [...new Set(code.match(/\brequire\("[^."][^"]*"\)/g)), ...Array.from(files, (file) => `require("./${file}")`)].join(
+        '\n',
+      )
       await runOk('node', ['--no-experimental-require-module', '-e', program], { cwd: dist, env: packed().env })
     })
 
