@@ -3,7 +3,6 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, isAbsolute, join, relative, sep } from 'node:path'
 import { type CodeSplittingGroup, type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import { root } from '../tools.ts'
-import { SHORT_NAMES } from './short-names.ts'
 
 /** The compiler's output, which is the input of the bundler. */
 export const compiled = join(root, 'dist.pieces')
@@ -41,7 +40,7 @@ export async function bundle({ entries, renamed, bundled, directory, plugins, gr
     platform: 'node',
     // After bundling, a dynamically imported module may be in a chunk that is already loaded.
     checks: { ineffectiveDynamicImport: false, pluginTimings: false },
-    plugins: [{ name: 'imports', moduleParsed: ({ id, importedIds }) => void imports.set(id, importedIds) }, ...plugins, SHORT_NAMES],
+    plugins: [{ name: 'imports', moduleParsed: ({ id, importedIds }) => void imports.set(id, importedIds) }, ...plugins],
   })
   const written = await build.write({
     dir: output,

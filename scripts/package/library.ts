@@ -16,6 +16,7 @@ export const SCHEMAS = 'client/schemas/index'
 export const TESTING = 'testing/index'
 /** The entry point of handler threads. It stays an ES module, because it imports the application's handler. */
 export const THREAD_MAIN = 'library/thread-main.js'
+export const THREAD_POOL = 'library/pool'
 /** The entry point through which the server loads the library's copy of grpc-js. */
 export const GRPC = 'library/grpc-js'
 const VERSION_CHECK = 'runtime/node-prerequisites'
@@ -27,6 +28,8 @@ const BUNDLED = [
   '@js-sdsl/ordered-map',
   // The client needs only this small part of the package.
   '@bufbuild/protobuf/wire',
+  // Most of this package consists of browser builds and source maps.
+  'workerpool',
 ]
 
 export const PORTABLE_REQUIRES: Plugin = {
@@ -121,7 +124,7 @@ const SWITCH_ON_TAG: Plugin = {
 export async function buildLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
     entries: [CLIENT, SCHEMAS, VERSION_CHECK, REAL_TIMERS],
-    renamed: { [GRPC]: '@grpc/grpc-js' },
+    renamed: { [GRPC]: '@grpc/grpc-js', [THREAD_POOL]: './client/queue/threads/pool.js' },
     bundled: BUNDLED,
     directory: 'library',
     plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE, SWITCH_ON_TAG],
@@ -131,7 +134,7 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
       { name: 'transport', priority: 1, test: loadedBy(['client/transport/grpc-transport']) },
     ],
   })
-  writeEsModules([CLIENT, SCHEMAS], chunks)
+  writeEsModules([CLIENT, SCHEMAS, THREAD_POOL], chunks)
   cpSync(join(compiled, 'client/queue/threads/thread-main.js'), join(output, THREAD_MAIN))
   cpSync(join(compiled, 'client/queue/threads/copies.js'), join(output, 'library/copies.js'))
   writeDeclarations(ENTRIES, output)

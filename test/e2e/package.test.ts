@@ -95,8 +95,8 @@ describe('the packed package', () => {
   it.each([
     ['tidemark', 'console', ['preact', 'uplot']],
     ['tidemark', 'cli', ['commander', 'jose']],
-    ['tidemark', 'library', ['@grpc/grpc-js', '@js-sdsl/ordered-map']],
-    ['tidemark-client', 'library', ['@grpc/grpc-js', '@js-sdsl/ordered-map']],
+    ['tidemark', 'library', ['@grpc/grpc-js', '@js-sdsl/ordered-map', 'workerpool']],
+    ['tidemark-client', 'library', ['@grpc/grpc-js', '@js-sdsl/ordered-map', 'workerpool']],
   ])('has the versions and licenses of the packages that %s bundles in its %s', async (packed, part, names) => {
     const args = ['-xzOf', `${packed}-${VERSION}.tgz`, `package/dist/${part}/licenses.txt`]
     const { stdout } = await runOk('tar', args, { cwd: directory.path })

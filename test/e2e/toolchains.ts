@@ -159,8 +159,11 @@ export function describeToolchains(packed: () => Packed): void {
       expect(new Set(code.match(/(?<=^\/\/ )\w+(?=\/\S+\.js$)/gm))).toEqual(new Set(['client', 'protocol', 'runtime', 'schemas']))
       expect(code.match(/^(import|export) .* from ["'](?!\.|node:).*/gm)).toBeNull()
       await writeFile(path('client/application.mjs'), application('tidemark-client'))
-      expect(files).toContain('workerpool')
       expect(await runAgainstNode('client/application.mjs')).toBe('true 5 5 undefined\n')
+      // Handler threads must work without the workerpool package, which only `tidemark` installs.
+      for (const [name, text] of Object.entries(threadedApplication('tidemark-client', 'mjs')))
+        await writeFile(path(`client/${name}.mjs`), text)
+      expect(await runAgainstNode('client/main.mjs', pathToFileURL(path('client/handler.mjs')).href)).toBe('STALLED\njob\n')
     })
 
     describe.each(PACKAGES)('%s', (name) => {
