@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { ComposeCluster } from '../../scripts/compose-cluster.ts'
 import type { NodeProcess } from '../support/node-process.ts'
-import { readPackageIndex } from '../workloads/package-index.ts'
+import { readPackageIndex } from './package-index.ts'
 
 const STANZAS = 5000
 
