@@ -3,9 +3,6 @@
  * webhook authenticate as one user, with a token. Only that user and the administrator may access the HTTP topic, so a forwarded request
  * fails unless it carries the caller's principal. The feature clients have their own user and token. All other clients are anonymous.
  */
-import { randomBytes } from 'node:crypto'
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
 import type { Tidemark } from '../../client/index.ts'
 import { isFeatureProcess, isHttpProcess } from './history.ts'
 import { HTTP_TOPIC, HTTP_WORKERS, WEBHOOK } from './topics.ts'
@@ -18,21 +15,6 @@ export interface Authentication {
   /** Node settings, as environment variables. */
   readonly settings: Readonly<Record<string, string>>
   readonly admin: { readonly user: string; readonly password: string }
-}
-
-/** Writes a new cluster secret and administrator password into `directory`. */
-export function prepareAuthentication(directory: string): Authentication {
-  const password = randomBytes(16).toString('hex')
-  const write = (name: string, secret: string): string => {
-    writeFileSync(join(directory, name), secret, { mode: 0o600 })
-    return join(directory, name)
-  }
-  const settings = {
-    TIDEMARK_AUTH_MODE: 'required',
-    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: write('admin.password', password),
-    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: write('cluster.secret', randomBytes(16).toString('hex')),
-  }
-  return { settings, admin: { user: 'admin', password } }
 }
 
 /** Creates the ACLs. Resolves with a function that returns the token of a client, if it has one. */

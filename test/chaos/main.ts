@@ -21,7 +21,8 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { nodeCountFor } from '../../controller/machines.ts'
-import { type Authentication, prepareAuthentication } from './authentication.ts'
+import { ADMIN, authSettings } from '../support/secured-cluster.ts'
+import type { Authentication } from './authentication.ts'
 import { sleep } from './client-process.ts'
 import { clockFile, mountSmallDisk, movableClock, unmountSmallDisk } from './disk-faults.ts'
 import { FAULTS, heal } from './faults.ts'
@@ -151,7 +152,7 @@ async function run(): Promise<void> {
     hasRacks: flags.racks,
     hasLastingFaults: flags.lasting,
   }
-  const auth = flags.auth || hasAllFeatures ? prepareAuthentication(directory) : undefined
+  const auth = flags.auth || hasAllFeatures ? { settings: authSettings(directory), admin: ADMIN } : undefined
   const world = await World.begin(directory, network, crowd, environment, auth)
   try {
     const log = (text: string): void => console.log(`${Math.round((performance.now() - startedMs) / 1000)} s, ${text}`)

@@ -3,16 +3,13 @@ import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
 import type { TlsSettings } from '../../broker/config/node-config.ts'
-import { createAuthority, issue, type Issued, type CertificateOptions } from '../../cli/security/certificate-maker.ts'
+import type { Issued } from '../../cli/security/certificate-maker.ts'
 import { connect, type ConnectOptions, type Tidemark } from '../../client/index.ts'
 import type { Files, Log } from '../../runtime/runtime.ts'
+import { authority, certificate } from '../support/secured-cluster.ts'
 import { clients, type TestNode } from './cluster-support.ts'
 
-export const authority = createAuthority({ commonName: 'test authority', days: 30, nowMs: Date.now() })
-
-export function certificate(wanted: Partial<CertificateOptions> = {}, by: Issued = authority): Issued {
-  return issue(by, { commonName: 'test node', hosts: ['127.0.0.1', 'localhost'], days: 30, nowMs: Date.now(), ...wanted })
-}
+export { authority, certificate }
 
 export async function writeFile(files: Files, path: string, text: string): Promise<void> {
   const handle = await files.open(path, 'create')

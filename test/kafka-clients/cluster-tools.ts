@@ -6,9 +6,8 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Tidemark } from '../../client/index.ts'
-import { prepareAuthentication } from '../chaos/authentication.ts'
-import { ClusterProcess } from '../support/cluster-process.ts'
 import type { NodeProcess } from '../support/node-process.ts'
+import { ADMIN, startSecuredCluster } from '../support/secured-cluster.ts'
 import { Program } from './program.ts'
 
 const QUORUM = 'MetadataQuorumCommand'
@@ -34,13 +33,12 @@ export async function driveClusterTools(
   started: (nodes: readonly NodeProcess[]) => void,
 ): Promise<string | undefined> {
   mkdirSync(directory, { recursive: true })
-  const { settings, admin } = prepareAuthentication(directory)
-  const cluster = await ClusterProcess.start(directory, 3, settings)
+  const cluster = await startSecuredCluster(directory, { tlsMode: 'off' })
   started(cluster.nodes)
   try {
-    await using tm = await connect(cluster.addresses, { auth: admin })
+    await using tm = await connect(cluster.addresses, { auth: ADMIN })
     await tm.admin.users.setPassword(GUEST.user, GUEST.password)
-    const tools = new Tools(java, directory, cluster.addresses, admin)
+    const tools = new Tools(java, directory, cluster.addresses, ADMIN)
     await describeCluster(tools)
     await administerShareGroups(tools, tm)
     await reassign(tools, tm)

@@ -1,14 +1,15 @@
 /** A node with TLS and required authentication, an administrator with a client certificate, and a user with a password and ACLs. */
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import tls from 'node:tls'
 import { OPERATIONS, RESOURCE_TYPES } from '../../broker/transport/kafka/access-numbers.ts'
 import { ALTER_USER_SCRAM_CREDENTIALS, CREATE_ACLS } from '../../broker/transport/kafka/schemas/access.ts'
-import { createAuthority, issue } from '../../cli/security/certificate-maker.ts'
+import { issue } from '../../cli/security/certificate-maker.ts'
 import type { ConnectOptions } from '../../client/index.ts'
 import { saltPassword } from '../../protocol/scram.ts'
 import { NodeProcess } from '../support/node-process.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
+import { authority, caFileIn, tlsSettings, writeSecret } from '../support/secured-cluster.ts'
 
 /** This user has all permissions on topics and groups, and none on the cluster. */
 export const USER = 'app'
@@ -25,27 +26,21 @@ export interface SecureNode {
 
 export async function startSecureNode(directory: string): Promise<SecureNode> {
   mkdirSync(directory, { recursive: true })
-  const file = (name: string, text: string): string => {
-    writeFileSync(join(directory, name), text, { mode: 0o600 })
-    return join(directory, name)
-  }
-  const [days, nowMs] = [2, Date.now()]
-  const authority = createAuthority({ commonName: 'Kafka clients', days, nowMs })
-  const own = issue(authority, { commonName: 'node', hosts: ['127.0.0.1', 'localhost'], days, nowMs })
-  const admin = issue(authority, { commonName: 'admin', days, nowMs })
-  const ca = file('ca.pem', authority.cert)
+  const admin = issue(authority, { commonName: 'admin', days: 2, nowMs: Date.now() })
   const node = await NodeProcess.start(join(directory, 'data'), [], {
-    TIDEMARK_TLS_CERT: file('node.pem', own.cert),
-    TIDEMARK_TLS_KEY: file('node.key', own.key),
-    TIDEMARK_TLS_CA: ca,
     // TLS is optional because the readiness check uses plain HTTP.
-    TIDEMARK_TLS_MODE: 'optional',
+    ...tlsSettings(directory, 'optional'),
     TIDEMARK_TLS_CLIENT_AUTH: 'want',
     TIDEMARK_AUTH_MODE: 'required',
   })
   const options = { tls: { ca: authority.cert, cert: admin.cert, key: admin.key } }
   await addUser(node, options.tls)
-  return { node, options, authority: ca, administrator: file('admin.pem', `${admin.key}${admin.cert}`) }
+  return {
+    node,
+    options,
+    authority: caFileIn(directory),
+    administrator: writeSecret(join(directory, 'admin.pem'), `${admin.key}${admin.cert}`),
+  }
 }
 
 async function addUser({ host, port }: NodeProcess, certificate: tls.ConnectionOptions): Promise<void> {

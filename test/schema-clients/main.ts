@@ -15,7 +15,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { connect } from '../../client/index.ts'
 import { flagsOf, knownOf } from '../../scripts/flags.ts'
 import { installed, run } from '../kafka-clients/install.ts'
-import { startSecuredCluster } from '../sqs-clients/secured-cluster.ts'
+import { startCluster } from '../sqs-clients/cluster.ts'
 import type { NodeProcess } from '../support/node-process.ts'
 import { CASES, knownLimitation, SCHEMAS } from './cases.ts'
 import { CLIENTS, QUICK_CLIENTS } from './clients.ts'
@@ -44,7 +44,7 @@ process.on('exit', (status) => {
 
 const descriptorsFile = join(directory, 'descriptors.binpb')
 const [{ nodes, admin, caFile }, commands] = await Promise.all([
-  startSecuredCluster(directory),
+  startCluster(directory),
   // The Kafka clients of the same names have their own installations.
   Promise.all(clients.map(async (client) => client.program(await installed({ ...client, name: `${client.name}-registry` })))),
   run(SCHEMAS, BUF, 'build', '--as-file-descriptor-set', '--exclude-source-info', '-o', descriptorsFile),

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeProcess } from '../support/node-process.ts'
 import { Application, errorsOf } from './application.ts'
-import { confinedTo, createQueue, createUser, type Permissions, type SecuredCluster } from './secured-cluster.ts'
+import { confinedTo, createQueue, createUser, type Permissions, type SecuredCluster } from './cluster.ts'
 
 const PRODUCER: Permissions = { topic: ['write'], group: [] }
 const WORKER: Permissions = { topic: ['read'], group: ['read'] }

@@ -17,7 +17,7 @@ import { Program } from '../kafka-clients/program.ts'
 import type { NodeProcess } from '../support/node-process.ts'
 import { boto3, CLIENTS, QUICK_CLIENTS } from './clients.ts'
 import { FaultRun } from './faults.ts'
-import { confinedTo, createUser, type Permissions, startSecuredCluster } from './secured-cluster.ts'
+import { confinedTo, createUser, type Permissions, startCluster } from './cluster.ts'
 
 const OWNER: Permissions = { topic: ['create', 'alter-configs', 'read', 'write', 'delete'], group: ['read', 'delete'] }
 
@@ -41,7 +41,7 @@ process.on('exit', (status) => {
   else console.log(`the data and the logs are in ${directory}`)
 })
 
-const [cluster] = await Promise.all([startSecuredCluster(directory), ...clients.map(installed)])
+const [cluster] = await Promise.all([startCluster(directory), ...clients.map(installed)])
 for (const client of clients) {
   const startMs = performance.now()
   console.log(`${client.name} ${client.version}`)

@@ -29,13 +29,7 @@ export class ClusterProcess {
       environment,
     )
     if (program !== undefined) for (const node of cluster.nodes) node.program = program
-    try {
-      await Promise.all(cluster.nodes.map((node) => node.start()))
-      return cluster
-    } catch (error) {
-      await cluster.stop('SIGKILL')
-      throw error
-    }
+    return cluster.start()
   }
 
   /** Creates one node per host, or with `TIDEMARK_CORES` one machine, without starting them. */
@@ -63,6 +57,17 @@ export class ClusterProcess {
 
   get addresses(): string[] {
     return this.nodes.map(({ address }) => address)
+  }
+
+  /** Starts all nodes. If one fails to start, the others are killed. */
+  async start(): Promise<this> {
+    try {
+      await Promise.all(this.nodes.map((node) => node.start()))
+      return this
+    } catch (error) {
+      await this.stop('SIGKILL')
+      throw error
+    }
   }
 
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {

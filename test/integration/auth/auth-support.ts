@@ -5,16 +5,16 @@ import { NodeSecret } from '../../../broker/access/node-secret.ts'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import type { AuthSettings, NodeConfig } from '../../../broker/config/node-config.ts'
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
-import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../../protocol/grpc/error-wire.ts'
-import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
+import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import { AlterAccessRequest, ControllerService } from '../../../protocol/gen/tidemark/v1/controller.ts'
+import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../../protocol/grpc/error-wire.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
+import { ADMIN, SECRET } from '../../support/secured-cluster.ts'
 import { clusterOf, type TestNode } from '../cluster-support.ts'
 import { writeFile } from '../tls-support.ts'
 
-export const SECRET = 'only the nodes of this cluster know it'
-export const ADMIN = { user: 'admin', password: 'the first password' }
+export { ADMIN, SECRET }
 
 export const GUARDED_AUTH: AuthSettings = {
   ...defaultNodeConfig().auth,

@@ -1,28 +1,19 @@
 /** HTTP requests through a healthy node of an authenticated cluster, while the leader is killed or hangs. The nodes are processes. */
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { connect } from '../../../client/index.ts'
-import { ClusterProcess } from '../../support/cluster-process.ts'
 import type { NodeProcess } from '../../support/node-process.ts'
-import { ADMIN, AS_ADMIN, SECRET } from '../auth/auth-support.ts'
+import { ADMIN, startSecuredCluster } from '../../support/secured-cluster.ts'
+import { AS_ADMIN } from '../auth/auth-support.ts'
 import type { Deployment } from '../topologies.ts'
 import { Events, getPage, metricIn, openUpload, postJson, receive, valuesOf } from './support.ts'
 
 async function startCluster(sessionTimeout = '4s') {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-forwarding-'))
-  await writeFile(join(directory, 'admin'), ADMIN.password)
-  await writeFile(join(directory, 'secret'), SECRET)
-  const cluster = await ClusterProcess.start(directory, 3, {
-    TIDEMARK_AUTH_MODE: 'required',
-    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: join(directory, 'admin'),
-    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: join(directory, 'secret'),
-    TIDEMARK_SESSION_TIMEOUT: sessionTimeout,
-    TIDEMARK_HEARTBEAT_INTERVAL: '200ms',
-    TIDEMARK_ELECTION_TIMEOUT: '1s',
-    TIDEMARK_LIMITS_DISK_MIN_FREE: '0B',
-  })
+  const environment = { TIDEMARK_SESSION_TIMEOUT: sessionTimeout, TIDEMARK_HEARTBEAT_INTERVAL: '200ms', TIDEMARK_ELECTION_TIMEOUT: '1s' }
+  const cluster = await startSecuredCluster(directory, { tlsMode: 'off', environment })
   const tm = await connect(cluster.addresses, { auth: ADMIN })
   onTestFinished(async () => {
     await tm.close()

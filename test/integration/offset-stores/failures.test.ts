@@ -1,16 +1,14 @@
 /** Members in their own processes are killed and stalled around their transactions, and a node is killed. Each record is applied once. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { connect, type Tidemark } from '../../../client/index.ts'
 import { startTidemark } from '../../../testing/index.ts'
-import { ClusterProcess } from '../../support/cluster-process.ts'
-import { ADMIN } from '../auth/auth-support.ts'
-import { authority, certificate } from '../tls-support.ts'
+import { ADMIN, authority, startSecuredCluster } from '../../support/secured-cluster.ts'
 import { appliedValues, CREATE_APPLIED, openDatabase } from './databases.ts'
 import type { MemberOptions } from './member.ts'
 import { POSTGRES_MISSING, type PostgresServer, startPostgres } from './postgres-server.ts'
@@ -35,22 +33,8 @@ async function oneNode(): Promise<Cluster> {
 }
 
 async function threeSecuredNodes(directory: string): Promise<Cluster> {
-  const { cert, key } = certificate()
-  const file = (name: string, text: string): string => {
-    writeFileSync(join(directory, name), text, { mode: 0o600 })
-    return join(directory, name)
-  }
-  const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
-    TIDEMARK_TLS_CERT: file('cert.pem', cert),
-    TIDEMARK_TLS_KEY: file('key.pem', key),
-    TIDEMARK_TLS_CA: file('ca.pem', authority.cert),
-    TIDEMARK_AUTH_MODE: 'required',
-    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: file('password', ADMIN.password),
-    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: file('secret', 'a cluster secret that is long enough for the nodes'),
-    TIDEMARK_GROUPS_OFFSETS_PARTITIONS: '1',
-  })
+  const cluster = await startSecuredCluster(directory, { environment: { TIDEMARK_GROUPS_OFFSETS_PARTITIONS: '1' } })
   onTestFinished(() => cluster.stop('SIGKILL'))
-  for (const node of cluster.nodes) node.launch()
   const tls = { ca: authority.cert }
   const tm = await vi.waitFor(() => connect(cluster.addresses, { tls, auth: ADMIN }), { timeout: 120_000 })
   onTestFinished(() => tm.close())

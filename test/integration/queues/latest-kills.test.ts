@@ -1,12 +1,7 @@
 /** A filtered queue with `ordering: 'latest'` on three secured node processes, which are killed in turn. */
-import { writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { usePlace } from '../../faults/support.ts'
-import { ClusterProcess } from '../../support/cluster-process.ts'
-import { ADMIN, SECRET } from '../auth/auth-support.ts'
-import { authority, certificate } from '../tls-support.ts'
-import '../topologies.ts'
+import { ADMIN, authority, startSecuredCluster } from '../../support/secured-cluster.ts'
 
 const place = usePlace()
 const QUEUE = { topic: 'products', group: 'indexers' }
@@ -14,30 +9,9 @@ const QUEUE = { topic: 'products', group: 'indexers' }
 /** Set `QUEUE_KILLS` to 2 or 3 to kill more nodes in turn. Each node leads one partition of the topic and of the queue state. */
 const KILLS = Number(process.env['QUEUE_KILLS'] ?? 1)
 
-async function startSecuredCluster(): Promise<ClusterProcess> {
-  const directory = await place.directory()
-  const { cert, key } = certificate()
-  const files = {
-    TLS_CERT: cert,
-    TLS_KEY: key,
-    TLS_CA: authority.cert,
-    AUTH_ADMIN_PASSWORD_FILE: ADMIN.password,
-    AUTH_CLUSTER_SECRET_FILE: SECRET,
-  }
-  for (const [name, text] of Object.entries(files)) await writeFile(join(directory, name), text, { mode: 0o600 })
-  const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
-    ...Object.fromEntries(Object.keys(files).map((name) => [`TIDEMARK_${name}`, join(directory, name)])),
-    TIDEMARK_AUTH_MODE: 'required',
-    TIDEMARK_QUEUES_STATE_PARTITIONS: '3',
-  })
-  place.after(() => cluster.stop('SIGKILL'))
-  for (const node of cluster.nodes) node.scheme = 'https'
-  await Promise.all(cluster.nodes.map((node) => node.start()))
-  return cluster
-}
-
 it('the newest record of every key runs, and no filtered record does, while nodes are killed', { timeout: 180_000 }, async () => {
-  const cluster = await startSecuredCluster()
+  const cluster = await startSecuredCluster(await place.directory(), { environment: { TIDEMARK_QUEUES_STATE_PARTITIONS: '3' } })
+  place.after(() => cluster.stop('SIGKILL'))
   const tls = { ca: authority.cert }
   const tm = await place.connect(cluster.addresses, { tls, auth: ADMIN })
   await tm.admin.createTopic(QUEUE.topic, { partitions: 3, replicas: 3 })

@@ -1,38 +1,11 @@
 /** A route on three secured node processes, which are killed while it copies. */
-import { writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import type { Tidemark } from '../../../client/index.ts'
 import { usePlace } from '../../faults/support.ts'
-import { ClusterProcess } from '../../support/cluster-process.ts'
-import { ADMIN, SECRET } from '../auth/auth-support.ts'
-import { authority, certificate } from '../tls-support.ts'
-import '../topologies.ts'
+import { ADMIN, authority, startSecuredCluster } from '../../support/secured-cluster.ts'
 import { recordsOf, untilRoute } from './route-support.ts'
 
 const place = usePlace()
-
-async function startSecuredCluster(): Promise<ClusterProcess> {
-  const directory = await place.directory()
-  const { cert, key } = certificate()
-  const files = {
-    TLS_CERT: cert,
-    TLS_KEY: key,
-    TLS_CA: authority.cert,
-    AUTH_ADMIN_PASSWORD_FILE: ADMIN.password,
-    AUTH_CLUSTER_SECRET_FILE: SECRET,
-  }
-  for (const [name, text] of Object.entries(files)) await writeFile(join(directory, name), text, { mode: 0o600 })
-  const paths = Object.fromEntries(Object.keys(files).map((name) => [`TIDEMARK_${name}`, join(directory, name)]))
-  const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
-    ...paths,
-    TIDEMARK_AUTH_MODE: 'required',
-  })
-  place.after(() => cluster.stop('SIGKILL'))
-  for (const node of cluster.nodes) node.scheme = 'https'
-  await Promise.all(cluster.nodes.map((node) => node.start()))
-  return cluster
-}
 
 async function valuesByKey(tm: Tidemark, topic: string): Promise<Map<string, string[]>> {
   const byKey = Map.groupBy(await recordsOf(tm, topic), ({ key }) => String(key))
@@ -43,7 +16,8 @@ async function valuesByKey(tm: Tidemark, topic: string): Promise<Map<string, str
 const KILLS = Number(process.env['ROUTE_KILLS'] ?? 1)
 
 it('the target equals the filtered source, in order per key, after nodes are killed', { timeout: 180_000 }, async () => {
-  const cluster = await startSecuredCluster()
+  const cluster = await startSecuredCluster(await place.directory())
+  place.after(() => cluster.stop('SIGKILL'))
   const tls = { ca: authority.cert }
   const tm = await place.connect(cluster.addresses, { tls, auth: ADMIN })
   for (const topic of ['logs', 'alerts']) await tm.admin.createTopic(topic, { partitions: 3, replicas: 3 })

@@ -1,13 +1,12 @@
 /** Three node processes with TLS and authentication are killed in turn while several tables write. Every table must equal the log. */
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { connect, type Table, type Tidemark, topic } from '../../../client/index.ts'
-import { ClusterProcess } from '../../support/cluster-process.ts'
+import type { ClusterProcess } from '../../support/cluster-process.ts'
 import { between, type Chance, chanceOf } from '../../support/random.ts'
-import { ADMIN, SECRET } from '../auth/auth-support.ts'
-import { authority, certificate } from '../tls-support.ts'
+import { ADMIN, authority, startSecuredCluster } from '../../support/secured-cluster.ts'
 
 const SEED = Number(process.env['SEED'] ?? 1)
 const WRITERS = 3
@@ -16,23 +15,7 @@ const Flags = topic('flags', { key: 'string', value: 'string' })
 /** Starts the cluster, and returns a function that connects with only the permissions `read` and `write`. */
 async function startCluster(): Promise<{ cluster: ClusterProcess; admin: Tidemark; connectApp(): Promise<Tidemark> }> {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-table-kills-'))
-  const file = async (name: string, text: string): Promise<string> => {
-    await writeFile(join(directory, name), text)
-    return join(directory, name)
-  }
-  const { cert, key } = certificate()
-  const cluster = await ClusterProcess.start(directory, 3, {
-    TIDEMARK_AUTH_MODE: 'required',
-    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: await file('admin', ADMIN.password),
-    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: await file('secret', SECRET),
-    TIDEMARK_TLS_CERT: await file('node.pem', cert),
-    TIDEMARK_TLS_KEY: await file('node.key', key),
-    TIDEMARK_TLS_CA: await file('ca.pem', authority.cert),
-    // The nodes and clients use TLS. Only the readiness check of the test is plaintext.
-    TIDEMARK_TLS_MODE: 'optional',
-    TIDEMARK_COMPACTION_CHECK: '200ms',
-    TIDEMARK_LIMITS_DISK_MIN_FREE: '0B',
-  })
+  const cluster = await startSecuredCluster(directory, { tlsMode: 'optional', environment: { TIDEMARK_COMPACTION_CHECK: '200ms' } })
   const clients: Tidemark[] = []
   onTestFinished(async () => {
     await Promise.allSettled(clients.map((client) => client.close()))

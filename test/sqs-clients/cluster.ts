@@ -1,15 +1,11 @@
-/** Three node processes that require TLS and authentication. They are killed when this process exits. */
-import { randomUUID } from 'node:crypto'
-import { writeFileSync } from 'node:fs'
+/** A secured cluster that is killed when this process exits, and its SQS users and queues. */
 import { join } from 'node:path'
-import tls from 'node:tls'
 import { CreateQueueCommand, SQSClient } from '@aws-sdk/client-sqs'
-import { createAuthority, issue } from '../../cli/security/certificate-maker.ts'
 import type { RuleOperation } from '../../client/admin/acl-admin.ts'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { awsEnvironment, type StaticCredentials } from '../support/aws-environment.ts'
-import { ClusterProcess } from '../support/cluster-process.ts'
 import type { NodeProcess } from '../support/node-process.ts'
+import { ADMIN, authority, caFileIn, startSecuredCluster } from '../support/secured-cluster.ts'
 
 export interface SecuredCluster {
   readonly nodes: readonly NodeProcess[]
@@ -27,34 +23,15 @@ export interface Permissions {
 }
 
 /** Starts the nodes, and makes their CA the only one that this process trusts. */
-export async function startSecuredCluster(directory: string): Promise<SecuredCluster> {
-  const file = (name: string, text: string): string => {
-    writeFileSync(join(directory, name), text, { mode: 0o600 })
-    return join(directory, name)
-  }
-  const validity = { days: 2, nowMs: Date.now() }
-  const authority = createAuthority({ commonName: 'SQS clients', ...validity })
-  const { cert, key } = issue(authority, { commonName: 'node', hosts: ['127.0.0.1'], ...validity })
-  const [caFile, password] = [file('ca.pem', authority.cert), randomUUID()]
-  tls.setDefaultCACertificates([authority.cert])
-  const { nodes, addresses } = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
-    TIDEMARK_AUTH_MODE: 'required',
-    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: file('admin', password),
-    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: file('secret', randomUUID()),
-    TIDEMARK_TLS_MODE: 'required',
-    TIDEMARK_TLS_CERT: file('node.pem', cert),
-    TIDEMARK_TLS_KEY: file('node.key', key),
-    TIDEMARK_TLS_CA: caFile,
-    TIDEMARK_LIMITS_DISK_MIN_FREE: '0B',
+export async function startCluster(directory: string): Promise<SecuredCluster> {
+  const { nodes, addresses } = await startSecuredCluster(directory, {
+    prepare(node, nodeId) {
+      node.logPath = join(directory, `node-${nodeId}.log`)
+      process.prependListener('exit', () => node.signal('SIGKILL'))
+    },
   })
-  for (const [at, node] of nodes.entries()) {
-    node.scheme = 'https'
-    node.logPath = join(directory, `node-${at + 1}.log`)
-    process.prependListener('exit', () => node.signal('SIGKILL'))
-  }
-  await Promise.all(nodes.map((node) => node.start()))
-  const { admin } = await connect(addresses, { auth: { user: 'admin', password }, tls: { ca: authority.cert } })
-  return { nodes, admin, caFile, directory }
+  const { admin } = await connect(addresses, { auth: ADMIN, tls: { ca: authority.cert } })
+  return { nodes, admin, caFile: caFileIn(directory), directory }
 }
 
 /** Creates a user who has only `permissions`, and returns its access key. */
