@@ -5,14 +5,14 @@
  * leave files behind that later versions have to open.
  */
 import { execFileSync } from 'node:child_process'
-import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import type { AuthOptions, connect as Connect, Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
-import { NodeProcess, freePort } from '../support/node-process.ts'
+import { freePort, NodeProcess } from '../support/node-process.ts'
 import { type Contents, readContents } from './contents.ts'
-import { fillFeatures, type FeatureContents, writeSecrets, ADMIN } from './features.ts'
+import { ADMIN, type FeatureContents, fillFeatures, writeSecrets } from './features.ts'
 import { surfaceOf } from './surface.ts'
 
 const [checkout, target] = process.argv.slice(2).map((path) => resolve(path))
@@ -128,14 +128,10 @@ async function keepFeatures(name: string, nodeCount: number): Promise<void> {
   }
 }
 
-/** Stores the data formats after 1, each with the checkout's own script. */
+/** Stores the data of each feature in the checkout's own `fixtures/`. */
 function keepFormats(): void {
-  for (const [format, feature] of Object.entries({ 2: 'transactions', 3: 'journal', 4: 'applications', 5: 'archive', 6: 'restored' })) {
-    execFileSync(process.execPath, [`test/compatibility/make-${feature}.ts`, work], { cwd: checkout, stdio: 'inherit' })
-    copyFileSync(join(work, 'one-node.tar.gz'), join(target as string, `format-${format}.tar.gz`))
-  }
-  for (const feature of ['jobs', 'sqs', 'schemas', 'cores', 'positions', 'cancelled'])
-    execFileSync(process.execPath, [`test/compatibility/make-${feature}.ts`, target as string], { cwd: checkout, stdio: 'inherit' })
+  const args = ['scripts/run.mjs', 'vitest', 'run', 'test/compatibility/fixtures.test.ts']
+  execFileSync(process.execPath, args, { cwd: checkout, stdio: 'inherit', env: { ...process.env, WRITE_FIXTURES: target } })
 }
 
 const work = mkdtempSync(join(tmpdir(), 'tidemark-fixture-'))

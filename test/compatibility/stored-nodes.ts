@@ -4,6 +4,7 @@ import { existsSync, readdirSync } from 'node:fs'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { vi } from 'vitest'
 import { type ConfigOverrides, defaultNodeConfig } from '../../broker/config/config.ts'
 import { type RunningNode, startNode } from '../../broker/node/server.ts'
@@ -63,6 +64,11 @@ export async function unpack<Contents>(version: string, name: string): Promise<S
   const complain = (event: string, fields?: object): void => void complaints.push(`${event} ${JSON.stringify(fields)}`)
   const log: Log = { debug() {}, info() {}, warn: complain, error: complain }
   return { directory, storedAtMs, contents, runtime: nodeRuntime(log), complaints }
+}
+
+/** The archive settings of a fixture. */
+export function archiveOf({ directory }: { readonly directory: string }): { readonly url: string } {
+  return { url: pathToFileURL(join(directory, 'archive')).href }
 }
 
 export async function start({ directory, runtime }: Stored<unknown>, nodeId: number, settings: ConfigOverrides): Promise<RunningNode> {
