@@ -2,7 +2,7 @@
  * Housekeeping after node startup: saves the compile cache for the next start, then releases the memory that only startup needed.
  *
  * V8 keeps the heap that it has allocated, and a lightly loaded node never triggers another full collection. One forced collection while
- * the node is idle frees about an eighth of the process's memory.
+ * the node is idle returns the unused part to the operating system.
  */
 import type { Timer } from '../../runtime/runtime.ts'
 import { collectGarbage } from './garbage-limit.ts'

@@ -95,7 +95,8 @@ export interface ReceivingCallInternals {
 export function receivingCallInternals(call: unknown): ReceivingCallInternals | undefined {
   const { stream, decoder, handleDataFrame, decompressMessage } = call as Partial<ReceivingCallInternals>
   const hasMethods = [stream?.once, handleDataFrame, decompressMessage].every((method) => typeof method === 'function')
-  return hasMethods && typeof decoder?.readMessageRemaining === 'number' ? (call as ReceivingCallInternals) : undefined
+  const hasSizes = [decoder?.readMessageSize, decoder?.readMessageRemaining].every((size) => typeof size === 'number')
+  return hasMethods && hasSizes && Array.isArray(decoder?.readPartialMessage) ? (call as ReceivingCallInternals) : undefined
 }
 
 interface ServerInternals<Http2Server, Options> {

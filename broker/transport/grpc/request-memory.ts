@@ -23,9 +23,11 @@ const FRAME_HEADER_BYTES = 5
 export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc.ServerInterceptor {
   const maxBytes = Math.max(limits.produceInflightBytesMax, limits.requestBytesMax)
   const budget = new ReceiveBudget('bytes of gRPC requests being received', maxBytes, runtime)
+  let hasWarned = false
   return ({ path, requestStream }, call) => {
     // Inter-node calls are exempt from the budget, so that load from clients cannot stop replication or the controllers' quorum.
-    const inside = INTER_NODE_CALLS.test(path) ? undefined : receivingCallInternals(call)
+    if (INTER_NODE_CALLS.test(path)) return call as grpc.ServerInterceptingCall
+    const inside = receivingCallInternals(call)
     if (inside !== undefined) {
       const bytesMax = Math.min(requestBytesMaxOf(path), limits.requestBytesMax)
       // For a stream the outcome is indeterminate, because its earlier requests may have taken effect.
@@ -33,6 +35,13 @@ export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc
         statusOf(withOutcome(TidemarkError.from(error), requestStream ? 'indeterminate' : 'failed'))
       meterFrames(inside, budget, bytesMax, (error) => call.sendStatus(statusFor(error)))
       meterDecompression(inside, budget, bytesMax, statusFor)
+    } else if (!hasWarned) {
+      hasWarned = true
+      runtime.log.warn('grpc.request-memory-unbounded', {
+        problem:
+          'limits.produce_inflight_bytes does not apply to gRPC requests being received, because the internals of @grpc/grpc-js have changed',
+        advice: "use the version of @grpc/grpc-js in tidemark's package-lock.json",
+      })
     }
     return call as grpc.ServerInterceptingCall
   }
