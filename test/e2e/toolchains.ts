@@ -121,10 +121,18 @@ export function describeToolchains(packed: () => Packed): void {
 
     it('loads every part of the library without an ES module or import(), which Jest does not support', async () => {
       const dist = path('express/node_modules/tidemark/dist')
-      const files = (await readdir(dist, { recursive: true })).filter((file) => /^(client|testing|library)\/.*\.cjs$/.test(file))
-      const code = (await Promise.all(files.map((file) => readFile(join(dist, file), 'utf8')))).join('\n')
+      const files = new Set((await readdir(dist, { recursive: true })).filter((file) => /^(client|testing|library)\/.*\.cjs$/.test(file)))
+      let code = ''
+      for (const file of files) {
+        const text = await readFile(join(dist, file), 'utf8')
+        // `tidemark/testing` loads the server's chunks, which share a directory with those of the CLI.
+        for (const [, id = ''] of text.matchAll(/\brequire\("(\.[^"]+)"\)/g)) files.add(join(file, '..', id))
+        code += text
+      }
       expect(code.match(/(?<![\w.#])import\(.*/g)).toBeNull()
-      const program = [...new Set(code.match(/\brequire\("[^."][^"]*"\)/g)), ...files.map((file) => `require("./${file}")`)].join('\n')
+      const program = [...new Set(code.match(/\brequire\("[^."][^"]*"\)/g)), ...Array.from(files, (file) => `require("./${file}")`)].join(
+        '\n',
+      )
       await runOk('node', ['--no-experimental-require-module', '-e', program], { cwd: dist, env: packed().env })
     })
 
@@ -159,8 +167,11 @@ export function describeToolchains(packed: () => Packed): void {
       expect(new Set(code.match(/(?<=^\/\/ )\w+(?=\/\S+\.js$)/gm))).toEqual(new Set(['client', 'protocol', 'runtime', 'schemas']))
       expect(code.match(/^(import|export) .* from ["'](?!\.|node:).*/gm)).toBeNull()
       await writeFile(path('client/application.mjs'), application('tidemark-client'))
-      expect(files).toContain('workerpool')
       expect(await runAgainstNode('client/application.mjs')).toBe('true 5 5 undefined\n')
+      // Handler threads must work without the workerpool package, which only `tidemark` installs.
+      for (const [name, text] of Object.entries(threadedApplication('tidemark-client', 'mjs')))
+        await writeFile(path(`client/${name}.mjs`), text)
+      expect(await runAgainstNode('client/main.mjs', pathToFileURL(path('client/handler.mjs')).href)).toBe('STALLED\njob\n')
     })
 
     describe.each(PACKAGES)('%s', (name) => {
