@@ -40,6 +40,9 @@ import { StateMemory } from './limits/state-memory.ts'
 import type { ClusterTime } from './membership/cluster-time.ts'
 import { MetadataCatchUp } from './membership/metadata-catch-up.ts'
 import { ProducerIds } from './membership/producer-ids.ts'
+import type { Mirrors } from './mirrors/mirrors.ts'
+import type { RemoteMirrors } from './mirrors/services.ts'
+import type { OpenSource } from './mirrors/source.ts'
 import type { NodeStatus, ServingState } from './monitoring/node-status.ts'
 import { AckTimeouts } from './partitions/ack-timeouts.ts'
 import type { ArchiveLink, Partition } from './partitions/partition.ts'
@@ -94,6 +97,7 @@ export type RemoteBroker = RemoteNode &
   RemoteDeadLetters &
   RemoteMoveTasks &
   RemoteRoutes &
+  RemoteMirrors &
   RemoteBacklogs &
   RemoteArchive &
   RemotePoints &
@@ -135,6 +139,7 @@ export interface BrokerParts {
   readonly createPartitions: (onWaiting: (partition: Partition) => void, archive: ArchiveLink) => PartitionRegistry
   /** Replaces the object stores that `archive.url` and restores name. */
   readonly openStore?: OpenStore | undefined
+  readonly openSource: OpenSource
   readonly connect: RouterParts<RemoteBroker>['connect']
   readonly createGroups: (partitions: PartitionRegistry) => Promise<GroupCoordinator>
   readonly createQueues: (broker: Broker) => Promise<Queues>
@@ -176,6 +181,10 @@ export class Broker implements PartitionServices {
     const [{ Routes }] = await Promise.all([import('./routes/routes.ts'), this.lazyGroups.load(), this.lazyTransactions.load()])
     return new Routes(this)
   })
+  readonly lazyMirrors: LazyCoordinator<Mirrors> = new LazyCoordinator(async () => {
+    const [{ Mirrors }] = await Promise.all([import('./mirrors/mirrors.ts'), this.lazyGroups.load()])
+    return new Mirrors(this)
+  })
   readonly lazyBacklogs: LazyCoordinator<Backlogs> = new LazyCoordinator(async () => {
     const { Backlogs } = await import('./backlogs/backlogs.ts')
     return new Backlogs(this)
@@ -199,6 +208,7 @@ export class Broker implements PartitionServices {
   readonly lazyEncoder: Lazy<Encoder> = new Lazy(async () => new (await import('./schemas/encoder.ts')).Encoder(this))
   readonly lazyDecoder: Lazy<FrameDecoder> = new Lazy(async () => new (await import('./schemas/decoder.ts')).Decoder(this))
   readonly router: Router<RemoteBroker>
+  readonly openSource: OpenSource
   readonly purgatory: Purgatory
   readonly producerIds: ProducerIds
   readonly producers: ProducerPool
@@ -236,6 +246,7 @@ export class Broker implements PartitionServices {
     this.controllerId = parts.controllerId
     this.#ackTimeouts = new AckTimeouts(runtime)
     this.#openStore = parts.openStore
+    this.openSource = parts.openSource
     this.partitions = parts.createPartitions((partition) => this.#ackTimeouts.watch(partition), {
       isConfigured: config.archive.url !== '',
       of: async (partition) => (this.lazyArchive.present ?? (await this.lazyArchive.load())).ledBy(partition),
@@ -352,7 +363,7 @@ export class Broker implements PartitionServices {
     }
     let hasBacklogLimit = false
     const loadCoordinators = (changedTopics: Iterable<TopicMetadata>): void => {
-      const { topics, pushes, routes, featureLevel } = this.view.image
+      const { topics, pushes, routes, mirrors, featureLevel } = this.view.image
       // Coordinators must run even without requests: sessions, leases and offsets expire, and `/metrics` reports lag.
       load(topics.has(CONSUMER_OFFSETS_TOPIC), 'groups.not-loaded', this.lazyGroups)
       load(topics.has(QUEUE_STATE_TOPIC), 'queues.not-loaded', this.lazyQueues)
@@ -364,6 +375,7 @@ export class Broker implements PartitionServices {
       load(hasBacklogLimit && featureLevel >= levelOf('backlog-limit'), 'backlogs.not-loaded', this.lazyBacklogs)
       load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
       load(routes.size > 0, 'routes.not-loaded', this.lazyRoutes)
+      load(mirrors.size > 0, 'mirrors.not-loaded', this.lazyMirrors)
       load(this.config.archive.url !== '' || featureLevel >= levelOf('archive'), 'archive.not-loaded', this.lazyArchive)
     }
     this.view.subscribe((_, { changedTopics }) => loadCoordinators(changedTopics))
@@ -386,6 +398,7 @@ export class Broker implements PartitionServices {
     this.lazyTransactions.close(reason)
     this.lazyWebhooks.close(reason)
     this.lazyRoutes.close(reason)
+    this.lazyMirrors.close(reason)
     this.lazyBacklogs.close(reason)
     this.lazyShares.close(reason)
     for (const drain of [...this.#drains]) drain()

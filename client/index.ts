@@ -120,6 +120,20 @@ export type {
   RouteProgress,
   UpdateRouteOptions,
 } from './admin/route-admin.ts'
+export type { MirrorAdmin } from './admin/mirror-admin.ts'
+export type {
+  CreateMirrorOptions,
+  MirrorDescription,
+  MirrorPartition,
+  MirrorPlan,
+  MirrorSource,
+  MirrorVerification,
+  PromoteMirrorOptions,
+  PromotedPartition,
+  ResumeMirrorOptions,
+  UpdateMirrorOptions,
+  VerifyMirrorOptions,
+} from './admin/mirror-types.ts'
 export type { ScheduleAdmin, ScheduleDescription, ScheduleOptions } from './admin/schedule-admin.ts'
 export type { QuotaAdmin, QuotaDescription, QuotaLimits, QuotaSubject } from './admin/quota-admin.ts'
 export type { Rule, RuleAdmin, RuleFilter, RuleOperation, RuleResource, Verdict } from './admin/acl-admin.ts'

@@ -198,6 +198,12 @@ export class Controller implements requests.ControllerCalls {
     return this.#decideForClient((image) => alterRoute(image, request), signal)
   }
 
+  async alterMirror(request: requests.RequestOf<'alterMirror'>, signal?: AbortSignal): Promise<requests.Empty> {
+    const context = { defaults: this.#parts.defaults, newTopicId: () => this.#newId() }
+    const { alterMirror } = await import('./metadata/mirrors.ts')
+    return this.#decideForClient((image) => alterMirror(image, request, context), signal)
+  }
+
   async commitArchives(request: requests.CommitArchivesRequest, signal?: AbortSignal): Promise<requests.CommitArchivesResponse> {
     const nodeCount = this.image.nodes.size
     if (nodeCount >= LINGER_NODES_MIN) {

@@ -65,6 +65,7 @@ const PASS_THROUGH = { encodeRequest: same, decodeRequest: same, encodeResponse:
 const WITH_ERROR_FIELD = { ...PASS_THROUGH, encodeResponse: withoutError, decodeResponse: throwIfError }
 
 export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
+  alterMirror: PASS_THROUGH,
   alterRoute: PASS_THROUGH,
   describeQuorum: PASS_THROUGH,
   listReassignments: PASS_THROUGH,

@@ -6,7 +6,7 @@
  */
 import type { TidemarkError } from '../protocol/errors.ts'
 import type { FinalUploads, SettingsOwner } from '../protocol/gen/tidemark/v1/cluster.ts'
-import type { ArchiveCommit, LogReport, RestoreMetadataRequest } from '../protocol/gen/tidemark/v1/controller.ts'
+import type { AlterMirrorRequest, ArchiveCommit, LogReport, RestoreMetadataRequest } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { AccessRecord, PartitionRecord, StoredRoute, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
 
 export type { LogReport }
@@ -35,6 +35,8 @@ export interface ControllerCalls {
   alterPush(request: AlterPushRequest, signal?: AbortSignal): Promise<Empty>
   /** Creates, updates or deletes a route. */
   alterRoute(request: AlterRouteRequest, signal?: AbortSignal): Promise<Empty>
+  /** Changes a mirror or its topics. */
+  alterMirror(request: AlterMirrorRequest, signal?: AbortSignal): Promise<Empty>
   /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */
   restoreMetadata(request: RestoreMetadataRequest, signal?: AbortSignal): Promise<Empty>
   /** Raises the feature level of the cluster, if every registered node supports the level. */

@@ -948,6 +948,43 @@ export const ERRORS = {
     help: '`tidemark archive list` shows what it has. Deleted topics and earlier states are kept for `archive.kept`.',
   },
 
+  // Mirrors.
+  UNKNOWN_MIRROR: {
+    number: 1100,
+    grpc: GRPC.NOT_FOUND,
+    retriable: false,
+    text: 'the mirror does not exist',
+    help: 'Check the name against the list of mirrors.',
+  },
+  MIRROR_ALREADY_EXISTS: {
+    number: 1101,
+    grpc: GRPC.ALREADY_EXISTS,
+    retriable: false,
+    text: 'a mirror with this name and other settings exists',
+    help: 'Update that mirror, or choose another name.',
+  },
+  TOPIC_MIRRORED: {
+    number: 1102,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'the topic is a read-only copy of a topic in another cluster',
+    help: 'Make the change in the source cluster, or promote the topic.',
+  },
+  MIRROR_SOURCE_FAILED: {
+    number: 1103,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'the source of the mirror cannot be read',
+    help: 'Check the addresses, certificates, credentials and permissions. Every node must reach every source broker.',
+  },
+  MIRROR_NOT_READY: {
+    number: 1104,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'the mirror cannot be promoted or deleted yet',
+    help: 'Remove the cause that the message names, and try again. If the source is lost, force the promotion.',
+  },
+
   // Bugs and unexpected failures.
   INTERNAL: {
     number: 1099,

@@ -3,7 +3,7 @@
  * available broker with the lowest id. It is harmless if two nodes briefly do the work at once.
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
+import { responsibleNode } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { purgeDeletedTopics } from './deleted-topics.ts'
@@ -112,12 +112,6 @@ export class ClusterBackup {
     this.#purgeError = await purgeDeletedTopics(this.#services).then(() => undefined, TidemarkError.from)
     this.#purgeAtMs = runtime.clock.monotonic() + (this.#purgeError === undefined ? sweepPeriodMs(config) : 0)
   }
-}
-
-/** The available broker with the lowest id. */
-export function responsibleNode(image: MetadataImage): number | undefined {
-  const ids = allBrokers(image).flatMap((node) => (isAvailable(node) ? [node.nodeId] : []))
-  return ids.length === 0 ? undefined : Math.min(...ids)
 }
 
 /** A rollback restarts the nodes. A snapshot of the same history has every registration that is not later than its version. */

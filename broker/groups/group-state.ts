@@ -77,6 +77,8 @@ export interface StoredOffset {
   readonly topic: string
   /** The topic's partition count at the time of the commit, if known. See `new-partitions.ts`. */
   readonly partitionCount?: number | undefined
+  /** True if a mirror has copied the offset. A mirror overwrites no other offsets. */
+  readonly isMirrored?: boolean | undefined
 }
 
 /** An offset that an open transaction has staged. */

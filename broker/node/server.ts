@@ -50,6 +50,7 @@ import type { NodeTls } from '../transport/tls/node-tls.ts'
 import { NodeLifecycle } from './node-lifecycle.ts'
 import { type QuiesceStep, quiesce } from './quiesce.ts'
 import { startShutdownBudget } from './shutdown-budget.ts'
+import type { OpenSource } from '../mirrors/source.ts'
 
 /** Grace period for in-flight calls at shutdown, after parked requests have been completed. */
 const CALL_GRACE_MS = 2000
@@ -106,6 +107,8 @@ export interface StartOptions {
   readonly network?: NodeNetwork
   /** Replaces the object stores of the archive. Used by the simulation. */
   readonly openStore?: OpenStore
+  /** Replaces the client with which mirrors read their sources. Used by the simulation. */
+  readonly openSource?: OpenSource
   /** Loads the console's static files on the first console request. Omit it to run without a console. */
   readonly openConsole?: () => Promise<ConsoleFiles>
   /** The clock of `tidemark/testing`, which skips waits. */
@@ -399,6 +402,7 @@ class Node implements RunningNode {
       servesAsFollower: (partition) => cluster.isUpToDate && this.#replication?.admitConsumer(partition) === true,
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
+      openSource: this.#options.openSource ?? openKafkaSource,
       connect: (hop) => remoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),
       createGroups: async (partitions) => {
         await this.#startLagHistory()
@@ -573,3 +577,5 @@ function reportUnclean(partitions: PartitionRegistry, log: Log): void {
   const unsynced = partitions.all().filter(({ config }) => config.durability !== 'fsync')
   if (unsynced.length > 0) log.warn('partitions.unsure', { partitionCount: unsynced.length, example: unsynced[0]?.name })
 }
+
+const openKafkaSource: OpenSource = async (options) => (await import('../transport/kafka/source/kafka-source.ts')).kafkaSource(options)

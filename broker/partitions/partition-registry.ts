@@ -21,6 +21,7 @@ import { notHere, type RemotePartition, replicaCorrupt } from './partition-error
 import { mayBeOpenedNow, NEVER_REPORTED, openOrQuarantine } from './replication/damaged-replicas.ts'
 import { mayBeAcknowledged } from './replication/follower-rules.ts'
 import type { Throttles } from './replication/throttle.ts'
+import { isMirrored } from '../../controller/metadata/mirror-state.ts'
 
 /**
  * Maximum number of logs that are opened concurrently: enough to keep the disk busy, and few enough to bound memory and file descriptors.
@@ -318,6 +319,7 @@ export class PartitionRegistry {
         archive: this.#archive,
         archiveState: opening.latest.topic.archives?.get(number),
       })
+      partition.isMirrored = isMirrored(opening.latest.topic)
       if (partition.config !== opening.latest.topic.config) partition.configure(opening.latest.topic.config)
       slot = { state: 'open', topicId: topic.topicId, partition }
     } catch (caught) {
@@ -404,6 +406,7 @@ export class PartitionRegistry {
   }
 
   #update(partition: Partition, topic: TopicMetadata, metadata: PartitionMetadata): void {
+    partition.isMirrored = isMirrored(topic)
     partition.setArchiveState(topic.archives?.get(partition.partition))
     if (partition.config !== topic.config) partition.configure(topic.config)
     if (metadata.partitionEpoch <= partition.metadata.partitionEpoch) return

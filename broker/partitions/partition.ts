@@ -11,7 +11,7 @@ import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { minInsyncOf, requiredIsrSize } from '../../controller/metadata/lookup.ts'
 import type { BatchInspector } from '../../log/append-checks.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
-import { isTransactionalBatch } from '../../protocol/records/batch-header.ts'
+import { isTransactionalBatch, patchBatch, readBaseOffset } from '../../protocol/records/batch-header.ts'
 import type { StoredMarker } from '../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
@@ -24,6 +24,7 @@ import type { FetchWatcher, ParkingPlace } from './purgatory.ts'
 import { type IsrProposal, type IsrState, LeaderState, type ReplicaFetched } from './replication/leader-state.ts'
 import { ReplicaStarts } from './replication/replica-starts.ts'
 import { continuesArchive, type LedArchive, type PartitionRecords, TieredLog } from './tiered-log.ts'
+import { mirroredError } from '../../controller/metadata/mirror-state.ts'
 
 /** The node services that a partition depends on. */
 export interface PartitionHost {
@@ -65,6 +66,8 @@ export class Partition implements LogListener, ParkingPlace {
   readonly parked: Set<FetchWatcher> = new Set()
   /** Notified when there may be something new to send to followers: records, a log start offset or a leadership error. */
   readonly replicaWatchers: ReplicaWatchers = new ReplicaWatchers()
+  /** True while only a mirror may append. The registry sets it from the metadata. */
+  isMirrored = false
   readonly #host: PartitionHost
   #log: PartitionLog
   #config: TopicConfig
@@ -309,6 +312,7 @@ export class Partition implements LogListener, ParkingPlace {
   /** Appends one batch, and the log takes ownership of the buffer. If this throws a `TidemarkError`, nothing was appended. */
   append(batch: Buffer, inspector?: BatchInspector): Appended {
     if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
+    if (this.isMirrored) throw mirroredError(this.topic)
     const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch, inspector })
     if (!appended.duplicate) {
       if (!isTransactionalBatch(batch)) this.#acknowledgedEnd = appended.lastOffset + 1
@@ -316,6 +320,17 @@ export class Partition implements LogListener, ParkingPlace {
       if (this.#config.durability === 'none') this.advanced()
     }
     return appended
+  }
+
+  /** Appends a batch of a mirror's source at its own offset, which may leave a gap. The topic's limits do not apply. */
+  appendMirrored(batch: Buffer): void {
+    if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
+    const baseOffset = readBaseOffset(batch)
+    patchBatch(batch, 0, baseOffset, this.leaderEpoch)
+    this.#log.appendAsFollower(batch, this.leaderEpoch, baseOffset)
+    this.#acknowledgedEnd = this.#log.logEndOffset
+    this.#acks.appended(this.#log.logEndOffset, batch.length)
+    if (this.#config.durability === 'none') this.advanced()
   }
 
   /** Appends a transaction marker. If this throws a `TidemarkError`, nothing was appended. */

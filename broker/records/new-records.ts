@@ -5,6 +5,7 @@ import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
+import { isMirrored, mirroredError } from '../../controller/metadata/mirror-state.ts'
 
 export interface UnplacedRecord {
   readonly key: Buffer | null
@@ -15,7 +16,9 @@ export interface UnplacedRecord {
 }
 
 /** Returns the error that the topic would reject the record with, or undefined if it is valid. Does not check the timestamp. */
-export function refusalOf({ name, config, partitions }: TopicMetadata, record: UnplacedRecord): TidemarkError | undefined {
+export function refusalOf(topic: TopicMetadata, record: UnplacedRecord): TidemarkError | undefined {
+  const { name, config, partitions } = topic
+  if (isMirrored(topic)) return mirroredError(name)
   const { key, value, headers, partition } = record
   const refused = (code: ErrorCode, why: string): TidemarkError => new TidemarkError(code, why, { outcome: 'failed' })
   if (partition !== undefined && partitions[partition] === undefined)

@@ -37,6 +37,8 @@ export class HangingTransactions {
   #scan(): void {
     const nowMs = this.#broker.runtime.clock.monotonic()
     for (const partition of this.#broker.partitions.open()) {
+      // The source ends its own transactions. Those that are still open at the promotion are aborted here.
+      if (partition.isMirrored) continue
       for (const open of partition.log.transactions?.open.values() ?? []) {
         const seenAtMs = this.#seenAtMs.get(open) ?? nowMs
         this.#seenAtMs.set(open, seenAtMs)

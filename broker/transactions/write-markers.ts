@@ -59,6 +59,8 @@ function writeToPartition(
 
 /** Appends the marker unless the log has it already. */
 export function appendMarker(partition: Partition, marker: Marker): void {
+  // The partition has refused the transaction's records, and a marker would take an offset of the source.
+  if (partition.isMirrored) return
   const { transactions } = partition.log
   const stored = markerToAppend(transactions?.open.get(marker.producerId), transactions?.lastMarkerOf(marker.producerId), marker)
   if (stored !== undefined) partition.appendMarker(stored)

@@ -13,7 +13,8 @@ import { collect, durationOf, plural, wholeNumber } from '../terminal/arguments.
 import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printOne, printRows, type Row, write } from '../terminal/output.ts'
 import { readSchemaFile, type SchemaFileFlags } from './schema-file.ts'
-import { importRegistry } from './schema-import.ts'
+import { importRegistry } from '../../schemas/registry-import.ts'
+import { startStatusLine } from '../terminal/progress.ts'
 
 interface Options extends GlobalOptions, SchemaFileFlags {
   readonly registry?: string
@@ -148,7 +149,10 @@ async function suggestion(registry: RegistryClient, subject: string): Promise<st
 
 async function copy(url: string, options: Options): Promise<void> {
   const source = external(url, options)
-  const { failures, ...counts } = await withRegistry(options, (target) => importRegistry(source, target, options.ignoreRules === true))
+  const { failures, ...counts } = await withRegistry(options, (target) => {
+    const status = startStatusLine()
+    return importRegistry(source, target, options.ignoreRules === true, (text) => status.update(text)).finally(() => status.stop())
+  })
   await printOne(options.output === 'table' ? counts : { ...counts, failures }, options.output)
   if (counts.subjects === 0) note('warning: the source lists no subjects; check the URL and the permissions of its user')
   if (failures.length === 0) return

@@ -26,6 +26,7 @@ import { QuotaAdmin } from './quota-admin.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import { RuleAdmin } from './acl-admin.ts'
 import { ArchiveAdmin } from './archive-admin.ts'
+import { MirrorAdmin } from './mirror-admin.ts'
 import { RouteAdmin } from './route-admin.ts'
 import { ScheduleAdmin } from './schedule-admin.ts'
 import { alterTopicConfigs, type CreatedTopic, type CreateTopicOptions, createTopic, deleteTopic, growTopic } from './topic-changes.ts'
@@ -196,6 +197,8 @@ export class Admin {
   readonly push: PushAdmin
   /** Manages routes, which copy matching records to another topic. */
   readonly routes: RouteAdmin
+  /** Manages mirrors, which copy topics from another cluster and keep their offsets. */
+  readonly mirrors: MirrorAdmin
   /** Inspects the archive in the object store, and restores topics and clusters from it. */
   readonly archive: ArchiveAdmin
   /** Lists and aborts transactions. */
@@ -213,6 +216,7 @@ export class Admin {
     this.schedules = new ScheduleAdmin(client)
     this.push = new PushAdmin(client)
     this.routes = new RouteAdmin(client)
+    this.mirrors = new MirrorAdmin(client)
     this.archive = new ArchiveAdmin(client)
     this.transactions = new TransactionAdmin(client)
   }

@@ -5,10 +5,9 @@ import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import { forEachConcurrently } from '../../runtime/concurrently.ts'
-import type { CallControl, ClusterClient } from '../cluster-client.ts'
+import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
-import type { UnaryCalls } from '../transport/transport.ts'
 import type { AdminCall } from './admin-call.ts'
 import type {
   ArchiveContents,
@@ -26,16 +25,10 @@ import type {
   RestoreTopicResult,
   VerifyArchiveOptions,
 } from './archive-types.ts'
-import { Attempts } from './changes.ts'
+import { longCall, longChange } from './long-calls.ts'
 import { withGaps } from './offset-gaps.ts'
 import { checkCount } from './topic-changes.ts'
 import { withJson } from '../json-form.ts'
-
-/** The timeout of a call that uses the store. The node ends the call much earlier if the store stops responding. */
-const STORE_CALL_TIMEOUT_MS = 30 * 60_000
-
-/** A call that has failed because of the store is not retried later than this after its start. */
-const OUTAGE_RETRY_MS = 7000
 
 /** The number of partitions that are verified at a time. */
 const VERIFY_CONCURRENCY = 4
@@ -90,7 +83,7 @@ export async function listArchive(client: ClusterClient, options: ArchiveSourceO
   const { clusters, clusterId, topics, points } = await client.call(
     'listArchive',
     { source: sourceOf(options) },
-    storeCall(client, options.signal),
+    longCall(client, options.signal),
   )
   return {
     clusters: clusters.map((cluster) => ({ clusterId: cluster.clusterId, archivedAt: dateOf(cluster.archivedMs) })),
@@ -102,7 +95,7 @@ export async function listArchive(client: ClusterClient, options: ArchiveSourceO
 
 export async function createPoint(client: ClusterClient, options: AdminCall): Promise<RestorePoint> {
   checkKnown(options, { signal: true }, 'a restore point')
-  const { timeMs } = await storeChange(client, 'createRestorePoint', {}, new Attempts(options))
+  const { timeMs } = await longChange(client, 'createRestorePoint', {}, new Attempts(options))
   return { takenAt: new Date(timeMs), requested: true }
 }
 
@@ -128,7 +121,7 @@ export async function verifyArchive(client: ClusterClient, options: VerifyArchiv
       const page: wire.VerifyArchiveResponse = await client.call(
         'verifyArchive',
         { topic, partition, offset },
-        storeCall(client, abort.signal),
+        longCall(client, abort.signal),
       )
       problems.push(...page.problems.map((problem) => withJson({ topic, partition, ...rangeOf(problem), message: problem.message })))
       verifiedBytes += page.verifiedBytes
@@ -161,7 +154,7 @@ export async function restoreTopic(client: ClusterClient, name: TopicName, optio
     configs: { ...options.config },
     requestId: Buffer.from(client.runtime.random.bytes(16)).toString('base64url'),
   }
-  const { topic, warnings, momentMs } = await storeChange(client, 'restoreTopic', request, new Attempts(options))
+  const { topic, warnings, momentMs } = await longChange(client, 'restoreTopic', request, new Attempts(options))
   if (topic === undefined) throw new TidemarkError('INTERNAL', 'the response does not include the restored topic')
   client.invalidateLeaders(topic.name)
   return { ...restoredTopicOf(topic), asOf: dateOf(momentMs), warnings }
@@ -177,7 +170,7 @@ export async function restoreCluster(client: ClusterClient, options: RestoreClus
   let laterCount = 0
   const attempts = new Attempts(options)
   // Without `onFailure`, every attempt counts as possibly applied: a node can reject a step after it has restored a part of it.
-  const control = (): CallControl => ({ ...storeCall(client, options.signal), onAttempt: attempts.onAttempt })
+  const control = (): CallControl => ({ ...longCall(client, options.signal), onAttempt: attempts.onAttempt })
   for (;;) {
     const step = await attempts.run(() => client.call('restoreCluster', { ...request, source }, control()))
     // Another cluster may appear in the store before the next step.
@@ -208,29 +201,6 @@ async function describe(client: ClusterClient, { topics, signal }: ArchiveStatus
   const response = await client.call('describeArchive', { topics: (topics ?? []).map(nameOf) }, { signal })
   // In the request, an empty list selects all topics.
   return topics?.length === 0 ? { ...response, topics: [] } : response
-}
-
-/** Lets an attempt run for long, but retries only for the client's request timeout, counted from the first failure. */
-function storeCall({ runtime: { clock }, requestTimeoutMs }: ClusterClient, signal: AbortSignal | undefined): CallControl {
-  const startedMs = clock.monotonic()
-  let failedMs: number | undefined
-  const shouldRetry = ({ code }: TidemarkError): boolean => {
-    const nowMs = clock.monotonic()
-    failedMs ??= nowMs
-    return nowMs - failedMs < requestTimeoutMs && (code !== 'ARCHIVE_UNAVAILABLE' || nowMs - startedMs < OUTAGE_RETRY_MS)
-  }
-  return { signal, shouldRetry, timeoutMs: STORE_CALL_TIMEOUT_MS, attemptTimeoutMs: STORE_CALL_TIMEOUT_MS }
-}
-
-/** Sends a change that uses the object store. It bypasses the client's `ChangeQueue`, whose slot it could hold for minutes. */
-function storeChange<Name extends keyof UnaryCalls>(
-  client: ClusterClient,
-  name: Name,
-  request: UnaryCalls[Name][0],
-  attempts: Attempts,
-): Promise<UnaryCalls[Name][1]> {
-  const { signal, isChange, onAttempt, onFailure } = attempts
-  return attempts.run(() => client.call(name, request, { ...storeCall(client, signal), isChange, onAttempt, onFailure }))
 }
 
 function sourceOf({ url = '', cluster = '' }: ArchiveSourceOptions): wire.ArchiveSource {

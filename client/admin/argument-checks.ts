@@ -124,6 +124,17 @@ const ADMIN: Table<Admin> = {
     resume: NAMED,
     delete: NAMED,
   },
+  mirrors: {
+    create: ['name', 'options'],
+    update: ['name', 'options'],
+    list: [CALL],
+    describe: NAMED,
+    verify: ['name', 'options'],
+    pause: NAMED,
+    resume: ['name', { ...CALL, skipMissing: true }],
+    promote: ['name', 'options'],
+    delete: NAMED,
+  },
   archive: {
     status: ['options'],
     list: ['options'],

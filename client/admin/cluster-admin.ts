@@ -172,7 +172,7 @@ export class ClusterAdmin {
 }
 
 /** Converts the `throttle` option to bytes per second for the request. 0 removes the throttle, and undefined leaves it unchanged. */
-function rateOf({ throttle }: MoveOptions): number | undefined {
+export function rateOf({ throttle }: MoveOptions): number | undefined {
   if (throttle === undefined) return undefined
   if (throttle === 'off') return 0
   const rate = parseSize(throttle, 'throttle')

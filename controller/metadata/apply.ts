@@ -13,6 +13,7 @@ import type {
   GroupConfigRecord,
   MetadataBatch,
   MetadataRecord,
+  MirrorRecord,
   NodeConfigRecord,
   NodeStateRecord,
   PartitionRecord,
@@ -22,6 +23,7 @@ import type {
   RemoveTopicRecord,
   RestorableTopic,
   RouteRecord,
+  StoredMirror,
   StoredRoute,
   StoredSubscription,
   TopicConfigRecord,
@@ -80,6 +82,7 @@ class ImageDraft {
   #pushes: Map<string, StoredSubscription> | undefined
   /** Like `#pushes`, for routes. */
   #routes: Map<string, StoredRoute> | undefined
+  #mirrors: Map<string, StoredMirror> | undefined
   /** Changed group settings, by group name. */
   readonly #groupConfigs = new Map<string, Readonly<Record<string, string>>>()
   #clusterConfigs: MetadataImage['clusterConfigs']
@@ -140,6 +143,10 @@ class ImageDraft {
         return this.#setPush(record.value)
       case 'route':
         return this.#setRoute(record.value)
+      case 'mirror':
+        return this.#setMirror(record.value)
+      case 'topicMirror':
+        return this.#topicOfId(record.value.topicId).setMirror(record.value.state)
       case 'archive':
         return this.#topicOfId(record.value.topicId).setArchive(record.value)
       default:
@@ -185,6 +192,7 @@ class ImageDraft {
       nodeConfigs: this.#nodeConfigs,
       pushes: this.#pushes ?? this.#base.pushes,
       routes: this.#routes ?? this.#base.routes,
+      mirrors: this.#mirrors ?? this.#base.mirrors,
     }
     const changedPartitions = changed.flatMap(({ draft, topic }) => [...draft.changedPartitions].map((partition) => ({ topic, partition })))
     const changedNodes = [...this.#changedNodes].flatMap((nodeId) => nodes.get(nodeId) ?? [])
@@ -348,6 +356,12 @@ class ImageDraft {
     this.#routes ??= new Map(this.#base.routes)
     if (route === undefined) this.#routes.delete(name)
     else this.#routes.set(name, route)
+  }
+
+  #setMirror({ name, mirror }: MirrorRecord): void {
+    this.#mirrors ??= new Map(this.#base.mirrors)
+    if (mirror === undefined) this.#mirrors.delete(name)
+    else this.#mirrors.set(name, mirror)
   }
 
   #topicOfId(topicId: string): TopicDraft {

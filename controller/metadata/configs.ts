@@ -20,6 +20,7 @@ import { alterNodeConfig } from './node-configs.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
 import { checkSqsQueue } from './sqs-queues.ts'
 import { MIN_ISR_KEY, needsImplicitMinIsr, USUAL_MIN_ISR } from './topic-defaults.ts'
+import { isMirrored, isMirroredSetting, mirroredError } from './mirror-state.ts'
 
 type Texts = Readonly<Record<string, string>>
 
@@ -106,6 +107,7 @@ function alterTopicConfig(
   for (const key of [...Object.keys(set), ...reset]) {
     if (keptSetting(key) === undefined && topicSetting(key).fixed)
       throw new TidemarkError('INVALID_CONFIG', `${key} is fixed when a topic is created`)
+    if (isMirrored(topic) && isMirroredSetting(key)) throw mirroredError(topic.name, `change ${key} of`)
   }
   checkNewSettings(image, set)
   checkCompactable(topic, set)

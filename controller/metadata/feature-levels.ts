@@ -62,6 +62,7 @@ const FEATURES = {
   'point-handover': { level: 8, title: 'restore points that outlast new topics and leaders' },
   'job-retries': { level: 8, title: 'retrying a job, running it now or freeing its deduplication value' },
   'required-schemas': { level: 8, title: 'schema.required' },
+  mirrors: { level: 8, title: 'mirrors' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -9,8 +9,10 @@ import type {
   DeadLetterState,
   Degradation,
   PartitionRecord,
+  StoredMirror,
   StoredRoute,
   StoredSubscription,
+  TopicMirror,
 } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
@@ -109,6 +111,8 @@ export interface TopicMetadata {
   readonly hasGrown?: boolean | undefined
   /** The owner and the former values of `jobs.dead.letter.topic`. Absent if the setting was never changed. */
   readonly deadLetters?: DeadLetterState | undefined
+  /** Set if an existing mirror has created the topic. See `mirror-state.ts`. */
+  readonly mirror?: TopicMirror | undefined
 }
 
 export interface MetadataImage {
@@ -147,6 +151,8 @@ export interface MetadataImage {
   readonly pushes: ReadonlyMap<string, StoredSubscription>
   /** Routes, keyed by name. */
   readonly routes: ReadonlyMap<string, StoredRoute>
+  /** Mirrors, keyed by name. */
+  readonly mirrors: ReadonlyMap<string, StoredMirror>
 }
 
 export interface PartitionChange {
@@ -198,6 +204,7 @@ export const EMPTY_IMAGE: MetadataImage = Object.freeze({
   nodeConfigs: new Map(),
   pushes: new Map(),
   routes: new Map(),
+  mirrors: new Map(),
 })
 
 /** A partition's state in a record. `changedVersion` is implied by the record's position in the log, so only snapshots store it. */

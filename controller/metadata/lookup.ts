@@ -116,3 +116,9 @@ export function isReservedTopic({ topics }: MetadataImage, name: string): boolea
 export function hasArchiveStates(image: MetadataImage): boolean {
   return image.topics.values().some(({ archives }) => archives !== undefined)
 }
+
+/** The available broker with the lowest id. It does the work that one node does for the whole cluster. */
+export function responsibleNode(image: MetadataImage): number | undefined {
+  const ids = allBrokers(image).flatMap((node) => (isAvailable(node) ? [node.nodeId] : []))
+  return ids.length === 0 ? undefined : Math.min(...ids)
+}

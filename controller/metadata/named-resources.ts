@@ -12,7 +12,7 @@ interface Change<Stored> {
 
 /** Returns true if the change has already been applied, so that this is a retry. Otherwise throws unless the current state is `before`. */
 export function isApplied<Stored>(
-  kind: ResourceKind,
+  kind: ResourceKind | 'mirror',
   codec: { encode(stored: Stored): { finish(): Uint8Array } },
   entries: ReadonlyMap<string, Stored>,
   { name, before, after }: Change<Stored>,

@@ -12,6 +12,7 @@ import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { createTopics } from './topics.ts'
+import { mirrorRecord, topicMirrorRecord } from './mirror-state.ts'
 
 export function restoreMetadata(image: MetadataImage, request: RestoreMetadataRequest): Decision<Record<string, never>> {
   const topics = request.topics.filter(({ topicId }) => !image.topicNamesById.has(topicId))
@@ -48,7 +49,7 @@ function replacedTopicRecords({ topics }: MetadataImage, name: string): Metadata
   return topicId === undefined ? [] : [{ record: { $case: 'removeTopic', value: { topicId } } }]
 }
 
-/** Returns the record unless the cluster has an entry with its key. A webhook or route is added paused. */
+/** Returns the record unless the cluster has an entry with its key. A webhook, route or mirror is added paused. */
 function missingRecords(image: MetadataImage, restored: MetadataRecord): MetadataRecord[] {
   const { record } = restored
   const isDefined = (name: string): boolean => image.pushes.has(name) || image.routes.has(name)
@@ -59,6 +60,10 @@ function missingRecords(image: MetadataImage, restored: MetadataRecord): Metadat
       return image.groupConfigs.get(record.value.group)?.[record.value.key] !== undefined || isDefined(record.value.group) ? [] : [restored]
     case 'nodeConfig':
       return record.value.nodeId !== undefined || Object.hasOwn(image.clusterConfigs, record.value.key) ? [] : [restored]
+    case 'mirror': {
+      const { name, mirror } = record.value
+      return mirror === undefined || image.mirrors.has(name) ? [] : [mirrorRecord(name, { ...mirror, paused: true })]
+    }
     case 'push':
     case 'route': {
       const { name: group } = record.value
@@ -87,10 +92,11 @@ function topicRecords(image: MetadataImage, topics: readonly RestoredTopic[]): M
   const byId = new Map(topics.map((topic) => [topic.topicId, topic]))
   return records.flatMap(({ record }): MetadataRecord[] => {
     if (record?.$case === 'topic') {
-      const { restoreId, hasGrown, deadLetters } = byId.get(record.value.topicId) ?? {}
+      const { restoreId, hasGrown, deadLetters, mirror } = byId.get(record.value.topicId) ?? {}
       return [
         { record: { ...record, value: { ...record.value, restoreId, hasGrown } } },
         ...deadLetterRecords(record.value.topicId, deadLetters),
+        ...(mirror === undefined ? [] : [topicMirrorRecord(record.value.topicId, mirror)]),
       ]
     }
     if (record?.$case !== 'partition') return [{ record }]

@@ -9,6 +9,8 @@ import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage, type NodeMetadata,
 import { nodeConfigRecords } from './node-configs.ts'
 import { routeRecords } from './routes.ts'
 import { webhookRecords } from './webhooks.ts'
+import { mirrorRecord, topicMirrorRecord } from './mirror-state.ts'
+import { sortedByName } from './named-resources.ts'
 
 /** A snapshot whose records are created while they are read. They can be read once, at any later time. */
 export type LazySnapshot = Omit<MetadataSnapshot, 'records'> & { readonly records: Iterable<MetadataRecord> }
@@ -44,6 +46,7 @@ function* recordsOf(image: MetadataImage): Generator<MetadataRecord> {
     for (const [key, value] of Object.entries(configs).sort(([a], [b]) => (a < b ? -1 : 1)))
       yield { record: { $case: 'groupConfig', value: { group, key, value } } }
   yield* [...webhookRecords(image.pushes), ...routeRecords(image.routes), ...nodeConfigRecords(image)]
+  for (const [name, mirror] of sortedByName(image.mirrors)) yield mirrorRecord(name, mirror)
 }
 
 export function imageFromSnapshot({
@@ -120,6 +123,7 @@ function topicRecords({
   hasGrown,
   createdVersion,
   deadLetters,
+  mirror,
 }: TopicMetadata): MetadataRecord[] {
   return [
     { record: { $case: 'topic', value: { name, topicId, internal, changedVersion, restoreId, hasGrown, createdVersion } } },
@@ -128,6 +132,7 @@ function topicRecords({
       .map(([key, value]) => configRecord(topicId, key, value)),
     ...(hasImplicitMinIsr ? [implicitMinIsrRecord(topicId)] : []),
     ...deadLetterRecords(topicId, deadLetters),
+    ...(mirror === undefined ? [] : [topicMirrorRecord(topicId, mirror)]),
     ...partitions.map(
       (state, partition): MetadataRecord => ({ record: { $case: 'partition', value: partitionRecord(topicId, partition, state) } }),
     ),

@@ -4,6 +4,7 @@ import { DEFAULT_TOPIC_CONFIG } from '../../protocol/settings/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { PartitionMetadata, TopicMetadata } from './image.ts'
 import { effectiveConfig, MIN_ISR_KEY } from './topic-defaults.ts'
+import { isMirrored, type TopicMirror } from './mirror-state.ts'
 
 export class TopicDraft {
   readonly #base: TopicMetadata
@@ -14,6 +15,7 @@ export class TopicDraft {
   #hasImplicitMinIsr: boolean
   #hasGrown = false
   #deadLetters: DeadLetterState | undefined
+  #mirror: TopicMirror | undefined
   /** The version of the batch that has created the topic, if this draft has applied it. */
   readonly #createdVersion: number | undefined
   readonly changedPartitions = new Set<number>()
@@ -21,6 +23,7 @@ export class TopicDraft {
   private constructor(base: TopicMetadata, createdVersion?: number) {
     this.#createdVersion = createdVersion
     this.#base = base
+    this.#mirror = base.mirror
     this.#changedVersion = base.changedVersion
     this.#hasImplicitMinIsr = base.hasImplicitMinIsr ?? false
   }
@@ -93,6 +96,10 @@ export class TopicDraft {
     this.#deadLetters = state
   }
 
+  setMirror(state: TopicMirror | undefined): void {
+    this.#mirror = state
+  }
+
   setImplicitMinIsr(version: number): void {
     this.setConfig(MIN_ISR_KEY, undefined, version)
     this.#hasImplicitMinIsr = true
@@ -114,13 +121,18 @@ export class TopicDraft {
       archives: archives?.size === 0 ? undefined : archives,
       hasGrown: this.#hasGrown || base.hasGrown,
       deadLetters: this.#deadLetters ?? base.deadLetters,
+      mirror: this.#mirror,
       configs: this.#configs === undefined ? base.configs : Object.fromEntries(this.#configs),
       config: base.config,
       hasImplicitMinIsr: this.#hasImplicitMinIsr,
       changedVersion: this.#changedVersion,
       partitions: this.#partitions ?? base.partitions,
     } satisfies Required<TopicMetadata>
-    if (this.#configs !== undefined || hasNewDefaults) topic.config = effectiveConfig(clusterConfigs, topic)
+    if (this.#configs === undefined && !hasNewDefaults && isMirrored(topic) === isMirrored(base)) return topic
+    topic.config = effectiveConfig(clusterConfigs, topic)
+    // A mirror follows the source's log start offset instead of applying retention.
+    if (isMirrored(topic))
+      topic.config = { ...topic.config, retentionMs: Number.POSITIVE_INFINITY, retentionBytes: Number.POSITIVE_INFINITY }
     return topic
   }
 

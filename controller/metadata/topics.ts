@@ -28,6 +28,7 @@ import { checkTarget } from './reassign.ts'
 import { removedVersion } from './removed-topics.ts'
 import { checkSqsQueue } from './sqs-queues.ts'
 import { MIN_ISR_KEY, REPLICAS_USUAL, USUAL_MIN_ISR } from './topic-defaults.ts'
+import { isMirrored, mirroredError } from './mirror-state.ts'
 
 /** Maximum partitions per topic. */
 export const PARTITIONS_MAX = 10_000
@@ -252,6 +253,7 @@ function createTopic(
 }
 
 function growTopic(image: MetadataImage, plan: Plan, topic: TopicMetadata, requested: GrowTopic): void {
+  if (isMirrored(topic)) throw mirroredError(topic.name, 'add partitions to')
   const currentCount = topic.partitions.length
   const added = requested.partitions - currentCount
   if (added <= 0)

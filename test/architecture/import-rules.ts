@@ -65,6 +65,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'schedules',
   'routes',
   'webhooks',
+  'mirrors',
   'archive',
   'monitoring',
   'broker.ts',

@@ -142,7 +142,8 @@ function sortKey({ principal, resourceType, resourceName, operation }: Acl): str
   return JSON.stringify([principal, resourceType, resourceName, operation])
 }
 
-function validationError(acl: Acl): TidemarkError | undefined {
+/** Returns the reason why the ACL cannot be stored, if there is one. */
+export function validationError(acl: Acl): TidemarkError | undefined {
   const { principal, host, operation, resourceType, resourceName, prefixed } = acl
   const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_REQUEST', problem)
   if (!/^User:./u.test(principal))

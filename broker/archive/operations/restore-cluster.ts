@@ -5,7 +5,7 @@
  * 1. cluster settings, which the topics inherit;
  * 2. the topics, with their original ids, by which groups and queues refer to them;
  * 3. the internal topics, adjusted to where the other topics end;
- * 4. users, ACLs, group settings, webhooks and routes.
+ * 4. users, ACLs, group settings, webhooks, routes and mirrors.
  */
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { machineCount } from '../../../controller/machines.ts'
@@ -30,6 +30,7 @@ import { type PreparedTopic, prepareTopic, type RestoredTopicInfo } from '../res
 import { clusterPoint, noteClusterPoint, type PointChoice } from '../restore/select-point.ts'
 import type { ArchiveServices } from '../services.ts'
 import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
+import { isMirrored } from '../../../controller/metadata/mirror-state.ts'
 
 /** One call restores whole topics until it has reached this many partitions. */
 const STEP_PARTITIONS = 256
@@ -95,6 +96,7 @@ export async function restoreCluster(
   const topics = point?.topics() ?? (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   checkTarget(restore, image, topics)
   await enableFeature(broker, 'archive', context.signal)
+  if (archived.mirrors.size > 0) await enableFeature(broker, 'mirrors', context.signal)
   // Older nodes would drop the salts of access keys.
   if (archived.access.values().some(({ $case, value }) => $case === 'token' && value.keySalt !== undefined))
     await enableFeature(broker, 'sqs', context.signal)
@@ -215,11 +217,14 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
     const source = point === undefined ? stored : { ...stored, partitions: topic.partitions, hasGrown: topic.hasGrown }
     const { name, topicId } = source
     // The cluster's defaults are restored too, so a topic needs only its own settings.
-    const { configs = source.configs, deadLetters } = topicById(archived, topicId) ?? {}
-    const target = { name, topicId, replicas: Math.min(source.replicas, replicasMax), configs: { ...configs }, deadLetters }
+    const { configs = source.configs, deadLetters, mirror: state } = topicById(archived, topicId) ?? {}
+    // The archived records can be older than the checkpoints.
+    const mirror = state && { ...state, checkpoints: state.checkpoints.map((checkpoint) => ({ ...checkpoint, syncedMs: 0 })) }
+    const target = { name, topicId, replicas: Math.min(source.replicas, replicasMax), configs: { ...configs }, deadLetters, mirror }
     const correction = correctionFor(name, { image: services.node.view.image, point, nowMs: Math.floor(services.node.time.atMost()) })
     // The id of a delayed record contains its offset. The offsets of the other internal topics identify nothing.
-    const skipsOffsets = !restore.reusesOffsets && (!isInternalTopic(name) || name === SCHEDULED_TOPIC)
+    // A mirror copies the lost records again, at the same offsets.
+    const skipsOffsets = !restore.reusesOffsets && !isMirrored(target) && (!isInternalTopic(name) || name === SCHEDULED_TOPIC)
     const one = await prepareTopic(services, { catalog, source, target, point, correction, skipsOffsets, signal: context.signal })
     const laterPartitions = Math.max(stored.partitions, topicById(catalog.image, topicId)?.partitions.length ?? 0)
     if (laterPartitions > source.partitions)
@@ -235,7 +240,8 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
 async function restoreEntries(restore: Restore, snapshot: readonly MetadataRecord[]): Promise<void> {
   const { image } = restore.services.node.view
   const records = snapshot.flatMap(({ record }): MetadataRecord[] => {
-    if (record?.$case === 'access' || record?.$case === 'groupConfig' || record?.$case === 'push') return [{ record }]
+    if (record?.$case === 'access' || record?.$case === 'groupConfig' || record?.$case === 'push' || record?.$case === 'mirror')
+      return [{ record }]
     if (record?.$case !== 'route' || record.value.route === undefined) return []
     const { name, route } = record.value
     const startOffsets = route.startOffsets.map((offset, partition) => Math.min(offset, restoredEnd(image, route.sourceId, partition)))

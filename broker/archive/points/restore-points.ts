@@ -4,13 +4,14 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { untilAborted, withRetries } from '../../../protocol/retry.ts'
 import { linkAbort } from '../../../runtime/abort.ts'
 import { THIS_NODE } from '../../records/router.ts'
-import { type ClusterBackup, responsibleNode } from '../cluster-backup.ts'
+import type { ClusterBackup } from '../cluster-backup.ts'
 import type { PartitionArchive } from '../partition-archive.ts'
 import { isArchivedTopic } from '../progress.ts'
 import type { ArchiveServices } from '../services.ts'
 import { PointParticipant } from './point-participant.ts'
 import { PointTaker } from './point-taker.ts'
 import { EMPTY_REQUEST, EMPTY_RESPONSE, type PointRequest, type PointResponse, WRITE_TIMEOUT_MS } from './steps.ts'
+import { responsibleNode } from '../../../controller/metadata/lookup.ts'
 
 /** How long a node that is stopping repeats failed attempts. The other nodes may be stopping too. */
 const SHUTDOWN_RETRY_MS = 1000

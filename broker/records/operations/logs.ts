@@ -16,6 +16,7 @@ import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { OffsetLookups } from '../offset-lookups.ts'
 import type { LogView, TransactionalLookups } from '../transactional-lookups.ts'
+import { mirroredError } from '../../../controller/metadata/mirror-state.ts'
 
 export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'runtime' | 'time'> & {
   readonly offsetLookups: OffsetLookups
@@ -275,6 +276,7 @@ export async function deleteRecords(
         await broker.catchUp.ensureAll([{ topic, topicId, partition: number }])
         const partition = broker.partitions.find(topic, number, topicId)
         partition.checkLeadership(undefined)
+        if (partition.isMirrored) throw mirroredError(topic, 'delete records of')
         const logStartOffset = await partition.records.deleteRecordsBefore(newLogStart(partition, before))
         // Audit now: the records are deleted on the leader even if waiting for the followers fails.
         const details = `partition ${number} below ${logStartOffset}`

@@ -25,6 +25,8 @@ const UNARY_HANDLERS: Readonly<Record<LazyServiceName, Loader<LoadedService['imp
     (await loadWith(broker.lazyQueues, import('./services/dead-letters-service.ts'))).createDeadLettersService(broker),
   Groups: async (broker) => (await loadWith(broker.lazyGroups, import('./services/groups-service.ts'))).createGroupsService(broker),
   Jobs: async (broker) => (await loadWith(broker.lazyQueues, import('./services/jobs-service.ts'))).createJobsService(broker),
+  MirrorNodes: async (broker) => (await import('./services/mirror-services.ts')).createMirrorNodesService(broker),
+  Mirrors: async (broker) => (await import('./services/mirror-services.ts')).createMirrorsService(broker),
   Push: async (broker) => (await loadWith(broker.lazyQueues, import('./services/webhook-service.ts'))).createWebhookService(broker),
   QueueCoordinator: async (broker) =>
     (await loadWith(broker.lazyQueues, import('./services/queue-coordinator-service.ts'))).createQueueCoordinatorService(broker),

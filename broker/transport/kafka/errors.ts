@@ -77,6 +77,7 @@ const MAPPED_CODES: Partial<Readonly<Record<ErrorCode, number>>> = {
   ARCHIVE_UNAVAILABLE: KAFKA_CODE.storageError,
   ARCHIVE_MISCONFIGURED: KAFKA_CODE.storageError,
   ARCHIVE_CORRUPT: KAFKA_CODE.storageError,
+  TOPIC_MIRRORED: KAFKA_CODE.policyViolation,
   LIMIT_EXCEEDED: KAFKA_CODE.invalidRequest,
   UNAUTHENTICATED: KAFKA_CODE.saslAuthenticationFailed,
 }

@@ -26,9 +26,11 @@ export class WireReader {
   readonly #buffer: Buffer
   #position: number
   #end: number
-  #elementsLeft = ELEMENTS_MAX
+  readonly #elementsMax: number
+  #elementsLeft: number
 
-  constructor(buffer: Buffer) {
+  constructor(buffer: Buffer, elementsMax: number = ELEMENTS_MAX) {
+    this.#elementsMax = this.#elementsLeft = elementsMax
     this.#buffer = buffer
     this.#position = 0
     this.#end = buffer.length
@@ -125,7 +127,7 @@ export class WireReader {
 
   #countElements(count: number): void {
     this.#elementsLeft -= count
-    if (this.#elementsLeft < 0) throw malformed(`the message has more than ${ELEMENTS_MAX} elements`)
+    if (this.#elementsLeft < 0) throw malformed(`the message has more than ${this.#elementsMax} elements`)
   }
 
   #slice(length: number): Buffer {

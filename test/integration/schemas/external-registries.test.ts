@@ -1,7 +1,7 @@
 /** The rules and contexts of an external registry. */
 import { beforeAll, expect, it } from 'vitest'
 import { RecordDecoder } from '../../../cli/records/consume-decode.ts'
-import { importRegistry } from '../../../cli/schemas/schema-import.ts'
+import { importRegistry } from '../../../schemas/registry-import.ts'
 import { type Codec, topic } from '../../../client/index.ts'
 import { avro } from '../../../client/schemas/index.ts'
 import { registryOf } from '../../../client/schemas/registry.ts'

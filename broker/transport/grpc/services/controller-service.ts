@@ -34,6 +34,7 @@ export function createControllerService({ controllerNode, probeNode }: ClusterMe
     alterAccess: handle('alterAccess', version),
     alterPush: handle('alterPush', version),
     alterRoute: handle('alterRoute', version),
+    alterMirror: handle('alterMirror', version),
     commitArchives: handle('commitArchives', version),
     restoreMetadata: handle('restoreMetadata', version),
     raiseFeatureLevel: handle('raiseFeatureLevel', version),

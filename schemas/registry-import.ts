@@ -1,9 +1,8 @@
 /** Copies another registry into the built-in one. Every step is idempotent and no mode is changed, so an interrupted import can be repeated. */
-import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { forEachConcurrently } from '../../runtime/concurrently.ts'
-import type { SchemaReference, SubjectVersion } from '../../schemas/registry-api.ts'
-import { type RegistryClient, subjectPath } from '../../schemas/registry-client.ts'
-import { type StatusLine, startStatusLine } from '../terminal/progress.ts'
+import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
+import { forEachConcurrently } from '../runtime/concurrently.ts'
+import type { SchemaReference, SubjectVersion } from './registry-api.ts'
+import { type RegistryClient, subjectPath } from './registry-client.ts'
 
 export interface ImportResult {
   readonly subjects: number
@@ -21,10 +20,13 @@ interface Config {
 /** The errors that concern one schema or setting. Any other error ends the import. */
 const REFUSALS: ReadonlySet<ErrorCode> = new Set(['INVALID_SCHEMA', 'INVALID_REQUEST'])
 
-export async function importRegistry(source: RegistryClient, target: RegistryClient, ignoresRules: boolean): Promise<ImportResult> {
-  const status = startStatusLine()
-  using _status = { [Symbol.dispose]: () => status.stop() }
-  const { stored, configs } = await readRegistry(source, status).catch((cause: unknown) => {
+export async function importRegistry(
+  source: RegistryClient,
+  target: RegistryClient,
+  ignoresRules: boolean,
+  onProgress: (text: string) => void = () => {},
+): Promise<ImportResult> {
+  const { stored, configs } = await readRegistry(source, onProgress).catch((cause: unknown) => {
     const { code, message } = TidemarkError.from(cause)
     throw new TidemarkError(code, `cannot read the source registry: ${message}`, { cause })
   })
@@ -43,7 +45,7 @@ export async function importRegistry(source: RegistryClient, target: RegistryCli
   const highestId = versions.reduce((highest, { id }) => Math.max(highest, id), 1)
   const imported: SubjectVersion[] = []
   for (const one of versions) {
-    status.update(`imported ${imported.length} of ${versions.length} versions`)
+    onProgress(`imported ${imported.length} of ${versions.length} versions`)
     const body = { ...one, ...(ignoresRules && { metadata: null, ruleSet: null }) }
     if (await attempt(nameOf(one), target.call('POST', `${subjectPath(one.subject)}/versions?importUpTo=${highestId}`, body)))
       imported.push(one)
@@ -62,13 +64,13 @@ function nameOf({ subject, version, id }: SubjectVersion): string {
 }
 
 /** Returns the versions by subject, and the settings by path. */
-async function readRegistry(source: RegistryClient, status: StatusLine) {
+async function readRegistry(source: RegistryClient, onProgress: (text: string) => void) {
   const subjects = await source.call<string[]>('GET', '/subjects?deleted=true')
   if (!Array.isArray(subjects)) throw new TidemarkError('REGISTRY_UNAVAILABLE', 'the response to GET /subjects is not a list')
   const stored = new Map<string, readonly SubjectVersion[]>()
   const configs = new Map([['/config', await source.find<Config>('GET', '/config')]])
   await forEachConcurrently(subjects, 4, async (subject) => {
-    status.update(`read ${stored.size} of ${subjects.length} subjects`)
+    onProgress(`read ${stored.size} of ${subjects.length} subjects`)
     stored.set(subject, await readVersions(source, subject))
     const path = `/config/${encodeURIComponent(subject)}`
     configs.set(path, await source.find<Config>('GET', path))

@@ -1,0 +1,142 @@
+/** Mirror administration: create, update, pause, resume and delete. */
+import { isDeepStrictEqual } from 'node:util'
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import type { StoredMirror } from '../../../controller/metadata/mirror-state.ts'
+import { CLUSTER_NAME } from '../../access/access.ts'
+import { audited } from '../../access/audit/audited.ts'
+import { ownerOf } from '../../access/owner-access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import { retryOnConflict } from '../../membership/retry-on-conflict.ts'
+import { planMirror } from '../plan.ts'
+import {
+  alterMirror,
+  type CreateMirrorRequest,
+  type CreateMirrorResponse,
+  type MirrorRequest,
+  type MirrorSettings,
+  type ResumeMirrorRequest,
+  type UpdateMirrorRequest,
+  withLink,
+} from '../services.ts'
+import { checkSettings } from '../settings.ts'
+import { sourceError } from '../source.ts'
+import { syncTopics } from '../sync/topics.ts'
+import { collectReports, existingMirror, type MirrorDeps } from './nodes.ts'
+
+const PROBLEMS_SHOWN = 5
+
+/** Authorizes an administrator, and updates the metadata. Call it again after a long step, because permissions can be revoked. */
+export async function beginChange({ access }: RequestContext, broker: MirrorDeps): Promise<void> {
+  broker.checkServing()
+  access.check('alter', 'cluster', CLUSTER_NAME)
+  await broker.catchUp.requireSync()
+}
+
+export function summarize(problems: readonly string[]): string {
+  return (
+    problems.slice(0, PROBLEMS_SHOWN).join('; ') +
+    (problems.length > PROBLEMS_SHOWN ? `; and ${problems.length - PROBLEMS_SHOWN} more` : '')
+  )
+}
+
+export const createMirror = audited(create, {
+  requested: ({ name, dryRun }) => (dryRun ? undefined : { action: 'create', type: 'mirror', name }),
+  applied: (change, { created, brokers }) => (created ? { ...change, details: `from ${brokers}` } : undefined),
+})
+
+async function create(
+  context: RequestContext,
+  broker: MirrorDeps,
+  request: CreateMirrorRequest,
+): Promise<CreateMirrorResponse & { readonly brokers?: string }> {
+  const { name, dryRun, settings = {} } = request
+  await beginChange(context, broker)
+  if (!/^\w[\w.-]{0,99}$/.test(name))
+    throw invalidRequest('the name of a mirror must have 1 to 100 letters, digits, dots, hyphens or underscores')
+  await checkSettings(settings)
+  checkAllNodesSupport(broker.view.image, 'mirrors')
+  const existing = broker.view.image.mirrors.get(name)
+  if (existing !== undefined && !isDeepStrictEqual(givenIn(existing.settings), givenIn(settings)))
+    throw invalidRequest(`mirror ${name} already exists with different settings`, 'MIRROR_ALREADY_EXISTS')
+  if (existing !== undefined && !dryRun) return { created: false, topics: [], groups: [], usersToCreate: [], problems: [], warnings: [] }
+  const state = { sourceClusterId: '', paused: false, promoted: false, promotedTopics: [], accessKeys: [] }
+  const draft = existing ?? { name, mirrorId: broker.runtime.random.bytes(8).toString('hex'), settings, ...ownerOf(context), ...state }
+  return withLink(broker, draft, async (link) => {
+    const { clusterId } = link.cluster
+    if (clusterId === broker.view.image.clusterId) throw invalidRequest(`cannot create mirror ${name}: its source is this cluster`)
+    const plan = await planMirror(link)
+    if (dryRun) return { ...plan, created: false }
+    await beginChange(context, broker)
+    if (plan.problems.length > 0) throw sourceError(`cannot create mirror ${name}: ${summarize(plan.problems)}`)
+    await alterMirror(broker, draft, { $case: 'definition', value: { before: undefined, after: { ...draft, sourceClusterId: clusterId } } })
+    // The mirror exists now. It retries the topics that fail here, and reports them in its warnings.
+    await syncTopics(link, 'new').catch(() => {})
+    await collectReports(broker, name)
+    return { ...plan, created: true, brokers: settings.source?.brokers.join(',') ?? '' }
+  })
+}
+
+/** Only the names of the changed settings are audited, because values can be secret. */
+export const updateMirror = audited(
+  (context: RequestContext, broker: MirrorDeps, { name, settings }: UpdateMirrorRequest) =>
+    redefine(context, broker, name, async (before) => {
+      const after = { ...before, settings: { ...before.settings, ...givenIn(settings) }, ...ownerOf(context) }
+      await checkSettings(after.settings)
+      if (settings?.source !== undefined) await withLink(broker, after, () => beginChange(context, broker))
+      return after
+    }),
+  {
+    requested: ({ name, settings }) => ({
+      action: 'alter',
+      type: 'mirror',
+      name,
+      details: `changed: ${Object.keys(givenIn(settings)).join(', ') || 'owner'}`,
+    }),
+  },
+)
+
+export const pauseMirror = audited(
+  (context: RequestContext, broker: MirrorDeps, { name }: MirrorRequest) =>
+    redefine(context, broker, name, async (before) => ({ ...before, paused: true })),
+  { requested: ({ name }) => ({ action: 'pause', type: 'mirror', name }) },
+)
+
+export const resumeMirror = audited(
+  async (context: RequestContext, broker: MirrorDeps, { name, skipMissing }: ResumeMirrorRequest) => {
+    await beginChange(context, broker)
+    await alterMirror(broker, existingMirror(broker, name), { $case: 'resumption', value: { skipMissing } })
+  },
+  {
+    requested: ({ name, skipMissing }) => ({
+      action: 'resume',
+      type: 'mirror',
+      name,
+      ...(skipMissing && { details: 'skips missing records' }),
+    }),
+  },
+)
+
+export const deleteMirror = audited(
+  (context: RequestContext, broker: MirrorDeps, { name }: MirrorRequest) => redefine(context, broker, name, async () => undefined),
+  { requested: ({ name }) => ({ action: 'delete', type: 'mirror', name }) },
+)
+
+/** Resolves when every node that responds has applied the change. */
+async function redefine(
+  context: RequestContext,
+  broker: MirrorDeps,
+  name: string,
+  change: (before: StoredMirror) => Promise<StoredMirror | undefined>,
+): Promise<void> {
+  await retryOnConflict(async () => {
+    await beginChange(context, broker)
+    const before = existingMirror(broker, name)
+    await alterMirror(broker, before, { $case: 'definition', value: { before, after: await change(before) } })
+  })
+  await collectReports(broker, name)
+}
+
+function givenIn(settings: MirrorSettings = {}): MirrorSettings {
+  return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== undefined))
+}

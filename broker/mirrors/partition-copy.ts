@@ -1,0 +1,243 @@
+/**
+ * The copy of one partition, during one local leader epoch. It appends a batch only if the batch continues the history that the log has,
+ * and otherwise blocks the partition. The position is the log end offset, so it needs no separate storage.
+ */
+import { checkpointOf, isCopying, type MirrorCheckpoint, type TopicMirror } from '../../controller/metadata/mirror-state.ts'
+import { readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/records/batch-header.ts'
+import { isCompacted } from '../../protocol/settings/topic-config.ts'
+import type { Partition } from '../partitions/partition.ts'
+import { fillerBatch, importBatches } from './batches.ts'
+import { firstDifference, readLastBatch } from './compare.ts'
+import type { MirrorPartition, MirrorServices } from './services.ts'
+import type { FetchedPartition, SourceBroker, SourceCluster, SourcePartition } from './source.ts'
+
+/** The bounds of the interval at which `syncedMs` is saved. */
+const SAVE_MIN_MS = 10_000
+const SAVE_MAX_MS = 600_000
+
+const RETRY_MS = 500
+const RECOPY = 'delete the local topic to copy it again, or force its promotion to keep this copy'
+
+/** Where to fetch. It is valid for one connection and one source epoch, because a restart or an election can change the source's log. */
+export interface Position extends SourcePartition {
+  readonly connection: SourceBroker
+  offset: number
+  /** The local log end offset. If the log rolls back an append, the position is no longer valid. */
+  localEnd: number
+  /** The last local batch, until it has been fetched again and compared. */
+  anchor: Buffer | undefined
+}
+
+export interface SourceRange {
+  readonly startOffset: number
+  readonly endOffset: number
+  /** Where the checkpoint's epoch ends in the source's log, or -1 if that is unknown. */
+  readonly epochEnd: number
+}
+
+export class PartitionCopy {
+  readonly partition: Partition
+  readonly leaderEpoch: number
+  /** The partition in the source's latest metadata. Undefined if it cannot be fetched. */
+  located: SourcePartition | undefined
+  position: Position | undefined
+  /** When records last arrived (monotonic). The partition that has waited longest is fetched first. */
+  servedAtMs = 0
+  /** The next fetch waits until this offset is committed. It lags by one response, so fetching overlaps with replication. */
+  awaitedOffset = 0
+  readonly #broker: MirrorServices
+  #error: string | undefined
+  #retryAtMs = 0
+  #unsavedBlock: Pick<MirrorCheckpoint, 'blocked' | 'isSkippable'> | undefined
+  #sourceStart = 0
+  #sourceEnd: number | undefined
+  #syncedMs: number
+  /** The source's end at an earlier time, which becomes `#syncedMs` when that offset is committed here. */
+  #goal: { readonly offset: number; readonly atMs: number } | undefined
+  #hasCaughtUp = false
+
+  constructor(broker: MirrorServices, partition: Partition) {
+    this.#broker = broker
+    this.partition = partition
+    this.leaderEpoch = partition.leaderEpoch
+    this.#syncedMs = this.saved.sourceEpoch < 0 && this.saved.syncedMs === 0 ? broker.time.now() : this.saved.syncedMs
+  }
+
+  get #state(): TopicMirror | undefined {
+    return this.#broker.view.image.topics.get(this.partition.topic)?.mirror
+  }
+
+  get saved(): MirrorCheckpoint {
+    return checkpointOf({ mirror: this.#state }, this.partition.partition)
+  }
+
+  get isCurrent(): boolean {
+    const { isLeader, isRetired, leaderEpoch } = this.partition
+    return isLeader && !isRetired && leaderEpoch === this.leaderEpoch && isCopying({ mirror: this.#state })
+  }
+
+  get isActive(): boolean {
+    return this.isCurrent && this.#unsavedBlock === undefined && this.saved.blocked === ''
+  }
+
+  get isDue(): boolean {
+    return this.isActive && this.#broker.runtime.clock.monotonic() >= this.#retryAtMs
+  }
+
+  get progress(): MirrorPartition {
+    this.#checkGoal()
+    const { topic, partition, highWatermark: endOffset } = this.partition
+    const blocked = this.#unsavedBlock?.blocked ?? this.saved.blocked
+    const isVerified = this.position !== undefined && this.position.anchor === undefined
+    const remaining = Math.max(0, (this.#sourceEnd ?? 0) - Math.max(endOffset, this.#sourceStart))
+    const lag = isVerified || remaining > 0 ? remaining : undefined
+    const lagMs = Math.max(0, Math.round(this.#broker.time.now() - this.#syncedMs))
+    return { topic, partition, state: blocked === '' ? 'copying' : 'blocked', endOffset, lag, lagMs, error: blocked || this.#error }
+  }
+
+  /** The checkpoint to save, if it differs enough from the saved one. */
+  get unsaved(): MirrorCheckpoint | undefined {
+    const {
+      saved,
+      partition: { config },
+    } = this
+    if (saved.blocked !== '' || !this.isCurrent) return undefined
+    const [sourceEpoch, skipsMissing] = [Math.max(saved.sourceEpoch, this.position?.epoch ?? -1), saved.skipsMissing && !this.#hasCaughtUp]
+    const periodMs = isCompacted(config) ? Math.min(SAVE_MAX_MS, Math.max(SAVE_MIN_MS, config.deleteRetentionMs / 4)) : SAVE_MAX_MS
+    const isSame = sourceEpoch === saved.sourceEpoch && skipsMissing === saved.skipsMissing && this.#unsavedBlock === undefined
+    if (isSame && this.#syncedMs - saved.syncedMs < periodMs) return undefined
+    return { ...saved, sourceEpoch, skipsMissing, syncedMs: Math.floor(this.#syncedMs), ...this.#unsavedBlock }
+  }
+
+  /** Leaves a saved block to the metadata, where an operator can remove it. */
+  noteSaved(): void {
+    if (this.saved.blocked !== '') this.#unsavedBlock = undefined
+  }
+
+  /** Reports a temporary error. The source's log is validated again after a backoff. */
+  fail(error: string): void {
+    this.#error = error
+    this.position = undefined
+    this.#retryAtMs = this.#broker.runtime.clock.monotonic() + RETRY_MS
+  }
+
+  locate({ topics }: SourceCluster): void {
+    const found = topics.get(this.partition.topic)?.partitions[this.partition.partition]
+    const knownId = this.#state?.sourceTopicId
+    this.located = undefined
+    if (!this.isActive) return
+    if (found === undefined) this.fail('the source no longer has the partition, or the mirror may not describe it')
+    else if (knownId && found.topicId && found.topicId !== knownId) this.#block('the source topic was deleted and created again')
+    else if (found.leader < 0) this.fail('the partition has no leader at the source')
+    else if (found.epoch >= 0 && found.epoch < this.saved.sourceEpoch)
+      this.fail(`the source's leader epoch has decreased from ${this.saved.sourceEpoch} to ${found.epoch}; if this persists, ${RECOPY}`)
+    else this.located = found
+  }
+
+  /** Sets the position if the source's log still contains the local one. `localEnd` must have been read before `range`. */
+  async validate(target: Omit<Position, 'offset' | 'anchor'>, { startOffset, endOffset, epochEnd }: SourceRange): Promise<void> {
+    const { localEnd } = target
+    const anchor = startOffset < localEnd ? await readLastBatch(this.partition) : undefined
+    if (!this.isActive || this.partition.log.logEndOffset !== localEnd) return
+    const commonEnd = epochEnd < 0 ? endOffset : Math.min(endOffset, epochEnd)
+    if (commonEnd < localEnd) return this.#block(`the source has lost offsets ${commonEnd} to ${localEnd - 1}, which were already copied`)
+    if (
+      localEnd > 0 &&
+      startOffset > localEnd &&
+      !this.#maySkip(`the source deleted offsets ${localEnd} to ${startOffset - 1} before they were copied`)
+    )
+      return
+    if (localEnd === 0) this.#syncedMs = this.#broker.time.now()
+    this.#sourceEnd = endOffset
+    this.position = { ...target, anchor, offset: anchor === undefined ? Math.max(localEnd, startOffset) : localEnd - 1 }
+  }
+
+  /** Appends the response to a fetch that was sent at `sentMs` (cluster time). */
+  async accept(position: Position, fetched: FetchedPartition, sentMs: number): Promise<void> {
+    const { partition } = this
+    let batches = importBatches(fetched.records)
+    const { anchor, localEnd } = position
+    if (anchor !== undefined && batches.length === 0) return
+    const isReplaced = anchor !== undefined && (await firstDifference(batches, [anchor], true)) !== undefined
+    if (this.position !== position || !this.isActive) return
+    if (partition.log.logEndOffset !== localEnd) return this.fail('a write to the local log has failed')
+    batches = batches.filter((batch) => readLastOffset(batch) >= localEnd)
+    if (isReplaced || batches.some((batch) => readBaseOffset(batch) < localEnd && readRecordCount(batch) > 0))
+      return this.#block(`the source has replaced records below offset ${localEnd}, which were already copied`)
+    partition.checkEnoughReplicas()
+    if (localEnd === 0) this.#syncedMs = sentMs
+    // A source without records can still have a log start offset, at which the next record must be written.
+    if (position.offset > localEnd && position.offset === fetched.endOffset) batches = [fillerBatch(position.offset - 1, position.offset)]
+    this.#checkGoal()
+    const isLate =
+      localEnd > 0 && isCompacted(partition.config) && this.#broker.time.now() - this.#syncedMs > partition.config.deleteRetentionMs
+    for (const batch of batches) if (!this.#append(batch, isLate)) return
+    if (batches.length > 0) this.servedAtMs = this.#broker.runtime.clock.monotonic()
+    this.awaitedOffset = localEnd
+    position.anchor = this.#error = undefined
+    position.localEnd = partition.log.logEndOffset
+    position.offset = Math.max(position.offset, position.localEnd)
+    this.#sourceStart = fetched.startOffset
+    this.#sourceEnd = fetched.endOffset
+    this.#goal ??= { offset: fetched.endOffset, atMs: sentMs }
+  }
+
+  /** Deletes the records that the source has deleted, except those that are younger than `retentionMs`. */
+  async followLogStart(retentionMs: number): Promise<void> {
+    const { records, highWatermark, config } = this.partition
+    const offset = Math.min(this.#sourceStart, highWatermark)
+    if (!this.isActive || offset <= records.logStartOffset || config.holdsUnfinished) return
+    const kept =
+      retentionMs > 0 ? await records.offsetForTimestamp(Math.max(0, this.#broker.time.now() - retentionMs), highWatermark) : undefined
+    const start = Math.min(offset, kept?.offset ?? offset)
+    if (this.isActive && start > records.logStartOffset) await records.deleteRecordsBefore(start)
+  }
+
+  /** Returns false if it has blocked the partition. `isLate` means that the source may have removed tombstones that the copy lacks. */
+  #append(batch: Buffer, isLate: boolean): boolean {
+    const { partition } = this
+    const [from, baseOffset, endOffset] = [partition.log.logEndOffset, readBaseOffset(batch), readLastOffset(batch) + 1]
+    if (isLate && readRecordCount(batch) < endOffset - from) {
+      const cause = `the copy was behind for longer than delete.retention.ms, so the source may have removed tombstones after offset ${from - 1}`
+      if (!this.#maySkip(cause)) return false
+    }
+    if (baseOffset > from && partition.log.transactions?.oldestOpen !== undefined) {
+      // Kafka keeps a marker for `delete.retention.ms`, but tidemark removes it in the first compaction.
+      if (
+        this.#state?.isFromTidemark &&
+        !this.#maySkip(`the source compacted offsets ${from} to ${baseOffset - 1} before they were copied`)
+      )
+        return false
+      // Followers do not cross a gap while a transaction is open.
+      partition.appendMirrored(fillerBatch(from, baseOffset))
+    }
+    partition.appendMirrored(baseOffset < from && endOffset > from && readRecordCount(batch) === 0 ? fillerBatch(from, endOffset) : batch)
+    return true
+  }
+
+  /** Blocks the partition unless an operator has accepted missing records. A missing marker is never acceptable. */
+  #maySkip(cause: string): boolean {
+    if (this.partition.log.transactions?.oldestOpen !== undefined) this.#block(`${cause}, and the outcome of a transaction may be lost`)
+    else if (this.saved.skipsMissing && !this.#hasCaughtUp) return true
+    else this.#block(cause, true)
+    return false
+  }
+
+  #block(cause: string, isSkippable = false): void {
+    const { topic, partition } = this.partition
+    this.#unsavedBlock = {
+      blocked: `${cause}; ${isSkippable ? 'resume the mirror and skip the missing records, ' : ''}${RECOPY}`,
+      isSkippable,
+    }
+    this.position = this.#goal = this.#sourceEnd = undefined
+    this.#hasCaughtUp = false
+    this.#broker.runtime.log.error('mirror.blocked', { topic, partition, cause })
+  }
+
+  #checkGoal(): void {
+    if (this.#goal === undefined || this.partition.highWatermark < this.#goal.offset) return
+    this.#syncedMs = Math.max(this.#syncedMs, this.#goal.atMs)
+    this.#hasCaughtUp = true
+    this.#goal = undefined
+  }
+}

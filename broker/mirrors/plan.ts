@@ -1,0 +1,124 @@
+/** Inspects the source before a mirror is created. It changes nothing. */
+import { isMirroredSetting } from '../../controller/metadata/mirror-state.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { keptSetting } from '../../protocol/settings/kept-settings.ts'
+import { parseTopicSetting, TOPIC_SETTINGS, topicSetting } from '../../protocol/settings/topic-config.ts'
+import { parseSize } from '../../protocol/units.ts'
+import { forEachConcurrently } from '../../runtime/concurrently.ts'
+import type { CreateMirrorResponse, Link } from './services.ts'
+import { atLeaders, readOffsets, type SourceTopic } from './source.ts'
+import { readAccess } from './sync/access.ts'
+import { listSourceGroups } from './sync/groups.ts'
+import { sourceRegistry } from './sync/schemas.ts'
+import { changedSettings, conflictOf, selectedTopics } from './sync/topics.ts'
+
+type Plan = Omit<CreateMirrorResponse, 'created'>
+
+export async function planMirror(link: Link): Promise<Plan> {
+  const plan: Plan = { topics: [], groups: [], usersToCreate: [], problems: [], warnings: [] }
+  const topics = await selectedTopics(link)
+  if (topics.length === 0) plan.problems.push('no topic of the source matches; the source lists only topics that the user may describe')
+  for (const step of [planRecords, planSettings, planGroups, planAccess, planSchemas])
+    await step(link, plan, topics).catch((error: unknown) => plan.problems.push(TidemarkError.from(error).message))
+  return { ...plan, problems: [...new Set(plan.problems)], warnings: [...new Set(plan.warnings)] }
+}
+
+async function planRecords({ source }: Link, plan: Plan, topics: readonly SourceTopic[]): Promise<void> {
+  const all = topics.flatMap(({ partitions }) => partitions)
+  const [startOf, endOf] = [await readOffsets(source, all, 'start'), await readOffsets(source, all, 'end')]
+  // Sizes need describe on the cluster, which copying does not.
+  const sizes = await atLeaders(source, all, (broker, led) => broker.sizes(led)).catch(() => undefined)
+  const fetched = await atLeaders(source, all, async (broker, led) => {
+    return (
+      await broker.fetch(
+        led.map((one) => ({ ...one, offset: endOf(one) })),
+        { maxBytes: 1, maxWaitMs: 0 },
+      )
+    ).partitions
+  })
+  for (const [{ topic }, { error }] of fetched)
+    if (error !== undefined)
+      plan.problems.push(`cannot mirror topic ${topic}: fetching needs read on the topic, and the source returned ${error}`)
+  plan.topics = topics.map(({ name, partitions }) => {
+    const records = partitions.reduce((sum, one) => sum + Math.max(0, endOf(one) - startOf(one)), 0)
+    const bytes = partitions.reduce((sum, one) => sum + (sizes?.get(one) ?? Number.NaN), 0)
+    return { name, partitions: partitions.length, records, sizeBytes: Number.isNaN(bytes) ? undefined : bytes }
+  })
+}
+
+async function planSettings(link: Link, plan: Plan, topics: readonly SourceTopic[]): Promise<void> {
+  const settings = await link.source.settings(topics.map(({ name }) => name))
+  const differences: { readonly name: string; readonly text: string }[] = []
+  const refuse = (name: string, problem: string | undefined) => problem && plan.problems.push(`cannot mirror topic ${name}: ${problem}`)
+  const missing = topics.flatMap(({ name, partitions }) => {
+    try {
+      refuse(name, conflictOf(link, name))
+      const configs = changedSettings(link, name, settings.get(name))
+      for (const [key, value] of Object.entries(settings.get(name)?.values ?? {})) {
+        const difference = differenceOf(key, value)
+        if (difference !== undefined) differences.push({ name, text: `${key}=${value}: ${difference}` })
+      }
+      return link.broker.view.image.topics.has(name) ? [] : [{ name, partitions: partitions.length, replicas: undefined, configs }]
+    } catch (error) {
+      refuse(name, TidemarkError.from(error).message)
+      return []
+    }
+  })
+  for (const [text, [first, ...others]] of Map.groupBy(differences, (one) => one.text))
+    plan.warnings.push(`topic ${first?.name}${others.length > 0 ? ` and ${others.length} more` : ''}: ${text}`)
+  for (const { name, error } of (await link.broker.controller.send('createTopics', { topics: missing, validateOnly: true })).topics)
+    refuse(name, error?.message)
+}
+
+/** Describes how a setting behaves differently here, if it does. */
+function differenceOf(key: string, value: string): string | undefined {
+  const kept = keptSetting(key)
+  if (kept !== undefined) return value === (kept.defaultText ?? value) ? undefined : kept.note
+  if (!Object.hasOwn(TOPIC_SETTINGS, key)) return 'Not supported.'
+  const setting = topicSetting(key)
+  const effective = parseTopicSetting(key, setting, value)
+  if (!isMirroredSetting(key))
+    return effective === parseTopicSetting(key, setting, setting.defaultText) ? undefined : "Not copied: this cluster's value applies."
+  const isClamped = setting.type.kind === 'size' && Number.isFinite(effective) && effective !== parseSize(value, key)
+  return isClamped ? `Outside the supported range, so ${effective} applies.` : undefined
+}
+
+async function planGroups(link: Link, plan: Plan, topics: readonly SourceTopic[]): Promise<void> {
+  const { groups, errors } = await listSourceGroups(link)
+  const names = new Set(topics.map(({ name }) => name))
+  plan.problems.push(...errors)
+  if (groups.length === 0) plan.warnings.push('no group of the source matches; the source lists only groups that the user may describe')
+  await forEachConcurrently(groups, 8, async ({ group, protocol, brokerId }) => {
+    if (protocol === 'share') return void plan.warnings.push(`the state of the share group or queue ${group} is not copied`)
+    if (protocol === 'streams') plan.warnings.push(`group ${group} uses the streams protocol, and needs group.protocol=classic here`)
+    try {
+      const offsets = await (await link.source.broker(brokerId)).groupOffsets(group, false)
+      if (offsets.some(({ topic }) => names.has(topic))) plan.groups.push(group)
+    } catch (error) {
+      plan.problems.push(TidemarkError.from(error).message)
+    }
+  })
+  plan.groups.sort()
+}
+
+async function planAccess(link: Link, plan: Plan): Promise<void> {
+  const { source, mirror, broker } = link
+  const [acls, users, quotas] = await Promise.all([
+    source.acls().catch(() => []),
+    source.users().catch(() => []),
+    source.quotas().catch(() => []),
+  ])
+  if (acls.length > 0 && !mirror.settings?.acls) plan.warnings.push('the source has ACLs, and copying them is not enabled')
+  if (quotas.length > 0 && !mirror.settings?.quotas) plan.warnings.push('the source has quotas, and copying them is not enabled')
+  const local = broker.view.image.access
+    .values()
+    .flatMap(({ $case, value }) => ($case === 'scram' || $case === 'token' ? [value.user] : []))
+  const known = new Set([...local, ...broker.config.auth.admins, '*', 'ANONYMOUS'])
+  const named = acls.flatMap(({ principal }) => /^User:(.+)/.exec(principal)?.[1] ?? [])
+  plan.usersToCreate = [...new Set([...users, ...named])].filter((user) => !known.has(user)).sort()
+  plan.warnings = plan.warnings.concat((await readAccess(link)).skipped)
+}
+
+async function planSchemas(link: Link): Promise<void> {
+  await sourceRegistry(link)?.call('GET', '/subjects')
+}

@@ -1,0 +1,152 @@
+/** Copies committed offsets. Each node handles the groups that it coordinates, so the check for local members is atomic with the write. */
+import { isCopying, type MirrorTopic, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
+import { resourceOfGroup } from '../../../controller/metadata/named-resources.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { groupIdProblem } from '../../../protocol/names.ts'
+import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import type { LiveGroup } from '../../groups/live-group.ts'
+import { commitOffsets, type PartitionCommit, resetOffsets } from '../../groups/offsets.ts'
+import { checkGroupGrowth, checkGroupLimit } from '../../groups/operations/group-limit.ts'
+import { offsetsContext } from '../../groups/operations/groups.ts'
+import { type PartitionKey, partitionKey } from '../../groups/partition-keys.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
+import type { Link, MirrorServices, MirrorWarning } from '../services.ts'
+import { selector } from '../settings.ts'
+import { sourceError } from '../source.ts'
+
+export interface SourceGroup {
+  readonly group: string
+  readonly protocol: string
+  readonly brokerId: number
+}
+
+type Commit = PartitionCommit & { readonly key: PartitionKey }
+
+/** The selected groups. An unreachable broker is reported in `errors`, so that it does not delay the groups of the others. */
+export async function listSourceGroups({ source, cluster, mirror }: Link): Promise<{ groups: SourceGroup[]; errors: string[] }> {
+  const matches = await selector(mirror.settings?.groups)
+  const results = await Promise.allSettled(
+    cluster.brokers.map(async (brokerId) => (await (await source.broker(brokerId)).groups()).map((one) => ({ ...one, brokerId }))),
+  )
+  return {
+    groups: results.flatMap((result) => (result.status === 'fulfilled' ? result.value : [])).filter(({ group }) => matches(group)),
+    errors: results.flatMap((result) => (result.status === 'rejected' ? [TidemarkError.from(result.reason).message] : [])),
+  }
+}
+
+/** The periodic copy. */
+export async function copyGroups(link: Link): Promise<MirrorWarning[]> {
+  const problems = await syncGroups(link, topicsOfMirror(link.broker.view.image, link.mirror.name).filter(isCopying), 'periodic')
+  return problems.slice(0, 10).map((message) => ({ topic: '', message }))
+}
+
+/** Returns the errors and, for `compare`, the differences. A `final` copy fails while an offset is part of an open transaction. */
+export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mode: 'periodic' | 'final' | 'compare'): Promise<string[]> {
+  const { broker, source } = link
+  if (topics.length === 0) return []
+  const { groups: all, errors: problems } = await listSourceGroups(link)
+  if (all.length > 0) await broker.groups.topic.ensure()
+  const groups = all.filter(
+    ({ group, protocol }) => protocol !== 'share' && broker.groups.topic.partitionOf(group)?.metadata.leader === broker.config.nodeId,
+  )
+  if (groups.length === 0) return problems
+  const [ends, ids] = [await readEnds(broker, topics), new Map(topics.map(({ name, topicId }) => [name, topicId]))]
+  // If a topic is still mirrored after this, `ends` includes no records of local producers.
+  await broker.catchUp.requireSync()
+  const sync = async ({ group, brokerId }: SourceGroup): Promise<void> => {
+    const offsets = await (await source.broker(brokerId)).groupOffsets(group, mode === 'final')
+    const commits = offsets.flatMap(({ topic, partition, offset, metadata, error }): Commit[] => {
+      const topicId = ids.get(topic)
+      const [key, isKnown] = [partitionKey(topicId ?? '', partition), topicId !== undefined]
+      const end = ends.get(key)
+      if (isKnown && error !== undefined) throw sourceError(`the source returned ${error}`)
+      if (TidemarkError.is(end) && mode !== 'periodic') throw end
+      if (typeof end !== 'number' || offset < 0) return []
+      return [{ key, topic, topicId, partition, offset: Math.min(offset, end), metadata, leaderEpoch: -1, assignedEpoch: 0 }]
+    })
+    if (commits.length > 0) problems.push(...(await applyCommits(link, group, commits, mode === 'compare')))
+  }
+  await forEachConcurrently(groups, 8, (one) =>
+    sync(one).catch((error: unknown) => problems.push(`cannot copy group ${one.group}: ${TidemarkError.from(error).message}`)),
+  )
+  return problems
+}
+
+async function applyCommits(link: Link, group: string, commits: readonly Commit[], isComparison: boolean): Promise<string[]> {
+  const { broker } = link
+  const user = resourceOfGroup(broker.view.image, group)
+  const problem = groupIdProblem(group) ?? (user && `a local ${user} has this name`)
+  if (problem !== undefined) throw new TidemarkError('INVALID_GROUP_ID', problem)
+  return (await broker.groups.shardOf(group)).change<string[]>(group, (live) => {
+    const { state } = live
+    const partitions = commits.filter((commit) => mayOverwrite(link, live, commit))
+    if (isComparison || partitions.length === 0) {
+      const differences = partitions.flatMap(({ key, topic, partition, offset }) => {
+        const local = state.offsets.get(key)?.offset
+        return local === offset
+          ? []
+          : [`group ${group} has ${local === undefined ? 'no offset' : `offset ${local}`} in ${topic}-${partition}, expected ${offset}`]
+      })
+      return { records: [], respond: () => differences }
+    }
+    if (state.epoch === 0) checkGroupLimit(broker, group)
+    const { records, results } = commitOffsets(
+      state,
+      { memberId: '', instanceId: '', partitions, mayGoBack: true },
+      offsetsContext(broker, state),
+    )
+    checkGroupGrowth(broker, state, records)
+    return {
+      records: records.map((record) =>
+        record.kind === 'offset' && record.value ? { ...record, value: { ...record.value, isMirrored: true } } : record,
+      ),
+      respond: () => results.flatMap(({ error }) => (error === undefined ? [] : [`cannot copy group ${group}: ${error.message}`])),
+    }
+  })
+}
+
+function mayOverwrite({ broker, cluster, signal }: Link, { state, classic }: LiveGroup, { key, topic, partition }: Commit): boolean {
+  // A commit creates a group in epoch 1, and only members raise the epoch.
+  const hasHadMembers = state.epoch > 1 || state.members.size + classic.members.size > 0
+  const hasLocalCommit = state.pending.size > 0 || (state.offsets.has(key) && state.offsets.get(key)?.isMirrored !== true)
+  const { mirror } = broker.view.image.topics.get(topic) ?? {}
+  // The offsets of a diverged source refer to other records.
+  const isSameLog =
+    !mirror?.checkpoints[partition]?.blocked && (!mirror?.sourceTopicId || mirror.sourceTopicId === cluster.topics.get(topic)?.topicId)
+  return !hasHadMembers && !hasLocalCommit && isSameLog && isCopying({ mirror }) && !signal.aborted
+}
+
+/** Lowers the committed offsets that are beyond the end of a copy, because their groups would skip the first local records. */
+export async function lowerOffsets(broker: MirrorServices, topics: readonly MirrorTopic[]): Promise<void> {
+  const ends = await readEnds(broker, topics)
+  const beyondEnd = ({ state }: LiveGroup) =>
+    [...state.offsets].flatMap(([key, { topic, offset, metadata }]) => {
+      const end = ends.get(key)
+      if (TidemarkError.is(end)) throw end
+      return end !== undefined && offset > end ? [[key, { topic, offset: end, metadata }] as const] : []
+    })
+  for (const shard of broker.groups.shards()) {
+    for (const { state } of [...shard.entities.values()].filter((live) => beyondEnd(live).length > 0))
+      await shard.change(state.group, (live) => ({
+        records: resetOffsets(live.state, new Map(beyondEnd(live)), offsetsContext(broker, live.state)),
+        respond: () => undefined,
+      }))
+  }
+}
+
+/** The local high watermarks. */
+async function readEnds(
+  broker: MirrorServices,
+  topics: readonly MirrorTopic[],
+): Promise<Map<PartitionKey, number | TidemarkError | undefined>> {
+  const queries = topics.flatMap(({ name, topicId, partitions }) =>
+    partitions.map((_, partition) => ({
+      key: partitionKey(topicId, partition),
+      topic: name,
+      partition,
+      target: { kind: 'latest' } as const,
+    })),
+  )
+  const ends = (await lookUpPositions(broker, queries)).map((position) => (TidemarkError.is(position) ? position : position.highWatermark))
+  return new Map(queries.map(({ key }, at) => [key, ends[at]]))
+}

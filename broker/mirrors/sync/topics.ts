@@ -1,0 +1,95 @@
+/** Creates the topics of a mirror, and copies their partition counts and effective settings. */
+import { isCopying, isMirroredSetting } from '../../../controller/metadata/mirror-state.ts'
+import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { topicNameProblem } from '../../../protocol/names.ts'
+import { parseTopicConfig, topicSetting } from '../../../protocol/settings/topic-config.ts'
+import { formatDuration } from '../../../protocol/units.ts'
+import { forEachConcurrently } from '../../../runtime/concurrently.ts'
+import { withPartitionMemory } from '../../topics/partition-memory.ts'
+import { alterMirror, type Link, type MirrorWarning } from '../services.ts'
+import { selector } from '../settings.ts'
+import { type SourceSettings, type SourceTopic, sourceError } from '../source.ts'
+
+/** The source topics that match the patterns or have a copy, except promoted ones. By convention, names with `__` are internal. */
+export async function selectedTopics({ broker, mirror, cluster }: Link): Promise<SourceTopic[]> {
+  const [matches, promoted] = [await selector(mirror.settings?.topics, mirror.settings?.excludeTopics), new Set(mirror.promotedTopics)]
+  return [...cluster.topics.values()]
+    .filter(({ name }) => !name.startsWith('__') && topicNameProblem(name) === undefined && !promoted.has(name))
+    .filter(({ name }) => matches(name) || broker.view.image.topics.get(name)?.mirror?.name === mirror.name)
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
+}
+
+/** Returns why the mirror cannot use the name, if a local topic has it. */
+export function conflictOf({ broker, mirror }: Link, name: string): string | undefined {
+  const local = broker.view.image.topics.get(name)
+  if (local === undefined || local.mirror?.name === mirror.name) return undefined
+  return `it ${local.mirror === undefined ? 'already exists here' : `belongs to mirror ${local.mirror.name}`}; exclude it, or delete the local topic`
+}
+
+/** Returns a warning for each topic that has failed. `new` reads the settings only of topics that are missing or have grown. */
+export async function syncTopics(link: Link, scope: 'new' | 'all'): Promise<MirrorWarning[]> {
+  const { broker, mirror, source } = link
+  if (mirror.promoted) return []
+  const isNew = ({ name, partitions }: SourceTopic): boolean =>
+    partitions.length > (broker.view.image.topics.get(name)?.partitions.length ?? 0)
+  const selected = await selectedTopics(link)
+  const names = selected.filter((topic) => scope === 'all' || isNew(topic)).map(({ name }) => name)
+  // A copy may have been deleted because the source topic was recreated, and must not get the old topic id again.
+  const { topics } = selected.some(isNew) ? await source.describe() : link.cluster
+  const settings = await source.settings(names)
+  const warnings: MirrorWarning[] = []
+  await forEachConcurrently(
+    names.flatMap((name) => topics.get(name) ?? []),
+    16,
+    async (topic) => {
+      const problem =
+        conflictOf(link, topic.name) ??
+        (await syncTopic(link, topic, settings.get(topic.name)).catch((error: unknown) => TidemarkError.from(error).message))
+      if (problem !== undefined) warnings.push({ topic: topic.name, message: `cannot mirror topic ${topic.name}: ${problem}` })
+    },
+  )
+  return warnings
+}
+
+async function syncTopic(link: Link, { name, topicId, partitions }: SourceTopic, settings: SourceSettings | undefined): Promise<undefined> {
+  const { broker, mirror, signal } = link
+  const local = broker.view.image.topics.get(name)
+  // The settings of a recreated source topic could make compaction remove the records of the old one.
+  if (signal.aborted || (local !== undefined && (!isCopying(local) || (local.mirror?.sourceTopicId || topicId) !== topicId))) return
+  const [configs, count] = [changedSettings(link, name, settings), partitions.length - (local?.partitions.length ?? 0)]
+  if (count <= 0 && Object.keys(configs).length === 0) return
+  await withPartitionMemory(broker, async (reserve) => {
+    const refusal = reserve({ topic: name, count, replicas: REPLICAS_USUAL })
+    if (refusal !== undefined) throw refusal
+    const isFromTidemark = settings?.values['partitioner'] !== undefined
+    await alterMirror(broker, mirror, {
+      $case: 'topic',
+      value: { name, sourceTopicId: topicId, isFromTidemark, partitions: partitions.length, configs },
+    })
+  })
+}
+
+/** The source's settings whose effective local values differ. Throws if they are unreadable or invalid. */
+export function changedSettings({ broker, mirror }: Link, name: string, settings: SourceSettings | undefined): Record<string, string> {
+  if (settings === undefined || settings.error !== undefined)
+    throw sourceError(`reading its settings needs describe-configs on the topic, and the source returned ${settings?.error ?? 'no result'}`)
+  const { topics, clusterConfigs } = broker.view.image
+  // Before Kafka 3.6, one setting limits timestamps in both directions.
+  const limit = settings.values['message.timestamp.difference.max.ms']
+  const wanted: Record<string, string> = {
+    partitioner: 'murmur2',
+    ...(limit !== undefined && { 'message.timestamp.before.max.ms': limit, 'message.timestamp.after.max.ms': limit }),
+    ...Object.fromEntries(Object.entries(settings.values).filter(([key]) => isMirroredSetting(key))),
+  }
+  const { retentionMs = 0 } = mirror.settings ?? {}
+  if (retentionMs > 0) wanted['retention.bytes'] = 'unlimited'
+  if (retentionMs > parseTopicConfig(wanted).retentionMs) wanted['retention.ms'] = formatDuration(retentionMs)
+  if (topics.has(name)) delete wanted['partitioner']
+  const [theirs, ours] = [parseTopicConfig(wanted), parseTopicConfig(topics.get(name)?.configs ?? {}, clusterConfigs)]
+  // The cleanup policy is always set, because a new cluster-wide default could otherwise compact the copy.
+  const isUnset = (key: string): boolean => key === 'cleanup.policy' && !topics.has(name)
+  return Object.fromEntries(
+    Object.entries(wanted).filter(([key]) => isUnset(key) || theirs[topicSetting(key).field] !== ours[topicSetting(key).field]),
+  )
+}

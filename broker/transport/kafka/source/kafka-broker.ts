@@ -1,0 +1,149 @@
+/** Translates a mirror's requests about records and groups to the Kafka protocol. */
+import type { TopicPartition } from '../../../../protocol/ids.ts'
+import type { FetchLimits, GroupOffset, SourceBroker, SourceFetch, SourceOffset, SourcePartition } from '../../../mirrors/source.ts'
+import { NO_ID } from '../schema.ts'
+import { DESCRIBE_LOG_DIRS } from '../schemas/admin.ts'
+import { FETCH, LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH } from '../schemas/data.ts'
+import { LIST_GROUPS, OFFSET_FETCH } from '../schemas/groups.ts'
+import { checkCode, errorNameOf, type SourceConnection } from './connection.ts'
+
+const [FETCHED_TOPIC] = FETCH.response.responses
+
+/** Unlike tidemark, Kafka can send null instead of empty records. */
+const SOURCE_FETCH = {
+  ...FETCH,
+  response: { ...FETCH.response, responses: [{ ...FETCHED_TOPIC, partitions: [{ ...FETCHED_TOPIC.partitions[0], records: 'records?' }] }] },
+} as const
+
+const CONSUMER = -1
+const PARTITION_BYTES_MAX = 4 * 1024 * 1024
+const NO_RECORDS = Buffer.alloc(0)
+const OMITTED = { error: 'no result', offset: -1, startOffset: -1, endOffset: -1, records: NO_RECORDS }
+
+export class KafkaBroker implements SourceBroker {
+  readonly #connection: SourceConnection
+
+  constructor(connection: SourceConnection) {
+    this.#connection = connection
+  }
+
+  async offsets(partitions: readonly SourcePartition[], which: 'start' | 'stable' | 'end'): Promise<SourceOffset[]> {
+    const timestamp = which === 'start' ? -2 : -1
+    const { topics } = await this.#connection.call(LIST_OFFSETS, [5, 7], {
+      replicaId: CONSUMER,
+      isolationLevel: which === 'stable' ? 1 : 0,
+      timeoutMs: 0,
+      topics: byTopic(partitions, ({ partition, epoch }) => ({ partitionIndex: partition, currentLeaderEpoch: epoch, timestamp })),
+    })
+    const results = topics.flatMap(({ name: topic, partitions: found }) =>
+      found.map(({ partitionIndex: partition, errorCode, offset }) => ({
+        topic,
+        partition,
+        offset,
+        error: errorNameOf(errorCode) ?? (offset < 0 ? 'no offset' : undefined),
+      })),
+    )
+    return inOrder(partitions, results)
+  }
+
+  async epochEnds(partitions: readonly (SourcePartition & { readonly earlierEpoch: number })[]): Promise<SourceOffset[]> {
+    const { topics } = await this.#connection.call(OFFSET_FOR_LEADER_EPOCH, [3, 4], {
+      replicaId: CONSUMER,
+      topics: byTopic(partitions, ({ partition, epoch, earlierEpoch }) => ({
+        partition,
+        currentLeaderEpoch: epoch,
+        leaderEpoch: earlierEpoch,
+      })),
+    })
+    const results = topics.flatMap(({ topic, partitions: found }) =>
+      found.map(({ partition, errorCode, endOffset }) => ({ topic, partition, error: errorNameOf(errorCode), offset: endOffset })),
+    )
+    return inOrder(partitions, results)
+  }
+
+  async fetch(partitions: readonly (SourcePartition & { readonly offset: number })[], limits: FetchLimits): Promise<SourceFetch> {
+    const names = new Map(partitions.map(({ topicId, topic }) => [topicId, topic]))
+    const partitionMaxBytes = Math.min(limits.maxBytes, PARTITION_BYTES_MAX)
+    // Version 13 identifies topics by id.
+    const { errorCode, responses, throttleTimeMs } = await this.#connection.call(SOURCE_FETCH, [11, names.has('') ? 12 : 13], {
+      ...limits,
+      minBytes: 1,
+      isolationLevel: 0,
+      sessionId: 0,
+      // The broker fills the response in request order, which grouping by topic would change.
+      topics: partitions.map(({ topic, topicId, partition, epoch, offset }) => ({
+        topic,
+        topicId: topicId || NO_ID,
+        partitions: [{ partition, currentLeaderEpoch: epoch, fetchOffset: offset, partitionMaxBytes }],
+      })),
+      forgottenTopicsData: [],
+      rackId: '',
+    })
+    checkCode(errorCode, 'fetch')
+    const results = responses.flatMap(({ topic, topicId, partitions: found }) =>
+      found.map((one) => ({
+        topic: names.get(topicId) ?? topic,
+        partition: one.partitionIndex,
+        error: errorNameOf(one.errorCode),
+        startOffset: one.logStartOffset,
+        endOffset: one.highWatermark,
+        records: one.records ?? NO_RECORDS,
+      })),
+    )
+    // Kafka responds without partitions while it throttles a client.
+    return { throttleMs: throttleTimeMs, partitions: results.length === 0 && throttleTimeMs > 0 ? [] : inOrder(partitions, results) }
+  }
+
+  async sizes(partitions: readonly TopicPartition[]): Promise<(number | undefined)[]> {
+    const { results } = await this.#connection.call(DESCRIBE_LOG_DIRS, [1, 4], {
+      topics: byTopic(partitions, ({ partition }) => partition),
+    })
+    const sizes = results
+      .flatMap(({ topics }) => topics)
+      .flatMap(({ name, partitions: found }) =>
+        found.map((one) => ({ topic: name, partition: one.partitionIndex, bytes: one.partitionSize })),
+      )
+    return inOrder(partitions, sizes).map((one) => ('bytes' in one ? Math.max(0, one.bytes) : undefined))
+  }
+
+  async groups(): ReturnType<SourceBroker['groups']> {
+    const { errorCode, groups } = await this.#connection.call(LIST_GROUPS, [2, 4], {})
+    checkCode(errorCode, 'list the groups')
+    return groups.map(({ groupId, protocolType }) => ({ group: groupId, protocol: protocolType }))
+  }
+
+  async groupOffsets(group: string, requireStable: boolean): Promise<GroupOffset[]> {
+    const { errorCode, topics } = await this.#connection.call(OFFSET_FETCH, [5, 7], { groupId: group, topics: null, requireStable })
+    checkCode(errorCode, `read the offsets of group ${group}`)
+    return topics.flatMap(({ name, partitions }) =>
+      partitions.map((one) => ({
+        topic: name,
+        partition: one.partitionIndex,
+        offset: one.committedOffset,
+        metadata: one.metadata ?? '',
+        error: errorNameOf(one.errorCode),
+      })),
+    )
+  }
+
+  close(): void {
+    this.#connection.close()
+  }
+}
+
+/** Some requests call the topic's field `name`, and others `topic`. */
+function byTopic<Entry extends TopicPartition, Wire>(entries: readonly Entry[], encode: (entry: Entry) => Wire) {
+  return [...Map.groupBy(entries, ({ topic }) => topic)].map(([topic, ofTopic]) => ({
+    topic,
+    name: topic,
+    partitions: ofTopic.map(encode),
+  }))
+}
+
+function inOrder<Result extends TopicPartition>(
+  requested: readonly TopicPartition[],
+  results: readonly Result[],
+): (Result | typeof OMITTED)[] {
+  const byKey = new Map(results.map((result) => [`${result.partition} ${result.topic}`, result]))
+  return requested.map(({ topic, partition }) => byKey.get(`${partition} ${topic}`) ?? OMITTED)
+}

@@ -1,0 +1,188 @@
+/** The Kafka client of a mirror: broker discovery, its connections, and the requests that any broker can serve. */
+import type { Acl } from '../../../../controller/metadata/access.ts'
+import { splitAddress } from '../../../../protocol/addresses.ts'
+import { chunksOf } from '../../../../runtime/turns.ts'
+import {
+  type Source,
+  type SourceBroker,
+  type SourceCluster,
+  type SourceOptions,
+  type SourceSettings,
+  type SourceTopic,
+  sourceError,
+} from '../../../mirrors/source.ts'
+import { ANY, nameOfCode, OPERATIONS, RESOURCE_TYPES } from '../access-numbers.ts'
+import { type Message, NO_ID } from '../schema.ts'
+import { DESCRIBE_ACLS, DESCRIBE_USER_SCRAM_CREDENTIALS } from '../schemas/access.ts'
+import { DESCRIBE_CONFIGS } from '../schemas/admin.ts'
+import { METADATA } from '../schemas/metadata.ts'
+import { DESCRIBE_CLIENT_QUOTAS } from '../schemas/quotas.ts'
+import { fromKafkaValue } from '../topic-configs.ts'
+import { authenticate } from './authenticate.ts'
+import { type Address, checkCode, type DialSource, errorNameOf, SourceConnection } from './connection.ts'
+import { tcpDial } from './dial.ts'
+import { KafkaBroker } from './kafka-broker.ts'
+
+const PREFIXED = 4
+const ALLOW = 3
+const TOPICS_PER_REQUEST = 200
+const BROKERS_MAX = 1000
+
+/** Tests can replace the network with `dial`. */
+export function kafkaSource(options: SourceOptions, dial: DialSource = tcpDial(options.source)): Source {
+  return new KafkaSource(options, dial)
+}
+
+class KafkaSource implements Source {
+  readonly #options: SourceOptions
+  readonly #dial: DialSource
+  readonly #connections = new Set<SourceConnection>()
+  readonly #shared = new Map<number | 'any', Promise<SourceConnection>>()
+  #addresses = new Map<number, Address>()
+  #isClosed = false
+
+  constructor(options: SourceOptions, dial: DialSource) {
+    this.#options = options
+    this.#dial = dial
+  }
+
+  async describe(): Promise<SourceCluster> {
+    const request = { topics: null, allowAutoTopicCreation: false }
+    const { clusterId, brokers, topics } = await (await this.#share('any')).call(METADATA, [8, 12], request)
+    if (brokers.length === 0 || brokers.length > BROKERS_MAX) throw sourceError(`the source lists ${brokers.length} brokers`)
+    this.#addresses = new Map(brokers.map((broker) => [broker.nodeId, broker]))
+    const described = topics.filter(({ isInternal, partitions }) => !isInternal && partitions.length > 0).map(topicOf)
+    return {
+      clusterId: clusterId ?? '',
+      brokers: [...this.#addresses.keys()],
+      topics: new Map(described.map((topic) => [topic.name, topic])),
+    }
+  }
+
+  async connect(brokerId: number): Promise<SourceBroker> {
+    return new KafkaBroker(await this.#openFirst(brokerId, () => {}))
+  }
+
+  async broker(brokerId: number): Promise<SourceBroker> {
+    return new KafkaBroker(await this.#share(brokerId))
+  }
+
+  async settings(topics: readonly string[]): Promise<Map<string, SourceSettings>> {
+    const settings = new Map<string, SourceSettings>()
+    for (const names of chunksOf(topics, TOPICS_PER_REQUEST)) {
+      const resources = names.map((resourceName) => ({ resourceType: RESOURCE_TYPES.topic, resourceName }))
+      const { results } = await (await this.#share('any')).call(DESCRIBE_CONFIGS, [1, 4], { resources })
+      for (const { resourceName, errorCode, configs } of results) {
+        const values = Object.fromEntries(
+          configs.flatMap(({ name, value }) => (value === null ? [] : [[name, fromKafkaValue(name, value)]])),
+        )
+        settings.set(resourceName, { values, error: errorNameOf(errorCode) })
+      }
+    }
+    return settings
+  }
+
+  async acls(): Promise<Acl[]> {
+    const filter = { resourceTypeFilter: ANY, patternTypeFilter: ANY, operation: ANY, permissionType: ANY }
+    const { errorCode, resources } = await (await this.#share('any')).call(DESCRIBE_ACLS, [1, 3], filter)
+    checkCode(errorCode, 'read the ACLs, which needs an authorizer and describe on the cluster')
+    return resources.flatMap(({ resourceType, resourceName, patternType, acls }) =>
+      acls.map(({ principal, host, operation, permissionType }) => ({
+        principal,
+        host,
+        operation: nameOfCode(OPERATIONS, operation),
+        resourceType: nameOfCode(RESOURCE_TYPES, resourceType),
+        resourceName,
+        prefixed: patternType === PREFIXED,
+        denied: permissionType !== ALLOW,
+      })),
+    )
+  }
+
+  async quotas(): ReturnType<Source['quotas']> {
+    const { errorCode, entries } = await (await this.#share('any')).call(DESCRIBE_CLIENT_QUOTAS, [0, 1], { components: [], strict: false })
+    checkCode(errorCode, 'read the quotas, which needs describe-configs on the cluster')
+    return (entries ?? []).map(({ entity, values }) => {
+      const names = new Map(entity.map(({ entityType, entityName }) => [entityType, entityName ?? '']))
+      return {
+        user: names.get('user'),
+        clientId: names.get('client-id'),
+        limits: Object.fromEntries(values.map(({ key, value }) => [key, value])),
+      }
+    })
+  }
+
+  async users(): Promise<string[]> {
+    const { errorCode, results } = await (await this.#share('any')).call(DESCRIBE_USER_SCRAM_CREDENTIALS, [0, 0], {})
+    checkCode(errorCode, 'list the users')
+    return results.map(({ user }) => user)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    for (const connection of this.#connections) connection.close()
+  }
+
+  #share(brokerId: number | 'any'): Promise<SourceConnection> {
+    let shared = this.#shared.get(brokerId)
+    if (shared === undefined) {
+      const forget = (): void => void this.#shared.delete(brokerId)
+      shared = this.#openFirst(brokerId, forget)
+      shared.catch(forget)
+      this.#shared.set(brokerId, shared)
+    }
+    return shared
+  }
+
+  /** Tries the addresses in order, and throws the first error if all fail. */
+  async #openFirst(brokerId: number | 'any', onClose: () => void): Promise<SourceConnection> {
+    const addresses =
+      brokerId === 'any'
+        ? [...this.#options.source.brokers.map(splitAddress), ...this.#addresses.values()]
+        : [this.#addresses.get(brokerId)]
+    const errors: unknown[] = []
+    for (const address of addresses) {
+      try {
+        if (address !== undefined && !this.#isClosed) return await this.#open(address, onClose)
+      } catch (error) {
+        errors.push(error)
+      }
+    }
+    throw errors.length > 0 ? errors[0] : sourceError(`source broker ${brokerId} is not available`)
+  }
+
+  /** `onClose` is called only for a connection that this method has returned. */
+  async #open(address: Address, onClose: () => void): Promise<SourceConnection> {
+    const { runtime, source, clusterId: expected } = this.#options
+    if (address.host === '' || address.port < 1 || address.port > 65_535) throw sourceError('the source advertises an invalid address')
+    let isOpen = false
+    const connection = new SourceConnection(address, this.#dial, runtime.timers, () => {
+      this.#connections.delete(connection)
+      if (isOpen) onClose()
+    })
+    this.#connections.add(connection)
+    try {
+      await connection.negotiate()
+      await authenticate(connection, source, runtime.random)
+      const clusterId = (await connection.call(METADATA, [8, 12], { topics: [], allowAutoTopicCreation: false })).clusterId ?? ''
+      if (expected !== undefined && clusterId !== expected)
+        throw sourceError(`${connection.name} belongs to cluster ${clusterId}, but the source of the mirror is cluster ${expected}`)
+      isOpen = this.#connections.has(connection)
+      if (!isOpen) throw sourceError(`the connection to the source broker ${connection.name} was closed`)
+      return connection
+    } catch (error) {
+      connection.close()
+      throw error
+    }
+  }
+}
+
+function topicOf(described: Message<typeof METADATA.response>['topics'][number]): SourceTopic {
+  const [topic, topicId] = [described.name ?? '', described.topicId === NO_ID ? '' : described.topicId]
+  const byIndex = new Map(described.partitions.map((one) => [one.partitionIndex, one]))
+  const partitions = described.partitions.map((_, partition) => {
+    const { leaderId = -1, leaderEpoch = -1 } = byIndex.get(partition) ?? {}
+    return { topic, topicId, partition, leader: leaderId, epoch: leaderEpoch }
+  })
+  return { name: topic, topicId, partitions }
+}

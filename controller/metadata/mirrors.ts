@@ -1,0 +1,129 @@
+/** Decides the changes to mirrors and their topics. Every change can be repeated. Pure. */
+import type { TidemarkError } from '../../protocol/errors.ts'
+import type {
+  AlterMirrorRequest,
+  MirrorCheckpointChange,
+  MirrorPromotion,
+  MirrorTopicChange,
+} from '../../protocol/gen/tidemark/v1/controller.ts'
+import { type MetadataRecord, StoredMirror } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { alterConfigs } from './configs.ts'
+import type { Decision } from './decision.ts'
+import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
+import type { MetadataImage } from './image.ts'
+import { topicById } from './lookup.ts'
+import { checkpointOf, isCopying, isMirrored, mirrorRecord, topicMirrorRecord, topicsOfMirror } from './mirror-state.ts'
+import { isApplied, refusal } from './named-resources.ts'
+import { type CreateContext, createTopics, growTopics } from './topics.ts'
+
+/** Each mirror has its own connections and fetch buffers on every node. */
+const MIRRORS_MAX = 32
+
+export function alterMirror(image: MetadataImage, request: AlterMirrorRequest, context: CreateContext): Decision<Record<string, never>> {
+  return { records: recordsFor(image, request, context), response: {} }
+}
+
+function recordsFor(image: MetadataImage, { name, mirrorId, change }: AlterMirrorRequest, context: CreateContext): MetadataRecord[] {
+  if (change?.$case === 'definition') return define(image, name, change.value.before, change.value.after)
+  const mirror = image.mirrors.get(name)
+  if (mirror?.mirrorId !== mirrorId) throw refusal('UNKNOWN_MIRROR', `mirror ${name} was deleted`)
+  switch (change?.$case) {
+    case 'topic':
+      return syncTopic(image, mirror, change.value, context)
+    case 'checkpoints':
+      return saveCheckpoints(image, change.value.partitions)
+    case 'stop': {
+      const ids = new Set(change.value.topicIds)
+      const topics = topicsOfMirror(image, name).filter((topic) => ids.has(topic.topicId) && isCopying(topic))
+      return topics.map((topic) => topicMirrorRecord(topic.topicId, { ...topic.mirror, stopped: true }))
+    }
+    case 'promotion':
+      return promote(image, mirror, change.value)
+    case 'resumption':
+      return resume(image, mirror, change.value.skipMissing)
+    case undefined:
+      throw refusal('INVALID_REQUEST', `the request has no change to mirror ${name}`)
+  }
+}
+
+function define(image: MetadataImage, name: string, before: StoredMirror | undefined, after: StoredMirror | undefined): MetadataRecord[] {
+  if (isApplied('mirror', StoredMirror, image.mirrors, { name, before, after })) return []
+  if (before === undefined && image.mirrors.size >= MIRRORS_MAX)
+    throw refusal('LIMIT_EXCEEDED', `the cluster has reached its limit of ${MIRRORS_MAX} mirrors`)
+  if (after !== undefined) return [...raiseFeatureLevel(image, levelOf('mirrors')).records, mirrorRecord(name, after)]
+  const topics = topicsOfMirror(image, name)
+  if (topics.some(isMirrored))
+    throw refusal('MIRROR_NOT_READY', `cannot delete mirror ${name}, which has read-only topics: promote it, or pause it and delete them`)
+  return [...topics.map(({ topicId }) => topicMirrorRecord(topicId, undefined)), mirrorRecord(name, undefined)]
+}
+
+/** A topic is created together with its mirror state, so that it is never writable. */
+function syncTopic(image: MetadataImage, mirror: StoredMirror, change: MirrorTopicChange, context: CreateContext): MetadataRecord[] {
+  const { name, sourceTopicId, isFromTidemark, partitions, configs } = change
+  const topic = image.topics.get(name)
+  if (mirror.paused || mirror.promoted || mirror.promotedTopics.includes(name)) return []
+  if (topic === undefined) {
+    const topicId = context.newTopicId()
+    const request = { topics: [{ name, partitions, replicas: undefined, configs }], validateOnly: false }
+    const { records, response } = createTopics(image, request, { ...context, newTopicId: () => topicId })
+    throwIfFailed(response.topics)
+    return [
+      ...records,
+      topicMirrorRecord(topicId, { name: mirror.name, sourceTopicId, isFromTidemark, stopped: false, checkpoints: [], ends: [] }),
+    ]
+  }
+  if (topic.mirror?.name !== mirror.name) throw refusal('TOPIC_ALREADY_EXISTS', `topic ${name} already exists`)
+  if (!isCopying(topic)) return []
+  // Clients may not make these changes to a mirrored topic.
+  const unlocked = { ...image, topics: image.topics.with([], [[name, { ...topic, mirror: undefined }]]) }
+  const { partitioner: _fixed, ...set } = configs
+  const altered = alterConfigs(unlocked, { resources: [{ resource: { scope: 'topic', name }, set, reset: [] }], validateOnly: false })
+  const grown = growTopics(unlocked, { topics: partitions > topic.partitions.length ? [{ name, partitions }] : [], validateOnly: false })
+  throwIfFailed([...altered.response.resources, ...grown.response.topics])
+  return [...altered.records, ...grown.records]
+}
+
+function throwIfFailed(results: readonly { readonly error: TidemarkError | undefined }[]): void {
+  for (const { error } of results) if (error !== undefined) throw error
+}
+
+/** Ignores the changes of former leaders. A leader reads the result from the metadata. */
+function saveCheckpoints(image: MetadataImage, changes: readonly MirrorCheckpointChange[]): MetadataRecord[] {
+  return [...Map.groupBy(changes, ({ topicId }) => topicId)].flatMap(([topicId, ofTopic]) => {
+    const topic = topicById(image, topicId)
+    if (topic?.mirror === undefined || !isMirrored(topic)) return []
+    const checkpoints = topic.partitions.map((_, partition) => checkpointOf(topic, partition))
+    for (const { partition, leaderEpoch, checkpoint } of ofTopic) {
+      const before = checkpointOf(topic, partition)
+      if (checkpoint === undefined || topic.partitions[partition]?.leaderEpoch !== leaderEpoch || before.blocked !== '') continue
+      const sourceEpoch = Math.max(before.sourceEpoch, checkpoint.sourceEpoch)
+      checkpoints[partition] = { ...checkpoint, sourceEpoch, skipsMissing: before.skipsMissing && checkpoint.skipsMissing }
+    }
+    return [topicMirrorRecord(topicId, { ...topic.mirror, checkpoints })]
+  })
+}
+
+function promote(image: MetadataImage, mirror: StoredMirror, { topicIds, ends, isWhole, isForced }: MirrorPromotion): MetadataRecord[] {
+  const [ids, endsByTopic] = [new Set(topicIds), Map.groupBy(ends, ({ topic }) => topic)]
+  const topics = topicsOfMirror(image, mirror.name).filter((topic) => isMirrored(topic) && (isWhole || ids.has(topic.topicId)))
+  const records = topics.map(({ name, topicId, partitions, mirror: state }) => {
+    const sorted = (endsByTopic.get(name) ?? []).sort((a, b) => a.partition - b.partition)
+    const isReady = isForced ? state.stopped : state.checkpoints.every(({ blocked }) => blocked === '')
+    if (!ids.has(topicId) || sorted.length !== partitions.length || !isReady)
+      throw refusal('INVALID_UPDATE_VERSION', `a topic of mirror ${mirror.name} changed during the promotion`)
+    return topicMirrorRecord(topicId, { ...state, stopped: false, checkpoints: [], ends: sorted })
+  })
+  const promotedTopics = [...mirror.promotedTopics, ...topics.map(({ name }) => name)]
+  return [...records, mirrorRecord(mirror.name, { ...mirror, promotedTopics, promoted: mirror.promoted || isWhole })]
+}
+
+function resume(image: MetadataImage, mirror: StoredMirror, skipMissing: boolean): MetadataRecord[] {
+  const records = topicsOfMirror(image, mirror.name).flatMap(({ topicId, mirror: state }) => {
+    if (!state.stopped && !(skipMissing && state.checkpoints.some(({ isSkippable }) => isSkippable))) return []
+    const checkpoints = state.checkpoints.map((one) =>
+      skipMissing && one.isSkippable ? { ...one, blocked: '', isSkippable: false, skipsMissing: true } : one,
+    )
+    return [topicMirrorRecord(topicId, { ...state, stopped: false, checkpoints })]
+  })
+  return [...records, mirrorRecord(mirror.name, { ...mirror, paused: false })]
+}
