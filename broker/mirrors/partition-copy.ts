@@ -3,7 +3,7 @@
  * and otherwise blocks the partition. The position is the log end offset, so it needs no separate storage.
  */
 import { checkpointOf, isCopying, type MirrorCheckpoint, type TopicMirror } from '../../controller/metadata/mirror-state.ts'
-import { readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/records/batch-header.ts'
+import { readBaseOffset, readLastOffset, readMaxTimestamp, readRecordCount } from '../../protocol/records/batch-header.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { fillerBatch, importBatches } from './batches.ts'
@@ -87,12 +87,21 @@ export class PartitionCopy {
   get progress(): MirrorPartition {
     this.#checkGoal()
     const { topic, partition, highWatermark: endOffset } = this.partition
-    const blocked = this.#unsavedBlock?.blocked ?? this.saved.blocked
+    // A block counts once it is saved, because only then can an operator remove it.
+    const { blocked } = this.saved
     const isVerified = this.position !== undefined && this.position.anchor === undefined
     const remaining = Math.max(0, (this.#sourceEnd ?? 0) - Math.max(endOffset, this.#sourceStart))
     const lag = isVerified || remaining > 0 ? remaining : undefined
     const lagMs = Math.max(0, Math.round(this.#broker.time.now() - this.#syncedMs))
-    return { topic, partition, state: blocked === '' ? 'copying' : 'blocked', endOffset, lag, lagMs, error: blocked || this.#error }
+    return {
+      topic,
+      partition,
+      state: blocked === '' ? 'copying' : 'blocked',
+      endOffset,
+      lag,
+      lagMs,
+      error: blocked || (this.#unsavedBlock?.blocked ?? this.#error),
+    }
   }
 
   /** The checkpoint to save, if it differs enough from the saved one. */
@@ -211,7 +220,9 @@ export class PartitionCopy {
       // Followers do not cross a gap while a transaction is open.
       partition.appendMirrored(fillerBatch(from, baseOffset))
     }
-    partition.appendMirrored(baseOffset < from && endOffset > from && readRecordCount(batch) === 0 ? fillerBatch(from, endOffset) : batch)
+    if (readRecordCount(batch) === 0) partition.appendMirrored(baseOffset < from && endOffset > from ? fillerBatch(from, endOffset) : batch)
+    // Records without a timestamp get their retention period from now. Otherwise they would expire at the promotion.
+    else partition.appendMirrored(batch, readMaxTimestamp(batch) < 0 ? Math.ceil(this.#broker.time.atMost()) : 0)
     return true
   }
 

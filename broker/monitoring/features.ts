@@ -3,6 +3,7 @@ import type { Access } from '../access/access.ts'
 import type { ArchiveMonitoringDeps } from '../archive/monitoring.ts'
 import type { BacklogMonitoringDeps } from '../backlogs/monitoring.ts'
 import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
+import type { MirrorMonitoringDeps } from '../mirrors/monitoring.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { QueueMonitoringDeps } from '../queues/monitoring.ts'
 import type { RouteMonitoringDeps } from '../routes/monitoring.ts'
@@ -23,6 +24,7 @@ export type MonitoringDeps = PartitionServices &
   ArchiveMonitoringDeps &
   BacklogMonitoringDeps &
   GroupLagDeps &
+  MirrorMonitoringDeps &
   QueueMonitoringDeps &
   RouteMonitoringDeps &
   TransactionMonitoringDeps &
@@ -59,6 +61,7 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
   backlogs: { isInUse: ({ lazyBacklogs }) => lazyBacklogs.present !== undefined, load: () => import('../backlogs/monitoring.ts') },
   routes: { isInUse: ({ lazyRoutes }) => lazyRoutes.present !== undefined, load: () => import('../routes/monitoring.ts') },
   webhooks: { isInUse: ({ lazyWebhooks }) => lazyWebhooks.present !== undefined, load: () => import('../webhooks/monitoring.ts') },
+  mirrors: { isInUse: ({ lazyMirrors }) => lazyMirrors.present !== undefined, load: () => import('../mirrors/monitoring.ts') },
   schedules: always(schedules),
   records: always(records),
   archive: { isInUse: ({ lazyArchive }) => lazyArchive.present !== undefined, load: () => import('../archive/monitoring.ts') },

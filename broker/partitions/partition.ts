@@ -323,11 +323,11 @@ export class Partition implements LogListener, ParkingPlace {
   }
 
   /** Appends a batch of a mirror's source at its own offset, which may leave a gap. The topic's limits do not apply. */
-  appendMirrored(batch: Buffer): void {
+  appendMirrored(batch: Buffer, lateAppendMs = 0): void {
     if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
     const baseOffset = readBaseOffset(batch)
     patchBatch(batch, 0, baseOffset, this.leaderEpoch)
-    this.#log.appendAsFollower(batch, this.leaderEpoch, baseOffset)
+    this.#log.appendAsFollower(batch, this.leaderEpoch, baseOffset, lateAppendMs)
     this.#acknowledgedEnd = this.#log.logEndOffset
     this.#acks.appended(this.#log.logEndOffset, batch.length)
     if (this.#config.durability === 'none') this.advanced()

@@ -5,7 +5,7 @@ import type * as wire from '../../protocol/gen/tidemark/v1/archive.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import { forEachConcurrently } from '../../runtime/concurrently.ts'
-import type { ClusterClient } from '../cluster-client.ts'
+import type { CallControl, ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
@@ -25,6 +25,7 @@ import type {
   RestoreTopicResult,
   VerifyArchiveOptions,
 } from './archive-types.ts'
+import { Attempts } from './changes.ts'
 import { longCall, longChange } from './long-calls.ts'
 import { withGaps } from './offset-gaps.ts'
 import { checkCount } from './topic-changes.ts'

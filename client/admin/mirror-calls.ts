@@ -24,6 +24,7 @@ import type {
   UpdateMirrorOptions,
   VerifyMirrorOptions,
 } from './mirror-types.ts'
+import { Attempts } from './changes.ts'
 
 const KNOWN: KnownOptions<UpdateMirrorOptions> = {
   from: true,
@@ -43,12 +44,12 @@ export async function createMirror(client: ClusterClient, name: string, options:
   const { from, dryRun = false, signal } = options
   if (from === undefined) throw new TidemarkError('USAGE', `mirror ${name} needs the option from`)
   checkTypes('boolean', { dryRun })
-  return longChange(client, 'createMirror', { name, settings: settingsOf(options), dryRun }, signal)
+  return longChange(client, 'createMirror', { name, settings: settingsOf(options), dryRun }, new Attempts({ signal }))
 }
 
 export async function updateMirror(client: ClusterClient, name: string, options: UpdateMirrorOptions): Promise<void> {
   checkKnown(options, KNOWN, 'a mirror update')
-  await longChange(client, 'updateMirror', { name, settings: settingsOf(options) }, options.signal)
+  await longChange(client, 'updateMirror', { name, settings: settingsOf(options) }, new Attempts(options))
 }
 
 export async function listMirrors(client: ClusterClient, name: string, { signal }: AdminCall): Promise<MirrorDescription[]> {
@@ -97,7 +98,7 @@ export async function promoteMirror(client: ClusterClient, name: string, options
   checkKnown(options, { topics: true, force: true, signal: true }, 'a promotion')
   const { topics, force = false, signal } = options
   checkTypes('boolean', { force })
-  const { partitions } = await longChange(client, 'promoteMirror', { name, topics: namesOf(topics), force }, signal)
+  const { partitions } = await longChange(client, 'promoteMirror', { name, topics: namesOf(topics), force }, new Attempts({ signal }))
   return partitions.map(({ topic, partition, endOffset, lastTimestampMs, abortedTransactions: aborted }) => {
     const abortedTransactions = aborted.map((one) => withJson({ ...one, firstOffset: BigInt(one.firstOffset) }))
     return withJson({ topic, partition, endOffset: BigInt(endOffset), lastTimestampMs, abortedTransactions })

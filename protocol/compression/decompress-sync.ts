@@ -27,6 +27,8 @@ export function decompressSync(name: CompressionName, compressed: Buffer, maxByt
 /** In message format 0, Kafka computes the checksum of the LZ4 frame header over the wrong bytes. This corrects it first. */
 export function decompressLegacyLz4(compressed: Buffer, maxBytes: number): Buffer {
   const frame = Buffer.from(compressed)
-  if (frame.length > 6) frame[6] = ((xxHash as XxHash32).hash(0, frame, 4, 2) >>> 8) & 0xff
+  const hasContentSize = ((frame[4] ?? 0) & 0x08) !== 0
+  const checksumAt = hasContentSize ? 14 : 6
+  if (frame.length > checksumAt) frame[checksumAt] = ((xxHash as XxHash32).hash(0, frame, 4, checksumAt - 4) >>> 8) & 0xff
   return decompressSync('lz4', frame, maxBytes)
 }

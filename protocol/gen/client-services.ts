@@ -7,6 +7,7 @@ import type { DeadLettersService } from './tidemark/v1/dead_letters.ts'
 import type { GroupsService } from './tidemark/v1/groups.ts'
 import type { JobsService } from './tidemark/v1/jobs.ts'
 import type { LogService } from './tidemark/v1/log.ts'
+import type { MirrorsService } from './tidemark/v1/mirrors.ts'
 import type { PushService } from './tidemark/v1/push.ts'
 import type { QueuesService } from './tidemark/v1/queues.ts'
 import type { QuotasService } from './tidemark/v1/quotas.ts'
@@ -56,6 +57,11 @@ export const CLIENT_SERVICES = {
     calls: ['produce', 'fetch', 'listOffsets', 'deleteRecords', 'describeLogs'],
     streams: ['produceStream', 'fetchStream'],
     load: async (): Promise<typeof LogService> => (await import('./tidemark/v1/log.ts')).LogService,
+  },
+  Mirrors: {
+    calls: ['createMirror', 'updateMirror', 'listMirrors', 'verifyMirror', 'pauseMirror', 'resumeMirror', 'promoteMirror', 'deleteMirror'],
+    streams: [],
+    load: async (): Promise<typeof MirrorsService> => (await import('./tidemark/v1/mirrors.ts')).MirrorsService,
   },
   Push: {
     calls: ['createSubscription', 'validateSubscription', 'updateSubscription', 'listSubscriptions', 'pauseSubscription', 'resumeSubscription', 'testSubscription', 'deleteSubscription'],

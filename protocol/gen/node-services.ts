@@ -1,6 +1,7 @@
 /** The services that only nodes may call. Made by scripts/gen-proto.ts. */
 import type { ArchiveReportsService } from './tidemark/v1/archive_reports.ts'
 import type { ControllerService } from './tidemark/v1/controller.ts'
+import type { MirrorNodesService } from './tidemark/v1/mirror_nodes.ts'
 import type { QueueCoordinatorService } from './tidemark/v1/queue_coordinator.ts'
 import type { QuorumService } from './tidemark/v1/quorum.ts'
 import type { RedriveService } from './tidemark/v1/redrive.ts'
@@ -15,9 +16,14 @@ export const NODE_SERVICES = {
     load: async (): Promise<typeof ArchiveReportsService> => (await import('./tidemark/v1/archive_reports.ts')).ArchiveReportsService,
   },
   Controller: {
-    calls: ['registerNode', 'heartbeat', 'alterPartitions', 'distrustReplicas', 'allocateProducerIds', 'readMetadataVersion', 'alterAccess', 'alterPush', 'alterRoute', 'commitArchives', 'restoreMetadata', 'raiseFeatureLevel', 'allocateSchemaId', 'fetchMetadata', 'probeNode'],
+    calls: ['registerNode', 'heartbeat', 'alterPartitions', 'distrustReplicas', 'allocateProducerIds', 'readMetadataVersion', 'alterAccess', 'alterPush', 'alterRoute', 'alterMirror', 'commitArchives', 'restoreMetadata', 'raiseFeatureLevel', 'allocateSchemaId', 'fetchMetadata', 'probeNode'],
     streams: [],
     load: async (): Promise<typeof ControllerService> => (await import('./tidemark/v1/controller.ts')).ControllerService,
+  },
+  MirrorNodes: {
+    calls: ['reportMirror', 'readMirrorEnds', 'syncMirrorGroups', 'compareMirrorPage'],
+    streams: [],
+    load: async (): Promise<typeof MirrorNodesService> => (await import('./tidemark/v1/mirror_nodes.ts')).MirrorNodesService,
   },
   QueueCoordinator: {
     calls: ['decide', 'list', 'peek', 'purge', 'reset', 'reportRetention', 'refresh', 'changeShared', 'verifyPermits', 'claimIds', 'holdResults', 'freeIds', 'reviveJobs', 'linkCopies', 'endBackoff', 'pinRecords', 'findDelayedJob', 'releaseHolds'],

@@ -64,6 +64,9 @@ uses 24 to 35 bytes of memory per record.`,
   webhooks: `## Webhooks
 
 The label \`subscription\` is the name of the webhook.`,
+  mirrors: `## Mirrors
+
+Each node reports the mirrored partitions that it leads.`,
   routes: `## Routes
 
 Each node reports the partitions that it has copied since it started. The lag of a route is that of its [group](#consumer-groups).`,

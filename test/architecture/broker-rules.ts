@@ -40,7 +40,7 @@ export function checkMonitoringIsListed(sources: readonly Source[]): Finding[] {
 export const TRANSPORT_IMPORTS: Readonly<Record<string, string>> = {
   'convert or classify values': `abortedForKafka frameIn fromParticipantSets fromScheduleMessage headersWhenMoved isFinal partitionKey
     partitionOf requiresSchema selectionOf toParticipantSets toScheduleMessage topicIdOf webhookAction writeAssignment writeSubscription`,
-  'are errors': 'invalidRecordError RegistryError StaleConnectionError',
+  'are errors': 'invalidRecordError RegistryError sourceError StaleConnectionError',
   'hold the state of one request or connection': `DecodingFilter FetchSession FilteredReader FirstBatches freeRead LeaderSessions
     TopicPatterns TopicReader TopicWriter`,
   'only read': 'featureWarnings groupConfigOf hasPolicies logRangeOf lookUpPositions',

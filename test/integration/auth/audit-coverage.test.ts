@@ -32,7 +32,8 @@ const READ_ONLY = words(`
   OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas,
   DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets,
   DescribeProducers, DescribeTransactions, ListTransactions, Routes/ListRoutes, Jobs/DescribeJobs, GET /queues/{topic}/status,
-  GET /queues/{topic}/result, Archive/DescribeArchive, Archive/ListArchive, Archive/VerifyArchive`)
+  GET /queues/{topic}/result, Archive/DescribeArchive, Archive/ListArchive, Archive/VerifyArchive,
+  Mirrors/ListMirrors, Mirrors/VerifyMirror`)
 
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
@@ -48,6 +49,9 @@ const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders
 
 /** These calls need an archive. `test/integration/archive/status.test.ts` checks their audit records. */
 const RESTORE_CALLS = ['Archive/CreateRestorePoint', 'Archive/RestoreTopic', 'Archive/RestoreCluster']
+
+/** These calls need a second cluster. `test/integration/mirrors/security.test.ts` checks their audit records. */
+const MIRROR_CALLS = ['Create', 'Update', 'Pause', 'Resume', 'Promote', 'Delete'].map((verb) => `Mirrors/${verb}Mirror`)
 
 /**
  * A request and the one audit record that it must produce, as `action type name`. `servedBy` is set for a call that only a group's
@@ -186,7 +190,7 @@ it('every gRPC call, HTTP route and Kafka request is read-only, part of the data
     ...ROUTES.map(({ method, path }) => `${method} ${path}`),
     ...APIS.map(({ name }) => name),
   ]
-  expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...RESTORE_CALLS, ...tested].sort()).toEqual(calls.sort())
+  expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...RESTORE_CALLS, ...MIRROR_CALLS, ...tested].sort()).toEqual(calls.sort())
 })
 
 async function callGrpc(cluster: Deployment, node: TestNode, call: string, request: object): Promise<{ ok: boolean; text: string }> {

@@ -11,6 +11,7 @@ import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
+import * as mirrors from '../../../protocol/gen/tidemark/v1/mirrors.ts'
 import * as routes from '../../../protocol/gen/tidemark/v1/routes.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import * as schemas from '../../../protocol/gen/tidemark/v1/schemas.ts'
@@ -43,6 +44,7 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...push,
   ...queues,
   ...quotas,
+  ...mirrors,
   ...routes,
   ...schedules,
   ...schemas,
@@ -75,7 +77,9 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     name: group,
     names,
     all: topic === undefined,
-    topics: /^(DescribeArchive|DescribeTopics|DescribeLogs|Heartbeat)$/.test(name) ? names : names.map(() => ({ topic, name: topic })),
+    topics: /^(DescribeArchive|DescribeTopics|DescribeLogs|Heartbeat|PromoteMirror)$/.test(name)
+      ? names
+      : names.map(() => ({ topic, name: topic })),
     partitions: topic === undefined && topicId === undefined ? [] : [place],
     resources: [{ ...resource, resource }],
     worker: 'sweep',

@@ -21,6 +21,7 @@ import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
+import * as mirrors from '../../../protocol/gen/tidemark/v1/mirrors.ts'
 import * as routes from '../../../protocol/gen/tidemark/v1/routes.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import * as schemas from '../../../protocol/gen/tidemark/v1/schemas.ts'
@@ -37,6 +38,7 @@ const PREFIX = 'tidemark.v1.'
 const FOR_NODES = [
   'ArchiveReports',
   'Controller',
+  'MirrorNodes',
   'Quorum',
   'QueueCoordinator',
   'Redrive',
@@ -65,6 +67,7 @@ const SERVICES: Readonly<Record<string, object>> = {
   Schedules: schedules.SchedulesService,
   Schemas: schemas.SchemasService,
   Push: push.PushService,
+  Mirrors: mirrors.MirrorsService,
   Routes: routes.RoutesService,
   Queues: queues.QueuesService,
   Jobs: jobs.JobsService,
@@ -162,6 +165,14 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Routes/PauseRoute': { request: (_, group) => ({ name: group }) },
   'Routes/ResumeRoute': { request: (_, group) => ({ name: group }) },
   'Routes/DeleteRoute': { request: (_, group) => ({ name: group }) },
+  'Mirrors/CreateMirror': { request: () => ({}) },
+  'Mirrors/UpdateMirror': { request: () => ({}) },
+  'Mirrors/ListMirrors': { request: () => ({}) },
+  'Mirrors/VerifyMirror': { request: () => ({}) },
+  'Mirrors/PauseMirror': { request: () => ({}) },
+  'Mirrors/ResumeMirror': { request: () => ({}) },
+  'Mirrors/PromoteMirror': { request: () => ({}) },
+  'Mirrors/DeleteMirror': { request: () => ({}) },
   'Schedules/DelayRecords': { request: (topic) => ({ topic }) },
   'Schedules/CreateSchedule': { request: (topic) => ({ schedule: yearly(topic) }) },
   'Schedules/ListSchedules': {
@@ -351,6 +362,7 @@ function completed(call: string, partial: object): object {
     push,
     queues,
     quotas,
+    mirrors,
     routes,
     schedules,
     schemas,

@@ -51,6 +51,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       'Controller/CommitArchives',
       'Controller/RestoreMetadata',
       'ArchiveReports/ReportArchive',
+      'MirrorNodes/SyncMirrorGroups',
       'Quorum/Send',
       'Replica/Fetch',
       'QueueCoordinator/List',

@@ -13,6 +13,7 @@ import { type SecuredProcesses, startSecuredProcesses } from '../secured-process
 import { authority } from '../tls-support.ts'
 import { Receiver } from '../webhooks/push-support.ts'
 import { ALERTS, DASHBOARDS, type Dashboard, read } from './monitoring-files.ts'
+import { OPEN_NODE } from '../topologies.ts'
 
 const SLOW = { interval: 500, timeout: 60_000 }
 
@@ -28,6 +29,9 @@ async function useFeatures(tm: Tidemark, receiver: Receiver): Promise<void> {
   await tm.admin.push.create('hooks', { topic: 'orders', url: receiver.url })
   await tm.admin.routes.create('mirror', { from: 'orders', to: 'copies' })
   await tm.admin.routes.create('undecodable', { from: 'orders', to: 'copies', filter: 'value.city=Berlin' })
+  const source = await OPEN_NODE.deploy()
+  await source.createTopic('mirrored', { partitions: 1 })
+  await tm.admin.mirrors.create('prod', { from: source.entry.address })
   await tm.admin.createTopic('keyed', { partitions: 1 })
   await tm.admin.schedules.create('yearly', { cron: '0 0 1 1 *', to: 'keyed', value: 'tick' })
   await tm.admin.groups.resetOffsets('billing', { offsets: [{ topic: 'orders', partition: 0, offset: 0n }] })

@@ -23,6 +23,7 @@ const WITHOUT_OBJECT_RESULT = Object.entries({
   'tm.admin.schedules': 'pause resume delete runNow adopt',
   'tm.admin.push': 'update rotateSecret pause resume delete',
   'tm.admin.routes': 'update pause resume delete',
+  'tm.admin.mirrors': 'update pause resume delete',
   producer: 'enqueue ready flush close',
   consumer: 'run seek pause resume',
   member: 'run commit seek pause resume',
@@ -163,6 +164,15 @@ async function useDeliveries({ admin }: Tidemark): Promise<void> {
   await Promise.all([push.delete('hook'), routes.delete('copy')])
 }
 
+async function useMirrors({ admin: { mirrors } }: Tidemark): Promise<void> {
+  const source = await OPEN_NODE.deploy()
+  await source.createTopic('mirrored', { partitions: 1 })
+  await mirrors.create('prod', { from: source.entry.address })
+  await mirrors.promote('prod', { force: true })
+  await Promise.all([mirrors.list(), mirrors.describe('prod'), mirrors.verify('prod')])
+  await mirrors.delete('prod')
+}
+
 it('every result, event and error of the public API works with JSON.stringify', async () => {
   const options = new Bucket().options({}, { settings: { pushAllow: ['127.0.0.1'] } })
   const cluster = await OPEN_NODE.deploy(options)
@@ -183,6 +193,7 @@ it('every result, event and error of the public API works with JSON.stringify', 
   await useAdmin(tm, collect)
   await useTransactions(tm)
   await useDeliveries(tm)
+  await useMirrors(tm)
   await untilArchived(cluster)
   await Promise.all([tm.admin.archive.list(), tm.admin.archive.verify(), tm.admin.archive.createPoint()])
   await tm.admin.archive.restoreTopic('orders', { as: 'restored' })

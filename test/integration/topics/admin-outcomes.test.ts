@@ -14,7 +14,7 @@ import { nodeClock, nodeRandom, nodeTimers } from '../../../runtime/node.ts'
 import { NEVER_MS } from '../../support/timeouts.ts'
 import { Bucket, produce } from '../archive/archive-support.ts'
 import { ADMIN } from '../auth/auth-support.ts'
-import { type Deployment, TOPOLOGIES } from '../topologies.ts'
+import { type Deployment, OPEN_NODE, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { ALLOW_RECEIVERS } from '../webhooks/push-support.ts'
 
 interface Change {
@@ -47,6 +47,16 @@ const createSchedule = (admin: Admin, name: string) => admin.schedules.create(na
 const createQueue = (admin: Admin, name: string) => admin.queues.reset(queueOf(name), 'earliest')
 const createGroup = (admin: Admin, name: string) => admin.groups.resetOffsets(name, 'earliest', { topics: [{ topic: name }] })
 const createToken = (admin: Admin, name: string) => admin.users.createToken(name, 'token')
+
+const mirrorSource = shareCluster(OPEN_NODE.deploy)
+const promoteMirror = (admin: Admin, name: string) => admin.mirrors.promote(name, { force: true })
+let mirroredCount = 0
+
+async function createMirror(admin: Admin, name: string): Promise<unknown> {
+  const topics = `mirrored-${mirroredCount++}`
+  await mirrorSource().createTopic(topics, { partitions: 1 })
+  return admin.mirrors.create(name, { from: mirrorSource().entry.address, topics })
+}
 
 function after(create: Change['run']): Pick<Change, 'given'> {
   return { given: (cluster, name) => create(cluster.admin.admin, name) }
@@ -202,6 +212,21 @@ const METHODS: Table<Admin> = {
     pause: { rpc: 'pauseRoute', ...after(createRoute), run: (admin, name) => admin.routes.pause(name) },
     resume: { rpc: 'resumeRoute', ...after(createRoute), run: (admin, name) => admin.routes.resume(name) },
     delete: { rpc: 'deleteRoute', ...after(createRoute), run: (admin, name) => admin.routes.delete(name) },
+  },
+  mirrors: {
+    list: 'reads',
+    describe: 'reads',
+    verify: 'reads',
+    create: { rpc: 'createMirror', run: createMirror, retryResult: expect.objectContaining({ created: false }) },
+    update: { rpc: 'updateMirror', ...after(createMirror), run: (admin, name) => admin.mirrors.update(name, { throttle: '1MiB' }) },
+    pause: { rpc: 'pauseMirror', ...after(createMirror), run: (admin, name) => admin.mirrors.pause(name) },
+    resume: { rpc: 'resumeMirror', ...after(createMirror), run: (admin, name) => admin.mirrors.resume(name) },
+    promote: { rpc: 'promoteMirror', ...after(createMirror), run: promoteMirror },
+    delete: {
+      rpc: 'deleteMirror',
+      ...after((admin, name) => createMirror(admin, name).then(() => promoteMirror(admin, name))),
+      run: (admin, name) => admin.mirrors.delete(name),
+    },
   },
   archive: {
     status: 'reads',

@@ -12,10 +12,14 @@ import {
   MetadataBatch,
   MetadataRecord,
   MetadataSnapshot,
+  MirrorCheckpoint,
   PartitionRecord,
+  StoredMirror,
   StoredRoute,
   StoredSubscription,
+  TopicMirror,
 } from "./metadata.ts";
+import { PromotedPartition } from "./mirror_types.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -395,7 +399,7 @@ export interface ArchiveCommitResult {
 /** Metadata from an archive. */
 export interface RestoreMetadataRequest {
   topics: RestoredTopic[];
-  /** Access entries, group settings, cluster settings, webhooks and routes. */
+  /** Access entries, group settings, cluster settings, webhooks, routes and mirrors. */
   records: MetadataRecord[];
   /** No producer id below this one is allocated afterwards. */
   nextProducerId: number;
@@ -416,6 +420,7 @@ export interface RestoredTopic {
   /** See TopicRecord.has_grown. */
   hasGrown?: boolean | undefined;
   deadLetters?: DeadLetterState | undefined;
+  mirror?: TopicMirror | undefined;
 }
 
 export interface RestoredTopic_ConfigsEntry {
@@ -466,6 +471,75 @@ export interface VoterDescription {
   directoryId: string;
   host: string;
   port: number;
+}
+
+/** One change to a mirror. */
+export interface AlterMirrorRequest {
+  name: string;
+  mirrorId: string;
+  change:
+    | { $case: "definition"; value: MirrorDefinition }
+    | { $case: "topic"; value: MirrorTopicChange }
+    | { $case: "checkpoints"; value: MirrorCheckpointChanges }
+    | { $case: "stop"; value: MirrorStop }
+    | { $case: "promotion"; value: MirrorPromotion }
+    | { $case: "resumption"; value: MirrorResumption }
+    | undefined;
+}
+
+/** The result of AlterMirror. */
+export interface AlterMirrorResponse {
+}
+
+/** Creates, updates or deletes a mirror by compare-and-set, like AlterRouteRequest. */
+export interface MirrorDefinition {
+  before: StoredMirror | undefined;
+  after: StoredMirror | undefined;
+}
+
+/** Creates a mirrored topic, or adds partitions and changes settings. */
+export interface MirrorTopicChange {
+  name: string;
+  sourceTopicId: string;
+  partitions: number;
+  configs: { [key: string]: string };
+  isFromTidemark: boolean;
+}
+
+export interface MirrorTopicChange_ConfigsEntry {
+  key: string;
+  value: string;
+}
+
+/** The checkpoints of one leader. */
+export interface MirrorCheckpointChanges {
+  partitions: MirrorCheckpointChange[];
+}
+
+/** A new checkpoint. It is ignored unless the local leader epoch is current. */
+export interface MirrorCheckpointChange {
+  topicId: string;
+  partition: number;
+  leaderEpoch: number;
+  checkpoint: MirrorCheckpoint | undefined;
+}
+
+/** Stops copying, as the first step of a forced promotion. */
+export interface MirrorStop {
+  topicIds: string[];
+}
+
+/** Makes topics writable. */
+export interface MirrorPromotion {
+  topicIds: string[];
+  ends: PromotedPartition[];
+  isWhole: boolean;
+  isForced: boolean;
+}
+
+/** Reverts a pause and MirrorStop. */
+export interface MirrorResumption {
+  skipMissing: boolean;
 }
 
 function createBaseProbeNodeRequest(): ProbeNodeRequest {
@@ -3141,6 +3215,7 @@ function createBaseRestoredTopic(): RestoredTopic {
     restoreId: undefined,
     hasGrown: undefined,
     deadLetters: undefined,
+    mirror: undefined,
   };
 }
 
@@ -3169,6 +3244,9 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
     }
     if (message.deadLetters !== undefined) {
       DeadLetterState.encode(message.deadLetters, writer.uint32(66).fork()).join();
+    }
+    if (message.mirror !== undefined) {
+      TopicMirror.encode(message.mirror, writer.uint32(74).fork()).join();
     }
     return writer;
   },
@@ -3251,6 +3329,14 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
             }
 
             message.deadLetters = DeadLetterState.decode(reader, reader.uint32());
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.mirror = TopicMirror.decode(reader, reader.uint32());
             continue;
           }
         }
@@ -3674,6 +3760,669 @@ export const VoterDescription: MessageFns<VoterDescription> = {
   },
 };
 
+function createBaseAlterMirrorRequest(): AlterMirrorRequest {
+  return { name: "", mirrorId: "", change: undefined };
+}
+
+export const AlterMirrorRequest: MessageFns<AlterMirrorRequest> = {
+  encode(message: AlterMirrorRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.mirrorId !== "") {
+      writer.uint32(18).string(message.mirrorId);
+    }
+    switch (message.change?.$case) {
+      case "definition":
+        MirrorDefinition.encode(message.change.value, writer.uint32(26).fork()).join();
+        break;
+      case "topic":
+        MirrorTopicChange.encode(message.change.value, writer.uint32(34).fork()).join();
+        break;
+      case "checkpoints":
+        MirrorCheckpointChanges.encode(message.change.value, writer.uint32(42).fork()).join();
+        break;
+      case "stop":
+        MirrorStop.encode(message.change.value, writer.uint32(50).fork()).join();
+        break;
+      case "promotion":
+        MirrorPromotion.encode(message.change.value, writer.uint32(58).fork()).join();
+        break;
+      case "resumption":
+        MirrorResumption.encode(message.change.value, writer.uint32(66).fork()).join();
+        break;
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterMirrorRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterMirrorRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.mirrorId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.change = { $case: "definition", value: MirrorDefinition.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.change = { $case: "topic", value: MirrorTopicChange.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.change = { $case: "checkpoints", value: MirrorCheckpointChanges.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.change = { $case: "stop", value: MirrorStop.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.change = { $case: "promotion", value: MirrorPromotion.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.change = { $case: "resumption", value: MirrorResumption.decode(reader, reader.uint32()) };
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAlterMirrorResponse(): AlterMirrorResponse {
+  return {};
+}
+
+export const AlterMirrorResponse: MessageFns<AlterMirrorResponse> = {
+  encode(_: AlterMirrorResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterMirrorResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterMirrorResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorDefinition(): MirrorDefinition {
+  return { before: undefined, after: undefined };
+}
+
+export const MirrorDefinition: MessageFns<MirrorDefinition> = {
+  encode(message: MirrorDefinition, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.before !== undefined) {
+      StoredMirror.encode(message.before, writer.uint32(10).fork()).join();
+    }
+    if (message.after !== undefined) {
+      StoredMirror.encode(message.after, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorDefinition {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorDefinition();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.before = StoredMirror.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.after = StoredMirror.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorTopicChange(): MirrorTopicChange {
+  return { name: "", sourceTopicId: "", partitions: 0, configs: {}, isFromTidemark: false };
+}
+
+export const MirrorTopicChange: MessageFns<MirrorTopicChange> = {
+  encode(message: MirrorTopicChange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.sourceTopicId !== "") {
+      writer.uint32(18).string(message.sourceTopicId);
+    }
+    if (message.partitions !== 0) {
+      writer.uint32(24).uint32(message.partitions);
+    }
+    globalThis.Object.entries(message.configs).forEach(([key, value]: [string, string]) => {
+      MirrorTopicChange_ConfigsEntry.encode({ key: key as any, value }, writer.uint32(34).fork()).join();
+    });
+    if (message.isFromTidemark !== false) {
+      writer.uint32(40).bool(message.isFromTidemark);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorTopicChange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorTopicChange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.sourceTopicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partitions = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            const entry4 = MirrorTopicChange_ConfigsEntry.decode(reader, reader.uint32());
+            if (entry4.value !== undefined) {
+              message.configs[entry4.key] = entry4.value;
+            }
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isFromTidemark = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorTopicChange_ConfigsEntry(): MirrorTopicChange_ConfigsEntry {
+  return { key: "", value: "" };
+}
+
+export const MirrorTopicChange_ConfigsEntry: MessageFns<MirrorTopicChange_ConfigsEntry> = {
+  encode(message: MirrorTopicChange_ConfigsEntry, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorTopicChange_ConfigsEntry {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorTopicChange_ConfigsEntry();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.value = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorCheckpointChanges(): MirrorCheckpointChanges {
+  return { partitions: [] };
+}
+
+export const MirrorCheckpointChanges: MessageFns<MirrorCheckpointChanges> = {
+  encode(message: MirrorCheckpointChanges, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.partitions) {
+      MirrorCheckpointChange.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorCheckpointChanges {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorCheckpointChanges();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.partitions.push(MirrorCheckpointChange.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorCheckpointChange(): MirrorCheckpointChange {
+  return { topicId: "", partition: 0, leaderEpoch: 0, checkpoint: undefined };
+}
+
+export const MirrorCheckpointChange: MessageFns<MirrorCheckpointChange> = {
+  encode(message: MirrorCheckpointChange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.leaderEpoch !== 0) {
+      writer.uint32(24).int32(message.leaderEpoch);
+    }
+    if (message.checkpoint !== undefined) {
+      MirrorCheckpoint.encode(message.checkpoint, writer.uint32(34).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorCheckpointChange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorCheckpointChange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.leaderEpoch = reader.int32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.checkpoint = MirrorCheckpoint.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorStop(): MirrorStop {
+  return { topicIds: [] };
+}
+
+export const MirrorStop: MessageFns<MirrorStop> = {
+  encode(message: MirrorStop, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.topicIds) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorStop {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorStop();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicIds.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorPromotion(): MirrorPromotion {
+  return { topicIds: [], ends: [], isWhole: false, isForced: false };
+}
+
+export const MirrorPromotion: MessageFns<MirrorPromotion> = {
+  encode(message: MirrorPromotion, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.topicIds) {
+      writer.uint32(10).string(v!);
+    }
+    for (const v of message.ends) {
+      PromotedPartition.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.isWhole !== false) {
+      writer.uint32(24).bool(message.isWhole);
+    }
+    if (message.isForced !== false) {
+      writer.uint32(32).bool(message.isForced);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorPromotion {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorPromotion();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicIds.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.ends.push(PromotedPartition.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.isWhole = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isForced = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorResumption(): MirrorResumption {
+  return { skipMissing: false };
+}
+
+export const MirrorResumption: MessageFns<MirrorResumption> = {
+  encode(message: MirrorResumption, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.skipMissing !== false) {
+      writer.uint32(8).bool(message.skipMissing);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorResumption {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorResumption();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.skipMissing = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 /**
  * The controller's API for nodes; clients do not use it. Any node serves FetchMetadata and ProbeNode. Only the active controller serves the
  * other calls. Other nodes reject them with NOT_CONTROLLER, and include the active controller's id if it is known.
@@ -3780,6 +4529,16 @@ export const ControllerService = {
     responseSerialize: (value: AlterRouteResponse): Buffer => Buffer.from(AlterRouteResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterRouteResponse => AlterRouteResponse.decode(value),
   },
+  /** Changes a mirror or its topics. */
+  alterMirror: {
+    path: "/tidemark.v1.Controller/AlterMirror" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: AlterMirrorRequest): Buffer => Buffer.from(AlterMirrorRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): AlterMirrorRequest => AlterMirrorRequest.decode(value),
+    responseSerialize: (value: AlterMirrorResponse): Buffer => Buffer.from(AlterMirrorResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): AlterMirrorResponse => AlterMirrorResponse.decode(value),
+  },
   /** Changes the archive states of partitions, at their leader's request. */
   commitArchives: {
     path: "/tidemark.v1.Controller/CommitArchives" as const,
@@ -3873,6 +4632,8 @@ export interface ControllerServer extends UntypedServiceImplementation {
   alterPush: handleUnaryCall<AlterPushRequest, AlterPushResponse>;
   /** Creates, updates or deletes a route. */
   alterRoute: handleUnaryCall<AlterRouteRequest, AlterRouteResponse>;
+  /** Changes a mirror or its topics. */
+  alterMirror: handleUnaryCall<AlterMirrorRequest, AlterMirrorResponse>;
   /** Changes the archive states of partitions, at their leader's request. */
   commitArchives: handleUnaryCall<CommitArchivesRequest, CommitArchivesResponse>;
   /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */

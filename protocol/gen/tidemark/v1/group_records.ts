@@ -146,7 +146,11 @@ export interface OffsetRecordValue {
   /** The topic name, for display. */
   topic: string;
   /** The topic's partition count at the time of the commit, which identifies partitions that were added later. Absent before version 0.3. */
-  partitionCount?: number | undefined;
+  partitionCount?:
+    | number
+    | undefined;
+  /** True if a mirror has copied the offset. */
+  isMirrored?: boolean | undefined;
 }
 
 /** The offsets that one open transaction has staged. The transaction's marker deletes the record. */
@@ -1030,6 +1034,7 @@ function createBaseOffsetRecordValue(): OffsetRecordValue {
     metadataVersion: 0,
     topic: "",
     partitionCount: undefined,
+    isMirrored: undefined,
   };
 }
 
@@ -1058,6 +1063,9 @@ export const OffsetRecordValue: MessageFns<OffsetRecordValue> = {
     }
     if (message.partitionCount !== undefined) {
       writer.uint32(64).uint32(message.partitionCount);
+    }
+    if (message.isMirrored !== undefined) {
+      writer.uint32(72).bool(message.isMirrored);
     }
     return writer;
   },
@@ -1137,6 +1145,14 @@ export const OffsetRecordValue: MessageFns<OffsetRecordValue> = {
             }
 
             message.partitionCount = reader.uint32();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.isMirrored = reader.bool();
             continue;
           }
         }

@@ -4,6 +4,7 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { OffsetGaps } from "./log.ts";
+import { MirrorSettings, PromotedPartition } from "./mirror_types.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -32,6 +33,8 @@ export interface MetadataRecord {
     | { $case: "route"; value: RouteRecord }
     | { $case: "archive"; value: ArchiveRecord }
     | { $case: "schemaId"; value: SchemaIdRecord }
+    | { $case: "mirror"; value: MirrorRecord }
+    | { $case: "topicMirror"; value: TopicMirrorRecord }
     | undefined;
 }
 
@@ -478,6 +481,67 @@ export interface Quota_LimitsEntry {
   value: number;
 }
 
+/** Creates, updates or deletes a mirror. Requires feature level 8. */
+export interface MirrorRecord {
+  name: string;
+  /** Unset to delete the mirror. */
+  mirror: StoredMirror | undefined;
+}
+
+/** A stored mirror, including its secrets. */
+export interface StoredMirror {
+  name: string;
+  /** Distinguishes the mirror from a deleted one with the same name. */
+  mirrorId: string;
+  settings: MirrorSettings | undefined;
+  sourceClusterId: string;
+  /** The principal whose permissions the mirror uses, and that principal's client address. */
+  owner: string;
+  ownerHost: string;
+  paused: boolean;
+  /** The whole mirror was promoted, so it only watches the source. */
+  promoted: boolean;
+  /** These topics are not copied again if they are deleted. */
+  promotedTopics: string[];
+  /** The keys of the ACLs and quotas that the mirror has created. It changes and removes only these. */
+  accessKeys: string[];
+}
+
+/** Sets or removes the mirror state of a topic. Requires feature level 8. */
+export interface TopicMirrorRecord {
+  topicId: string;
+  state: TopicMirror | undefined;
+}
+
+/** The state of a topic that a mirror has created. */
+export interface TopicMirror {
+  /** The name of the mirror. */
+  name: string;
+  /** Empty if the source has no topic ids. */
+  sourceTopicId: string;
+  /** A forced promotion has begun, so the topic accepts records from neither the mirror nor producers. */
+  stopped: boolean;
+  /** Indexed by partition number. New partitions can be missing. */
+  checkpoints: MirrorCheckpoint[];
+  /** Indexed by partition number. Empty until the topic is promoted. */
+  ends: PromotedPartition[];
+  isFromTidemark: boolean;
+}
+
+/** What a new leader of a mirrored partition cannot read from its log. */
+export interface MirrorCheckpoint {
+  /** The copy is a prefix of the log of the source's leader in this epoch. -1 if unknown. */
+  sourceEpoch: number;
+  /** A time at which the copy was complete or empty, in milliseconds since the Unix epoch. */
+  syncedMs: number;
+  /** Why copying cannot continue. Empty if it can. */
+  blocked: string;
+  /** The partition is blocked only because records are missing. */
+  isSkippable: boolean;
+  /** An operator has accepted missing records until the partition catches up. */
+  skipsMissing: boolean;
+}
+
 function createBaseMetadataRecord(): MetadataRecord {
   return { record: undefined };
 }
@@ -535,6 +599,12 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
         break;
       case "schemaId":
         SchemaIdRecord.encode(message.record.value, writer.uint32(138).fork()).join();
+        break;
+      case "mirror":
+        MirrorRecord.encode(message.record.value, writer.uint32(146).fork()).join();
+        break;
+      case "topicMirror":
+        TopicMirrorRecord.encode(message.record.value, writer.uint32(154).fork()).join();
         break;
     }
     return writer;
@@ -687,6 +757,22 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
             }
 
             message.record = { $case: "schemaId", value: SchemaIdRecord.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 18: {
+            if (tag !== 146) {
+              break;
+            }
+
+            message.record = { $case: "mirror", value: MirrorRecord.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 19: {
+            if (tag !== 154) {
+              break;
+            }
+
+            message.record = { $case: "topicMirror", value: TopicMirrorRecord.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -3866,6 +3952,467 @@ export const Quota_LimitsEntry: MessageFns<Quota_LimitsEntry> = {
             }
 
             message.value = reader.double();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorRecord(): MirrorRecord {
+  return { name: "", mirror: undefined };
+}
+
+export const MirrorRecord: MessageFns<MirrorRecord> = {
+  encode(message: MirrorRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.mirror !== undefined) {
+      StoredMirror.encode(message.mirror, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.mirror = StoredMirror.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStoredMirror(): StoredMirror {
+  return {
+    name: "",
+    mirrorId: "",
+    settings: undefined,
+    sourceClusterId: "",
+    owner: "",
+    ownerHost: "",
+    paused: false,
+    promoted: false,
+    promotedTopics: [],
+    accessKeys: [],
+  };
+}
+
+export const StoredMirror: MessageFns<StoredMirror> = {
+  encode(message: StoredMirror, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.mirrorId !== "") {
+      writer.uint32(18).string(message.mirrorId);
+    }
+    if (message.settings !== undefined) {
+      MirrorSettings.encode(message.settings, writer.uint32(26).fork()).join();
+    }
+    if (message.sourceClusterId !== "") {
+      writer.uint32(34).string(message.sourceClusterId);
+    }
+    if (message.owner !== "") {
+      writer.uint32(42).string(message.owner);
+    }
+    if (message.ownerHost !== "") {
+      writer.uint32(50).string(message.ownerHost);
+    }
+    if (message.paused !== false) {
+      writer.uint32(56).bool(message.paused);
+    }
+    if (message.promoted !== false) {
+      writer.uint32(64).bool(message.promoted);
+    }
+    for (const v of message.promotedTopics) {
+      writer.uint32(74).string(v!);
+    }
+    for (const v of message.accessKeys) {
+      writer.uint32(82).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StoredMirror {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStoredMirror();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.mirrorId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.settings = MirrorSettings.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.sourceClusterId = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.owner = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.ownerHost = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.paused = reader.bool();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.promoted = reader.bool();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.promotedTopics.push(reader.string());
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.accessKeys.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseTopicMirrorRecord(): TopicMirrorRecord {
+  return { topicId: "", state: undefined };
+}
+
+export const TopicMirrorRecord: MessageFns<TopicMirrorRecord> = {
+  encode(message: TopicMirrorRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.state !== undefined) {
+      TopicMirror.encode(message.state, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): TopicMirrorRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTopicMirrorRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.state = TopicMirror.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseTopicMirror(): TopicMirror {
+  return { name: "", sourceTopicId: "", stopped: false, checkpoints: [], ends: [], isFromTidemark: false };
+}
+
+export const TopicMirror: MessageFns<TopicMirror> = {
+  encode(message: TopicMirror, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.sourceTopicId !== "") {
+      writer.uint32(18).string(message.sourceTopicId);
+    }
+    if (message.stopped !== false) {
+      writer.uint32(24).bool(message.stopped);
+    }
+    for (const v of message.checkpoints) {
+      MirrorCheckpoint.encode(v!, writer.uint32(34).fork()).join();
+    }
+    for (const v of message.ends) {
+      PromotedPartition.encode(v!, writer.uint32(42).fork()).join();
+    }
+    if (message.isFromTidemark !== false) {
+      writer.uint32(48).bool(message.isFromTidemark);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): TopicMirror {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTopicMirror();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.sourceTopicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.stopped = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.checkpoints.push(MirrorCheckpoint.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.ends.push(PromotedPartition.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isFromTidemark = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorCheckpoint(): MirrorCheckpoint {
+  return { sourceEpoch: 0, syncedMs: 0, blocked: "", isSkippable: false, skipsMissing: false };
+}
+
+export const MirrorCheckpoint: MessageFns<MirrorCheckpoint> = {
+  encode(message: MirrorCheckpoint, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.sourceEpoch !== 0) {
+      writer.uint32(8).int32(message.sourceEpoch);
+    }
+    if (message.syncedMs !== 0) {
+      writer.uint32(16).uint64(message.syncedMs);
+    }
+    if (message.blocked !== "") {
+      writer.uint32(26).string(message.blocked);
+    }
+    if (message.isSkippable !== false) {
+      writer.uint32(32).bool(message.isSkippable);
+    }
+    if (message.skipsMissing !== false) {
+      writer.uint32(40).bool(message.skipsMissing);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorCheckpoint {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorCheckpoint();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.sourceEpoch = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.syncedMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.blocked = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isSkippable = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.skipsMissing = reader.bool();
             continue;
           }
         }
