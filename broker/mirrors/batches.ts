@@ -14,6 +14,7 @@ import {
   readBatchSize,
   updateChecksum,
   writeInt64,
+  MIRRORED_PRODUCER_ID_MIN,
 } from '../../protocol/records/batch-header.ts'
 import { checkedHeader, readField } from '../../protocol/records/batch-reader.ts'
 import { withoutRecords } from '../../protocol/records/batch-rewrite.ts'
@@ -21,12 +22,6 @@ import { buildMarker, NO_TRANSACTION_NUMBER } from '../../protocol/records/contr
 import { readVarint } from '../../protocol/records/varint.ts'
 import { emptyBatch } from '../partitions/gap-batches.ts'
 import { convertMessage } from './legacy-messages.ts'
-
-/**
- * The producer ids of a source are moved to the range from here to `NODE_PRODUCER_ID_MIN`, which the controller never reaches. The copied
- * batches therefore cannot deduplicate or fence a local producer, on any replica and after any restore.
- */
-export const MIRRORED_PRODUCER_ID_MIN: number = 2 ** 51
 
 /** Old messages grow when they are converted. The remaining ones are fetched again. */
 const CONVERTED_BYTES_MAX = 16 * 1024 * 1024

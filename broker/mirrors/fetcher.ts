@@ -103,12 +103,15 @@ export class Fetcher {
     const [positions, sentMs] = [ready.map(({ position }) => position as Position), time.now()]
     const limits = { maxBytes: Math.min(bytes, FETCH_BYTES), maxWaitMs: ready.length < copies.length ? COMMIT_WAIT_MS : FETCH_WAIT_MS }
     const { partitions, throttleMs } = await connection.fetch(positions, limits)
+    let queuedBytes = 0
     for (const [at, fetched] of partitions.entries()) {
       const [copy, position] = [ready[at] as PartitionCopy, positions[at] as Position]
       throttle?.charge(this.#brokerId, fetched.records.length)
-      if (copy.position !== position) continue
+      // Old message formats are decompressed, so a response can grow. The partitions that do not fit are fetched again.
+      if (copy.position !== position || queuedBytes > 4 * FETCH_BYTES) continue
       if (fetched.error === undefined) await copy.accept(position, fetched, sentMs).catch(failWith(copy))
       else copy.fail(`the source returned ${fetched.error}`)
+      queuedBytes += copy.partition.log.unwrittenBytes
     }
     if (throttleMs > 0) await sleep(Math.min(throttleMs, SOURCE_THROTTLE_MAX_MS), runtime.timers, signal)
   }

@@ -27,7 +27,6 @@ export type {
   CreateMirrorResponse,
   MirrorDescription,
   MirrorPartition,
-  MirrorRequest,
   PromoteMirrorRequest,
   PromoteMirrorResponse,
   ResumeMirrorRequest,
@@ -35,6 +34,8 @@ export type {
   VerifyMirrorRequest,
   VerifyMirrorResponse,
 } from '../../protocol/gen/tidemark/v1/mirrors.ts'
+
+export type MirrorRequest = Pick<StoredMirror, 'name'>
 
 /** The mirror operations of another node. */
 export interface RemoteMirrors {

@@ -11,8 +11,12 @@ import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { hangingAbort, INQUIRE_AFTER_MS, INQUIRY_INTERVAL_MS, type Inquiry, type Resolution } from './markers.ts'
 import { appendMarker } from './write-markers.ts'
+import { MIRRORED_PRODUCER_ID_MIN } from '../../protocol/records/batch-header.ts'
 
 type Deps = Pick<PartitionServices, 'partitions' | 'runtime'>
+
+/** A mirrored transaction has no coordinator here, and the cluster may have none at all. */
+const NO_COORDINATOR: Resolution = { pending: false, marker: undefined, fenced: false }
 
 export class HangingTransactions {
   /** The number of hanging transactions that this node has aborted. */
@@ -56,7 +60,10 @@ export class HangingTransactions {
     this.#inquiring.add(open)
     try {
       const participant = { kind: 'partition', topic, topicId, partition: number } as const
-      const resolution = await this.#inquire({ producerId, epoch, participant, ageMs: Math.round(ageMs), abandoned: false })
+      const resolution =
+        producerId >= MIRRORED_PRODUCER_ID_MIN
+          ? NO_COORDINATOR
+          : await this.#inquire({ producerId, epoch, participant, ageMs: Math.round(ageMs), abandoned: false })
       if (resolution.pending || !isStillOpen()) return
       partition.checkLeadership(leaderEpoch)
       if (resolution.marker !== undefined) appendMarker(partition, resolution.marker)

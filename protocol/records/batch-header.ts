@@ -82,6 +82,12 @@ const INT31_MAX = 0x7fffffff
  */
 export const NODE_PRODUCER_ID_MIN: number = 2 ** 52
 
+/**
+ * A mirror moves producer ids to the range from here to `NODE_PRODUCER_ID_MIN`, which the controller never reaches. The copied
+ * batches therefore cannot deduplicate or fence a local producer, on any replica and after any restore.
+ */
+export const MIRRORED_PRODUCER_ID_MIN: number = 2 ** 51
+
 /** The fields of a batch header. Timestamps in milliseconds since 1970. */
 export interface BatchHeader {
   readonly baseOffset: number

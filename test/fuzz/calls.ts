@@ -27,6 +27,8 @@ import { replicaService } from '../../protocol/grpc/replica-codec.ts'
 import type { Chance } from '../support/random.ts'
 import { contract, fieldsOf, noteFields, sampleMessage, sampleMessages, type Vocabulary } from './messages.ts'
 import { must } from './target.ts'
+import { MirrorNodesService } from '../../protocol/gen/tidemark/v1/mirror_nodes.ts'
+import { MirrorsService } from '../../protocol/gen/tidemark/v1/mirrors.ts'
 
 /** Every method of the gRPC API. */
 export const ALL_CALLS = [...contract]
@@ -68,6 +70,8 @@ const CODECS = new Map(
     SchemasService,
     ArchiveService,
     ArchiveReportsService,
+    MirrorsService,
+    MirrorNodesService,
     QuotasService,
     AccessService,
     replicaService,

@@ -13,12 +13,16 @@ import { lookUpPositions } from '../../records/log-positions.ts'
 import type { Link, MirrorServices, MirrorWarning } from '../services.ts'
 import { selector } from '../settings.ts'
 import { sourceError } from '../source.ts'
+import { THIS_NODE } from '../../records/router.ts'
 
 export interface SourceGroup {
   readonly group: string
   readonly protocol: string
   readonly brokerId: number
 }
+
+/** How long to wait for a coordinator that is still loading, as it is in a new cluster. */
+const LOADING_MS = 3000
 
 type Commit = PartitionCommit & { readonly key: PartitionKey }
 
@@ -53,6 +57,8 @@ export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mod
   const [ends, ids] = [await readEnds(broker, topics), new Map(topics.map(({ name, topicId }) => [name, topicId]))]
   // If a topic is still mirrored after this, `ends` includes no records of local producers.
   await broker.catchUp.requireSync()
+  const { clock } = broker.runtime
+  const retryUntilMs = clock.monotonic() + LOADING_MS
   const sync = async ({ group, brokerId }: SourceGroup): Promise<void> => {
     const offsets = await (await source.broker(brokerId)).groupOffsets(group, mode === 'final')
     const commits = offsets.flatMap(({ topic, partition, offset, metadata, error }): Commit[] => {
@@ -64,7 +70,8 @@ export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mod
       if (typeof end !== 'number' || offset < 0) return []
       return [{ key, topic, topicId, partition, offset: Math.min(offset, end), metadata, leaderEpoch: -1, assignedEpoch: 0 }]
     })
-    if (commits.length > 0) problems.push(...(await applyCommits(link, group, commits, mode === 'compare')))
+    const apply = (): Promise<string[]> => applyCommits(link, group, commits, mode === 'compare')
+    if (commits.length > 0) problems.push(...(await broker.router.retry(THIS_NODE, retryUntilMs - clock.monotonic(), apply)))
   }
   await forEachConcurrently(groups, 8, (one) =>
     sync(one).catch((error: unknown) => problems.push(`cannot copy group ${one.group}: ${TidemarkError.from(error).message}`)),

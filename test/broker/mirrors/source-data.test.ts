@@ -1,11 +1,11 @@
 /** The irregular batches and responses that only Apache Kafka, or a faulty source, sends. */
 import { crc32, gzipSync } from 'node:zlib'
 import { expect, it } from 'vitest'
-import { importBatches, MIRRORED_PRODUCER_ID_MIN } from '../../../broker/mirrors/batches.ts'
+import { importBatches } from '../../../broker/mirrors/batches.ts'
 import { type DialSource, SourceConnection } from '../../../broker/transport/kafka/source/connection.ts'
 import { WireWriter } from '../../../broker/transport/kafka/wire.ts'
 import { compress } from '../../../protocol/compression/compression.ts'
-import { BATCH_HEADER_BYTES, isTransactionalBatch } from '../../../protocol/records/batch-header.ts'
+import { BATCH_HEADER_BYTES, isTransactionalBatch, MIRRORED_PRODUCER_ID_MIN } from '../../../protocol/records/batch-header.ts'
 import { readRecords } from '../../../protocol/records/batch-reader.ts'
 import { withRecords } from '../../../protocol/records/batch-rewrite.ts'
 import { buildMarker, readMarker } from '../../../protocol/records/control-batch.ts'

@@ -44,6 +44,12 @@ function mayWait(path: string, request: Request): boolean {
   return (request.maxWaitMs ?? 0) > 0 || path === ALTER_QUORUM
 }
 
+/** The node would connect to the source of a mirror, so a request that may have a valid address is not sent. */
+function hasMirrorAddress(value: unknown): boolean {
+  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return false
+  return ('brokers' in value && String(value.brokers).includes(':')) || Object.values(value).some(hasMirrorAddress)
+}
+
 class NodeUnderFire {
   readonly #fields = new FieldCount(ALL_CALLS, 'input')
   readonly #codes = new Map<string, number>()
@@ -125,6 +131,7 @@ class NodeUnderFire {
     const refusal = request instanceof TidemarkError ? request : undefined
     // Undecodable requests never reach a handler, so a sample is enough to check the node's response to them.
     if (refusal !== undefined && this.#undecodable++ % SENT_ANYWAY_EVERY !== 0) throw refusal
+    if (refusal === undefined && hasMirrorAddress(request)) return
     const asked = this.#ticks
     const error = await this.#ask(path, message)
     if (error === 'late') {

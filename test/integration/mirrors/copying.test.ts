@@ -123,7 +123,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect(mirrors.promote(name)).rejects.toThrow('ends at offset 1 here, and at 3')
     await expect.poll(() => Promise.all(groups.map((group) => offsetOf(target, group)))).toEqual([1, 1, 1])
     expect(await pagesOf(target, '/metrics')).toContain('tidemark_mirror_lag_records{mirror="slow",topic="slow"} 2')
-    const member = target.tm.consumer(name, { group: 'a-joined' })
+    const member = target.tm.consumer(name, { group: 'a-joined', start: 'earliest' })
     const reading = Array.fromAsync(member)
     await new Promise((resolve) => member.on('assigned', resolve))
     await Promise.all([member.close(), reading])

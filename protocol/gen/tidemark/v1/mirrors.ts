@@ -10,13 +10,19 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/mirrors.proto";
 
-/** Names a mirror. */
-export interface MirrorRequest {
+/** The mirror to describe, or an empty name for all. */
+export interface ListMirrorsRequest {
   name: string;
 }
 
-/** The result of a change to a mirror. */
-export interface MirrorChanged {
+/** A mirror to pause. */
+export interface PauseMirrorRequest {
+  name: string;
+}
+
+/** A mirror to delete. */
+export interface DeleteMirrorRequest {
+  name: string;
 }
 
 /** A mirror to create. */
@@ -141,19 +147,35 @@ export interface PromoteMirrorResponse {
   partitions: PromotedPartition[];
 }
 
-function createBaseMirrorRequest(): MirrorRequest {
+/** The result of UpdateMirror. */
+export interface UpdateMirrorResponse {
+}
+
+/** The result of PauseMirror. */
+export interface PauseMirrorResponse {
+}
+
+/** The result of ResumeMirror. */
+export interface ResumeMirrorResponse {
+}
+
+/** The result of DeleteMirror. */
+export interface DeleteMirrorResponse {
+}
+
+function createBaseListMirrorsRequest(): ListMirrorsRequest {
   return { name: "" };
 }
 
-export const MirrorRequest: MessageFns<MirrorRequest> = {
-  encode(message: MirrorRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const ListMirrorsRequest: MessageFns<ListMirrorsRequest> = {
+  encode(message: ListMirrorsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.name !== "") {
       writer.uint32(10).string(message.name);
     }
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): MirrorRequest {
+  decode(input: BinaryReader | Uint8Array, length?: number): ListMirrorsRequest {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -162,7 +184,7 @@ export const MirrorRequest: MessageFns<MirrorRequest> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseMirrorRequest();
+      const message = createBaseListMirrorsRequest();
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -187,16 +209,19 @@ export const MirrorRequest: MessageFns<MirrorRequest> = {
   },
 };
 
-function createBaseMirrorChanged(): MirrorChanged {
-  return {};
+function createBasePauseMirrorRequest(): PauseMirrorRequest {
+  return { name: "" };
 }
 
-export const MirrorChanged: MessageFns<MirrorChanged> = {
-  encode(_: MirrorChanged, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const PauseMirrorRequest: MessageFns<PauseMirrorRequest> = {
+  encode(message: PauseMirrorRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): MirrorChanged {
+  decode(input: BinaryReader | Uint8Array, length?: number): PauseMirrorRequest {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -205,10 +230,64 @@ export const MirrorChanged: MessageFns<MirrorChanged> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseMirrorChanged();
+      const message = createBasePauseMirrorRequest();
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDeleteMirrorRequest(): DeleteMirrorRequest {
+  return { name: "" };
+}
+
+export const DeleteMirrorRequest: MessageFns<DeleteMirrorRequest> = {
+  encode(message: DeleteMirrorRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeleteMirrorRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeleteMirrorRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1159,6 +1238,146 @@ export const PromoteMirrorResponse: MessageFns<PromoteMirrorResponse> = {
   },
 };
 
+function createBaseUpdateMirrorResponse(): UpdateMirrorResponse {
+  return {};
+}
+
+export const UpdateMirrorResponse: MessageFns<UpdateMirrorResponse> = {
+  encode(_: UpdateMirrorResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): UpdateMirrorResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseUpdateMirrorResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePauseMirrorResponse(): PauseMirrorResponse {
+  return {};
+}
+
+export const PauseMirrorResponse: MessageFns<PauseMirrorResponse> = {
+  encode(_: PauseMirrorResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PauseMirrorResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePauseMirrorResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseResumeMirrorResponse(): ResumeMirrorResponse {
+  return {};
+}
+
+export const ResumeMirrorResponse: MessageFns<ResumeMirrorResponse> = {
+  encode(_: ResumeMirrorResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ResumeMirrorResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseResumeMirrorResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDeleteMirrorResponse(): DeleteMirrorResponse {
+  return {};
+}
+
+export const DeleteMirrorResponse: MessageFns<DeleteMirrorResponse> = {
+  encode(_: DeleteMirrorResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeleteMirrorResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeleteMirrorResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 /** Mirrors copy topics from another cluster and keep their offsets. Any node accepts these calls. */
 export type MirrorsService = typeof MirrorsService;
 export const MirrorsService = {
@@ -1180,16 +1399,17 @@ export const MirrorsService = {
     responseStream: false as const,
     requestSerialize: (value: UpdateMirrorRequest): Buffer => Buffer.from(UpdateMirrorRequest.encode(value).finish()),
     requestDeserialize: (value: Buffer): UpdateMirrorRequest => UpdateMirrorRequest.decode(value),
-    responseSerialize: (value: MirrorChanged): Buffer => Buffer.from(MirrorChanged.encode(value).finish()),
-    responseDeserialize: (value: Buffer): MirrorChanged => MirrorChanged.decode(value),
+    responseSerialize: (value: UpdateMirrorResponse): Buffer =>
+      Buffer.from(UpdateMirrorResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): UpdateMirrorResponse => UpdateMirrorResponse.decode(value),
   },
   /** Returns the settings and progress of one mirror or, if the name is empty, of all. */
   listMirrors: {
     path: "/tidemark.v1.Mirrors/ListMirrors" as const,
     requestStream: false as const,
     responseStream: false as const,
-    requestSerialize: (value: MirrorRequest): Buffer => Buffer.from(MirrorRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer): MirrorRequest => MirrorRequest.decode(value),
+    requestSerialize: (value: ListMirrorsRequest): Buffer => Buffer.from(ListMirrorsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ListMirrorsRequest => ListMirrorsRequest.decode(value),
     responseSerialize: (value: ListMirrorsResponse): Buffer => Buffer.from(ListMirrorsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListMirrorsResponse => ListMirrorsResponse.decode(value),
   },
@@ -1209,10 +1429,10 @@ export const MirrorsService = {
     path: "/tidemark.v1.Mirrors/PauseMirror" as const,
     requestStream: false as const,
     responseStream: false as const,
-    requestSerialize: (value: MirrorRequest): Buffer => Buffer.from(MirrorRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer): MirrorRequest => MirrorRequest.decode(value),
-    responseSerialize: (value: MirrorChanged): Buffer => Buffer.from(MirrorChanged.encode(value).finish()),
-    responseDeserialize: (value: Buffer): MirrorChanged => MirrorChanged.decode(value),
+    requestSerialize: (value: PauseMirrorRequest): Buffer => Buffer.from(PauseMirrorRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): PauseMirrorRequest => PauseMirrorRequest.decode(value),
+    responseSerialize: (value: PauseMirrorResponse): Buffer => Buffer.from(PauseMirrorResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): PauseMirrorResponse => PauseMirrorResponse.decode(value),
   },
   /** Continues after a pause or an interrupted promotion. */
   resumeMirror: {
@@ -1221,8 +1441,9 @@ export const MirrorsService = {
     responseStream: false as const,
     requestSerialize: (value: ResumeMirrorRequest): Buffer => Buffer.from(ResumeMirrorRequest.encode(value).finish()),
     requestDeserialize: (value: Buffer): ResumeMirrorRequest => ResumeMirrorRequest.decode(value),
-    responseSerialize: (value: MirrorChanged): Buffer => Buffer.from(MirrorChanged.encode(value).finish()),
-    responseDeserialize: (value: Buffer): MirrorChanged => MirrorChanged.decode(value),
+    responseSerialize: (value: ResumeMirrorResponse): Buffer =>
+      Buffer.from(ResumeMirrorResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ResumeMirrorResponse => ResumeMirrorResponse.decode(value),
   },
   /** Ends the copying of topics and makes them writable. */
   promoteMirror: {
@@ -1240,10 +1461,11 @@ export const MirrorsService = {
     path: "/tidemark.v1.Mirrors/DeleteMirror" as const,
     requestStream: false as const,
     responseStream: false as const,
-    requestSerialize: (value: MirrorRequest): Buffer => Buffer.from(MirrorRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer): MirrorRequest => MirrorRequest.decode(value),
-    responseSerialize: (value: MirrorChanged): Buffer => Buffer.from(MirrorChanged.encode(value).finish()),
-    responseDeserialize: (value: Buffer): MirrorChanged => MirrorChanged.decode(value),
+    requestSerialize: (value: DeleteMirrorRequest): Buffer => Buffer.from(DeleteMirrorRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): DeleteMirrorRequest => DeleteMirrorRequest.decode(value),
+    responseSerialize: (value: DeleteMirrorResponse): Buffer =>
+      Buffer.from(DeleteMirrorResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): DeleteMirrorResponse => DeleteMirrorResponse.decode(value),
   },
 } as const;
 
@@ -1251,19 +1473,19 @@ export interface MirrorsServer extends UntypedServiceImplementation {
   /** Checks the source, and creates the mirror and its topics. Succeeds if an identical mirror exists. */
   createMirror: handleUnaryCall<CreateMirrorRequest, CreateMirrorResponse>;
   /** Changes settings, and makes the caller the owner. */
-  updateMirror: handleUnaryCall<UpdateMirrorRequest, MirrorChanged>;
+  updateMirror: handleUnaryCall<UpdateMirrorRequest, UpdateMirrorResponse>;
   /** Returns the settings and progress of one mirror or, if the name is empty, of all. */
-  listMirrors: handleUnaryCall<MirrorRequest, ListMirrorsResponse>;
+  listMirrors: handleUnaryCall<ListMirrorsRequest, ListMirrorsResponse>;
   /** Compares a page of records, or the group offsets, with the source. */
   verifyMirror: handleUnaryCall<VerifyMirrorRequest, VerifyMirrorResponse>;
   /** Stops all requests to the source. */
-  pauseMirror: handleUnaryCall<MirrorRequest, MirrorChanged>;
+  pauseMirror: handleUnaryCall<PauseMirrorRequest, PauseMirrorResponse>;
   /** Continues after a pause or an interrupted promotion. */
-  resumeMirror: handleUnaryCall<ResumeMirrorRequest, MirrorChanged>;
+  resumeMirror: handleUnaryCall<ResumeMirrorRequest, ResumeMirrorResponse>;
   /** Ends the copying of topics and makes them writable. */
   promoteMirror: handleUnaryCall<PromoteMirrorRequest, PromoteMirrorResponse>;
   /** Deletes a mirror whose topics are all promoted or deleted. */
-  deleteMirror: handleUnaryCall<MirrorRequest, MirrorChanged>;
+  deleteMirror: handleUnaryCall<DeleteMirrorRequest, DeleteMirrorResponse>;
 }
 
 function longToNumber(int64: { toString(): string }): number {
