@@ -11,7 +11,7 @@ const EXIT_MEANINGS: Readonly<Record<keyof typeof EXIT, string>> = {
   notFound: 'Not found',
   refused: 'The command is valid, but conflicts with the current state, for example because the topic exists or the group has members',
   unhealthy: 'The cluster is unhealthy',
-  differences: '`diff` found differences',
+  differences: '`diff` or `mirror verify` found differences',
   interrupted: 'Interrupted',
 }
 
