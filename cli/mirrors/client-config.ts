@@ -38,7 +38,8 @@ function configOf(properties: ReadonlyMap<string, string>, directory: string): C
   const [brokers, given] = [get('bootstrap.servers'), get('security.protocol')?.toUpperCase()]
   const mayOmit = brokers !== undefined && !properties.keys().some((name) => /\b(ssl|sasl)\./.test(name))
   const protocol = given ?? (mayOmit ? 'PLAINTEXT' : '')
-  if (!/^(SASL_)?(PLAINTEXT|SSL)$/.test(protocol)) throw new Error('security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL')
+  if (!/^(SASL_)?(PLAINTEXT|SSL)$/.test(protocol))
+    throw new Error('security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, without quotes')
   const hasTls = protocol.endsWith('SSL')
   if (hasTls && /^(none)?$/.test(properties.get('ssl.endpoint.identification.algorithm') ?? 'https'))
     note("warning: a mirror always verifies host names; if the brokers' certificates have another name, pass --source-tls-server-name")
@@ -82,7 +83,7 @@ export function readKeyStore(label: string, path: string, password = ''): KeySto
     const problem =
       cause instanceof UnsupportedEncryptionError
         ? `has an unsupported encryption; convert it with \`${command}\``
-        : 'is not a valid PEM, JKS or PKCS12 file, or its password is wrong'
+        : `cannot be opened: its password is ${password === '' ? 'missing' : 'wrong'}, or it is not a PEM, JKS or PKCS12 file`
     throw new Error(`${label}: ${path} ${problem}`, { cause })
   }
 }
