@@ -71,7 +71,7 @@ export type {
   DelayedRecord,
 } from './admin/delayed-admin.ts'
 export { ApplyError, ConfigurationError } from './admin/declarative/errors.ts'
-export type { ExportedConfiguration, ExportedWebhook, ExportOptions } from './admin/declarative/export-types.ts'
+export type { ExportedConfiguration, ExportedMirror, ExportedWebhook, ExportOptions } from './admin/declarative/export-types.ts'
 export type {
   AclSpec,
   AppliedChange,
@@ -81,6 +81,7 @@ export type {
   ConfigurationPlan,
   ConfigurationProblem,
   DiffOptions,
+  MirrorSpec,
   PlannedChange,
   QuotaSpec,
   RouteSpec,

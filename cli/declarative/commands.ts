@@ -35,7 +35,7 @@ export function addDiff(program: Command): void {
 export function addApply(program: Command): void {
   program
     .command('apply')
-    .description('create and update the topics, ACLs, quotas, schedules, webhooks and routes in a file')
+    .description('create and update the topics, mirrors, ACLs, quotas, schedules, webhooks and routes in a file')
     .argument('<file>', FILE)
     .option('--prune', PRUNE)
     .action((path: string, flags: PlanFlags, command: Command) => apply(path, flags, command.optsWithGlobals()))
@@ -44,7 +44,7 @@ export function addApply(program: Command): void {
 export function addExport(program: Command): void {
   program
     .command('export')
-    .description('print the topics, ACLs, quotas, schedules, webhooks and routes as a file for `apply`')
+    .description('print the topics, mirrors, ACLs, quotas, schedules, webhooks and routes as a file for `apply`')
     .option('--partial', 'export the resources that you are authorized to describe and list the omissions, instead of failing')
     .option('--derived', 'also export the dead-letter and results topics that queues have created')
     .action((flags: ExportFlags, command: Command) => exportFile(flags, command.optsWithGlobals()))

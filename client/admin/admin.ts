@@ -236,7 +236,7 @@ export class Admin {
     return (await import('./declarative/apply.ts')).apply(this.#client, configuration, options)
   }
 
-  /** Exports topics, ACLs, quotas, schedules, webhooks and routes, without secrets. Throws if the caller may not see all of them. */
+  /** Exports topics, mirrors, ACLs, quotas, schedules, webhooks and routes, without secrets. Throws if the caller may not see all of them. */
   async export(options: ExportOptions = {}): Promise<ExportedConfiguration> {
     return (await import('./declarative/export.ts')).exportConfiguration(this.#client, options)
   }

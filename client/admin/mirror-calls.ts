@@ -119,7 +119,7 @@ function checkTypes(type: 'string' | 'boolean' | 'object', options: object): voi
       throw new TidemarkError('USAGE', `the mirror option ${name} must have the type ${type}`)
 }
 
-function settingsOf(options: UpdateMirrorOptions): MirrorSettings {
+export function settingsOf(options: UpdateMirrorOptions): MirrorSettings {
   const { from, topics, excludeTopics, groups, schemaRegistry, acls, quotas, retention } = options
   const texts = { topics, excludeTopics, groups, schemaRegistry }
   checkTypes('string', texts)

@@ -93,13 +93,17 @@ export interface MirrorDescription {
     readonly mechanism: string | undefined
     readonly user: string | undefined
   }
+  /** The pattern of the copied topics. */
   readonly topics: string
   readonly excludeTopics: string
   readonly groups: string
   readonly acls: boolean
   readonly quotas: boolean
+  /** The URL without its credentials. */
   readonly schemaRegistry: string | undefined
+  /** The limit for each node. Undefined if there is none. */
   readonly throttleBytesPerSecond: number | undefined
+  /** Undefined if the copies follow the retention of the source. */
   readonly retentionMs: number | undefined
   /** The principal that created or last updated the mirror. The mirror runs only while it has `alter` on the cluster. */
   readonly owner: string
@@ -127,6 +131,7 @@ export interface VerifyMirrorOptions extends AdminCall {
 
 /** The result of comparing a mirror with its source. Records that are not copied yet are not differences. */
 export interface MirrorVerification {
+  /** The size of the record batches that were compared. */
   readonly comparedBytes: number
   /** The first difference in each partition that has one. */
   readonly differences: readonly string[]

@@ -399,6 +399,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.TopicDescription.partitioner": "The hash that maps keys to partitions: murmur3 or murmur2.",
  "tidemark.v1.TopicDescription.max_message_bytes": "The topic's max.message.bytes, which producers need to split batches.",
  "tidemark.v1.TopicDescription.configs": "Settings that differ from their default.",
+ "tidemark.v1.TopicDescription.mirror": "The mirror that copies the topic, which is then read-only. Unset after the promotion.",
  "tidemark.v1.PartitionDescription": "The leader and replicas of a partition.",
  "tidemark.v1.PartitionDescription.leader": "The node id of the leader, or -1 if the partition has no leader.",
  "tidemark.v1.PartitionDescription.isr": "The in-sync replicas.",

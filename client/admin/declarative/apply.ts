@@ -8,6 +8,7 @@ import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import { planAcls } from './acls.ts'
 import { readConfiguration } from './desired-state.ts'
 import { ApplyError, ConfigurationError } from './errors.ts'
+import { planMirrors } from './mirrors.ts'
 import { isDenial, Planner, type Stage, type Step } from './planner.ts'
 import { planQuotas } from './quotas.ts'
 import { planRoutes } from './routes.ts'
@@ -66,6 +67,7 @@ async function plan(planner: Planner, configuration: Configuration): Promise<Sta
   const users = new Set([...desired.acls.map(({ user }) => user), ...desired.quotas.flatMap(({ subject }) => subject.user || [])])
   const stages = [
     ...(await planTopics(planner, desired.topics, desired.routes)),
+    ...(await planMirrors(planner, desired.mirrors)),
     ...(await planQuotas(planner, desired.root.get('quotas'), desired.quotas, users)),
     // Routes and webhooks start at the end of their topics, so they must exist before a new schedule writes its first record.
     ...(await planWebhooks(planner, desired.webhooks)),

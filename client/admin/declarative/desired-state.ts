@@ -4,6 +4,7 @@ import type { Rule } from '../acl-admin.ts'
 import { readAcls } from './acls.ts'
 import { Field } from './field.ts'
 import { limitedSection } from './limits.ts'
+import { type DesiredMirror, readMirrors } from './mirror-specs.ts'
 import { type DesiredQuota, readQuotas } from './quotas.ts'
 import { type DesiredRoute, readRoutes } from './routes.ts'
 import { type DesiredSchedule, readSchedules } from './schedule-specs.ts'
@@ -19,11 +20,12 @@ export interface DesiredState {
   readonly schedules: readonly DesiredSchedule[]
   readonly webhooks: readonly DesiredWebhook[]
   readonly routes: readonly DesiredRoute[]
+  readonly mirrors: readonly DesiredMirror[]
 }
 
 export async function readConfiguration(configuration: unknown, client?: EncodingClient): Promise<DesiredState> {
   const root = new Field(configuration ?? null)
-  root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes'], { rules: 'acls', push: 'webhooks' })
+  root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes', 'mirrors'], { rules: 'acls', push: 'webhooks' })
   return {
     root,
     topics: readTopics(limitedSection(root, 'topics')),
@@ -32,5 +34,6 @@ export async function readConfiguration(configuration: unknown, client?: Encodin
     schedules: await readSchedules(root.get('schedules'), client),
     webhooks: readWebhooks(limitedSection(root, 'webhooks')),
     routes: readRoutes(limitedSection(root, 'routes'), root.get('webhooks')),
+    mirrors: readMirrors(root.get('mirrors')),
   }
 }

@@ -55,16 +55,18 @@ export function scheduleSpec({ cron, zone, topic, record, partition, paused }: S
   }
 }
 
-/** `variables` holds the names of the environment variables that earlier webhooks use, and receives the new ones. */
+/** `variables` holds the names of the environment variables that are in use, and receives the new one. */
+export function newReference(name: string, variables: Set<string>): { env: string } {
+  const stem = name.replaceAll(/\W/g, '_').toUpperCase()
+  let env = stem
+  for (let number = 2; variables.has(env); number++) env = `${stem}_${number}`
+  variables.add(env)
+  return { env }
+}
+
 export function webhookSpec(webhook: PushDescription, variables: Set<string>): ExportedWebhook {
   const { name, topic, url, filter, headers, concurrency, attempts, timeoutMs, backoffMs, paused } = webhook
-  const reference = (purpose: string): { env: string } => {
-    const stem = `WEBHOOK_${name}_${purpose}`.replaceAll(/\W/g, '_').toUpperCase()
-    let env = stem
-    for (let number = 2; variables.has(env); number++) env = `${stem}_${number}`
-    variables.add(env)
-    return { env }
-  }
+  const reference = (purpose: string) => newReference(`WEBHOOK_${name}_${purpose}`, variables)
   return {
     topic,
     url: mayHoldCredentials(url) ? reference('url') : url,

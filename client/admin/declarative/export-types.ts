@@ -1,6 +1,6 @@
 /** The options and the result of `Admin.export`. */
 import type { AdminCall } from '../admin-call.ts'
-import type { AclSpec, QuotaSpec, RouteSpec, ScheduleSpec, TopicSpec, WebhookSpec } from './types.ts'
+import type { AclSpec, MirrorSpec, QuotaSpec, RouteSpec, ScheduleSpec, TopicSpec, WebhookSpec } from './types.ts'
 
 /** The options of `admin.export`. */
 export interface ExportOptions extends AdminCall {
@@ -16,6 +16,16 @@ export interface ExportedWebhook extends Omit<WebhookSpec, 'url' | 'headers' | '
   readonly headers?: Readonly<Record<string, { readonly env: string }>>
 }
 
+/** An exported mirror. Each value that may be a secret is replaced by the name of an environment variable. */
+export interface ExportedMirror extends Omit<MirrorSpec, 'from' | 'schemaRegistry'> {
+  readonly from: {
+    readonly brokers: readonly string[]
+    readonly tls?: { readonly ca?: string; readonly cert?: string; readonly key?: { readonly env: string }; readonly serverName?: string }
+    readonly sasl?: { readonly mechanism: string; readonly user: string; readonly password: { readonly env: string } }
+  }
+  readonly schemaRegistry?: { readonly env: string }
+}
+
 /** The result of `Admin.export`. */
 export interface ExportedConfiguration {
   /** The resources, sorted by name. Empty sections are absent. */
@@ -26,6 +36,7 @@ export interface ExportedConfiguration {
     readonly schedules?: Readonly<Record<string, ScheduleSpec>>
     readonly webhooks?: Readonly<Record<string, ExportedWebhook>>
     readonly routes?: Readonly<Record<string, RouteSpec>>
+    readonly mirrors?: Readonly<Record<string, ExportedMirror>>
   }
   /** Describes each resource or group of resources that was left out. */
   readonly omitted: readonly string[]

@@ -15,9 +15,10 @@ import { QuotaAdmin } from '../quota-admin.ts'
 import { RouteAdmin } from '../route-admin.ts'
 import { PushAdmin } from '../webhook-admin.ts'
 import { isExpressible } from './acls.ts'
-import { aclSpec, quotaSpec, routeSpec, scheduleSpec, topicSpec, webhookSpec } from './export-specs.ts'
-import type { ExportedConfiguration, ExportOptions } from './export-types.ts'
+import { aclSpec, newReference, quotaSpec, routeSpec, scheduleSpec, topicSpec, webhookSpec } from './export-specs.ts'
+import type { ExportedConfiguration, ExportedMirror, ExportOptions } from './export-types.ts'
 import { inRequests } from '../../transport/transport.ts'
+import { mirrorSpec } from './mirror-specs.ts'
 import { BATCH_SIZE, isDenial } from './planner.ts'
 import { currentSettings, currentTopics, isDerived } from './topic-state.ts'
 import type { AclSpec, ScheduleSpec, TopicSpec } from './types.ts'
@@ -47,6 +48,8 @@ class Exporter {
     const schedules = await this.#schedules()
     const webhooks = await this.#list('webhooks', new PushAdmin(client).list(call))
     const routes = await this.#list('routes', new RouteAdmin(client).list(call))
+    const variables = new Set<string>()
+    const mirrors = await this.#list('mirrors', this.#mirrors(variables))
     const used = [
       ...schedules.map(([, { to }]) => to),
       ...webhooks.map(({ topic }) => topic),
@@ -55,7 +58,6 @@ class Exporter {
     const topics = await this.#topics(new Set(used))
     // Checked last, so that a permission that was revoked during the export is noticed.
     await this.#checkVisibility(rules.length === 0 ? rules : await listRules())
-    const variables = new Set<string>()
     const sections = {
       topics: Object.fromEntries(topics),
       acls: this.#acls(rules),
@@ -63,6 +65,7 @@ class Exporter {
       schedules: Object.fromEntries(schedules),
       webhooks: Object.fromEntries(webhooks.map((webhook) => [webhook.name, webhookSpec(webhook, variables)])),
       routes: Object.fromEntries(routes.map((route) => [route.name, routeSpec(route)])),
+      mirrors: Object.fromEntries(mirrors),
     }
     const configuration = Object.fromEntries(Object.entries(sections).filter(([, section]) => Object.keys(section).length > 0))
     return { configuration, omitted: this.#omitted }
@@ -99,10 +102,25 @@ class Exporter {
     return schedules.filter(({ recordHidden }) => !recordHidden).map((schedule) => [schedule.name, scheduleSpec(schedule)])
   }
 
+  async #mirrors(variables: Set<string>): Promise<(readonly [string, ExportedMirror])[]> {
+    const { mirrors } = await this.#client.call('listMirrors', { name: '' }, this.#call).catch((error: unknown) => {
+      // A cluster with an older node has no mirrors.
+      if (TidemarkError.from(error).code !== 'UNSUPPORTED') throw error
+      return { mirrors: [] }
+    })
+    return mirrors.flatMap(({ name, settings = {}, state }) => {
+      const reference = (purpose: string) => newReference(`MIRROR_${name}_${purpose}`, variables)
+      if (state !== 'promoted') return [[name, mirrorSpec(settings, state === 'paused', reference)] as const]
+      this.#omitted.push(`mirror ${name}: it is promoted`)
+      return []
+    })
+  }
+
   async #topics(used: ReadonlySet<unknown>): Promise<(readonly [string, TopicSpec])[]> {
     const all = await currentTopics(this.#client, this.#call)
     const isSkipped = (topic: TopicDescription): boolean => this.#options.derived !== true && !used.has(topic.name) && isDerived(topic, all)
-    const visible = [...all.values()].filter(({ internal }) => !internal)
+    for (const { name, mirror } of all.values()) if (mirror !== undefined) this.#omitted.push(`topic ${name}: mirror ${mirror} creates it`)
+    const visible = [...all.values()].filter(({ internal, mirror }) => !internal && mirror === undefined)
     for (const { name } of visible.filter(isSkipped)) this.#omitted.push(`topic ${name}: its queue creates it when it is needed`)
     const topics = visible.filter((topic) => !isSkipped(topic))
     const names = topics.map(({ name }) => name)

@@ -39,6 +39,9 @@ export class Planner {
   readonly destructive: ConfigurationProblem[] = []
   /** The topics of the configuration, and those of the cluster that the caller may describe. */
   readonly topics = new Map<string, PlannedTopic>()
+  /** The kinds of resources that a mirror copies, with its name. Copied entries look like local ones, so none of them is pruned. */
+  readonly mirrored = new Map<PlannedChange['kind'], string>()
+  hasMirroredTopics = false
   #suggestions = 0
 
   constructor(client: ClusterClient, call: AdminCall, isPruning: boolean) {
@@ -51,8 +54,10 @@ export class Planner {
     this.warnings.push({ path, message })
   }
 
-  /** Whether the plan must remove the extra. If not, the plan lists it. `kept` is a reason never to prune it. */
-  prunes(extra: Omit<ConfigurationExtra, 'kept'>, kept?: string): boolean {
+  /** Whether the plan must remove the extra. If not, the plan lists it. With a `reason`, it is never pruned. */
+  prunes(extra: Omit<ConfigurationExtra, 'kept'>, reason?: string): boolean {
+    const mirror = this.mirrored.get(extra.kind)
+    const kept = reason ?? (mirror && `mirror ${mirror} may have copied it`)
     if (this.isPruning && kept === undefined) return true
     this.extras.push(kept === undefined ? extra : { ...extra, kept })
     return false
@@ -106,7 +111,7 @@ export class Planner {
   rejected(field: Field, caught: unknown): undefined {
     const error = TidemarkError.from(caught)
     if (isDenial(error.code)) this.unauthorized.push({ path: field.path, message: error.message })
-    else if (!error.retriable && /^(INVALID_|LIMIT_EXCEEDED$|UPGRADE_REQUIRED$)/.test(error.code)) field.fail(error.message)
+    else if (!error.retriable && /^(INVALID_|LIMIT_EXCEEDED$|UPGRADE_REQUIRED$|TOPIC_MIRRORED$)/.test(error.code)) field.fail(error.message)
     else throw error
     return undefined
   }

@@ -83,6 +83,7 @@ function prunedKeys(planner: Planner, { name, settings }: DesiredTopic, entries:
   const extras = entries.filter(({ key, source }) => source === 'topic' && !settings.has(key) && TOPIC_SETTINGS[key]?.fixed !== true)
   const isOfQueue = isDerived(current.get(name) as TopicDescription, current)
   const keptBecause = (key: string): string | undefined => {
+    if (current.get(name)?.mirror !== undefined) return 'the topic is mirrored'
     if (isOfQueue) return 'a queue created the topic and relies on its settings; to reset one, write null'
     return key.endsWith('.throttled.replicas') ? 'a reassignment may be using it; to reset it, write null' : undefined
   }

@@ -26,6 +26,7 @@ interface Growth {
 export async function planTopics(planner: Planner, listed: readonly DesiredTopic[], listedRoutes: readonly RouteEnds[]): Promise<Stage[]> {
   const { client, call } = planner
   const current = await currentTopics(client, call)
+  planner.hasMirroredTopics = current.values().some(({ mirror }) => mirror !== undefined)
   for (const { name, partitions, configs, maxMessageBytes } of current.values())
     planner.updateTopic(name, {
       partitions: partitions.length,

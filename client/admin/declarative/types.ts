@@ -4,6 +4,7 @@ import type { Duration, Size } from '../../../protocol/units.ts'
 import type { TopicName } from '../../topic.ts'
 import type { RuleOperation, RuleResource } from '../acl-admin.ts'
 import type { AdminCall } from '../admin-call.ts'
+import type { MirrorSource } from '../mirror-types.ts'
 
 /** The desired state of resources. Omitted resources and settings are left unchanged unless you prune, and `null` resets a setting. */
 export interface Configuration {
@@ -14,6 +15,7 @@ export interface Configuration {
   readonly schedules?: Readonly<Record<string, ScheduleSpec>>
   readonly webhooks?: Readonly<Record<string, WebhookSpec>>
   readonly routes?: Readonly<Record<string, RouteSpec>>
+  readonly mirrors?: Readonly<Record<string, MirrorSpec>>
 }
 
 /** A topic in a `Configuration`. Any topic setting can be given by name, such as `'cleanup.policy': 'compact'`. */
@@ -95,11 +97,25 @@ export interface RouteSpec {
   readonly paused?: boolean
 }
 
+/** A mirror in a `Configuration`. `UpdateMirrorOptions` describes the settings. */
+export interface MirrorSpec {
+  readonly from: string | MirrorSource
+  readonly topics?: string | null
+  readonly excludeTopics?: string | null
+  readonly groups?: string | null
+  readonly acls?: boolean | null
+  readonly quotas?: boolean | null
+  readonly schemaRegistry?: string | null
+  readonly throttle?: Size | null
+  readonly retention?: Duration | null
+  readonly paused?: boolean
+}
+
 /** One change of a plan. It contains no secrets. */
 export interface PlannedChange {
   /** `delete` occurs only for an ACL, and only with `prune`. */
   readonly action: 'create' | 'update' | 'delete'
-  readonly kind: 'topic' | 'acl' | 'quota' | 'schedule' | 'webhook' | 'route'
+  readonly kind: 'topic' | 'acl' | 'quota' | 'schedule' | 'webhook' | 'route' | 'mirror'
   readonly name: string
   /** The settings that change, formatted for display. `from` is absent if the setting has no value yet. */
   readonly fields: readonly { readonly field: string; readonly from?: string; readonly to: string }[]
@@ -146,7 +162,7 @@ export interface ConfigurationPlan {
 /** The options of `admin.diff`. */
 export interface DiffOptions extends AdminCall {
   /**
-   * Also removes the `extras` of the plan. It deletes ACLs and resets settings, but deletes no topic, route, webhook or schedule. If that can
+   * Also removes the `extras` of the plan. It deletes ACLs and resets settings, but deletes no other resource. If that can
    * delete records or widen access, `apply` requires `confirm`. Default: false.
    */
   readonly prune?: boolean

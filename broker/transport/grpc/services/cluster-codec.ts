@@ -5,6 +5,7 @@
 import { demotionReasonOf } from '../../../../controller/metadata/degradation.ts'
 import { featureLevelOf, releaseOf } from '../../../../controller/metadata/feature-levels.ts'
 import type { NodeMetadata, PartitionMetadata } from '../../../../controller/metadata/image.ts'
+import { isMirrored } from '../../../../controller/metadata/mirror-state.ts'
 import { listedConfigs } from '../../../../controller/metadata/topic-defaults.ts'
 import { decodeResource } from '../../../../controller/request-codec.ts'
 import type { ConfigResource } from '../../../../controller/requests.ts'
@@ -40,6 +41,7 @@ function encodeTopic({ name, error, topic }: DescribedTopic): TopicDescription {
     replicas: topic?.partitions[0]?.replicas.length ?? 0,
     maxMessageBytes: topic?.config.maxMessageBytes ?? 0,
     configs: topic === undefined ? {} : listedConfigs(topic),
+    mirror: topic !== undefined && isMirrored(topic) ? topic.mirror?.name : undefined,
   }
 }
 

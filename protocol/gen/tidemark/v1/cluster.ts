@@ -199,6 +199,8 @@ export interface TopicDescription {
   maxMessageBytes: number;
   /** Settings that differ from their default. */
   configs: { [key: string]: string };
+  /** The mirror that copies the topic, which is then read-only. Unset after the promotion. */
+  mirror?: string | undefined;
 }
 
 export interface TopicDescription_ConfigsEntry {
@@ -1188,6 +1190,7 @@ function createBaseTopicDescription(): TopicDescription {
     replicas: 0,
     maxMessageBytes: 0,
     configs: {},
+    mirror: undefined,
   };
 }
 
@@ -1220,6 +1223,9 @@ export const TopicDescription: MessageFns<TopicDescription> = {
     globalThis.Object.entries(message.configs).forEach(([key, value]: [string, string]) => {
       TopicDescription_ConfigsEntry.encode({ key: key as any, value }, writer.uint32(74).fork()).join();
     });
+    if (message.mirror !== undefined) {
+      writer.uint32(82).string(message.mirror);
+    }
     return writer;
   },
 
@@ -1309,6 +1315,14 @@ export const TopicDescription: MessageFns<TopicDescription> = {
             if (entry9.value !== undefined) {
               message.configs[entry9.key] = entry9.value;
             }
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.mirror = reader.string();
             continue;
           }
         }
