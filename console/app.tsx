@@ -9,6 +9,8 @@ import { ClusterPage } from './pages/cluster.tsx'
 import { GroupPage } from './pages/group.tsx'
 import { GroupsPage } from './pages/groups.tsx'
 import { LogIn } from './pages/log-in.tsx'
+import { MirrorPage } from './pages/mirror.tsx'
+import { MirrorsPage } from './pages/mirrors.tsx'
 import { OverviewPage } from './pages/overview.tsx'
 import { QueuePage } from './pages/queue.tsx'
 import { QueuesPage } from './pages/queues.tsx'
@@ -35,6 +37,7 @@ export const PAGES = [
   { name: 'routes', title: 'Routes', key: 'r' },
   { name: 'webhooks', title: 'Webhooks', key: 'w' },
   { name: 'schemas', title: 'Schemas', key: 's' },
+  { name: 'mirrors', title: 'Mirrors', key: 'm' },
   { name: 'cluster', title: 'Cluster', key: 'c' },
   { name: 'access', title: 'Access', key: 'a' },
 ] as const
@@ -127,6 +130,8 @@ function Page({ route }: { readonly route: Route }) {
       return name === undefined ? <WebhooksPage route={route} /> : <WebhookPage name={name} />
     case 'schemas':
       return name === undefined ? <SchemasPage route={route} /> : <SubjectPage subject={name} route={route} />
+    case 'mirrors':
+      return name === undefined ? <MirrorsPage /> : <MirrorPage name={name} />
     case 'cluster':
       return <ClusterPage route={route} />
     case 'access':

@@ -8,6 +8,7 @@ import type { DeadLettersServer } from '../../protocol/gen/tidemark/v1/dead_lett
 import type { GroupsServer } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { JobsServer } from '../../protocol/gen/tidemark/v1/jobs.ts'
 import type { LogServer } from '../../protocol/gen/tidemark/v1/log.ts'
+import type { MirrorsServer } from '../../protocol/gen/tidemark/v1/mirrors.ts'
 import type { PushServer } from '../../protocol/gen/tidemark/v1/push.ts'
 import type { QueuesServer } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { QuotasServer } from '../../protocol/gen/tidemark/v1/quotas.ts'
@@ -25,6 +26,7 @@ interface Services {
   readonly Groups: GroupsServer
   readonly Jobs: JobsServer
   readonly Log: LogServer
+  readonly Mirrors: MirrorsServer
   readonly Push: PushServer
   readonly Queues: QueuesServer
   readonly Quotas: QuotasServer

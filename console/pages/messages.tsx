@@ -73,7 +73,7 @@ export function Messages({ topic, route: { query }, recordFormat, onDenied }: Me
             Live
           </label>
         )}
-        {!topic.about.internal && canChange('write', 'topic') && (
+        {!topic.about.internal && !topic.about.mirror && canChange('write', 'topic') && (
           <button type="button" class="primary" onClick={() => setWriting(true)}>
             Write message …
           </button>

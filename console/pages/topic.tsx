@@ -57,7 +57,7 @@ export function TopicPage({ topic, route }: { readonly topic: string; readonly r
         <span class="faint">
           {plural(value.records, 'record')}, {bytes(value.sizeBytes)}
         </span>
-        {!value.about.internal && canChange('alter', 'topic') && (
+        {!value.about.internal && !value.about.mirror && canChange('alter', 'topic') && (
           <button type="button" onClick={() => setChange('grow')}>
             Add partitions …
           </button>
@@ -69,6 +69,11 @@ export function TopicPage({ topic, route }: { readonly topic: string; readonly r
         )}
       </Head>
       <Problem error={error} />
+      {value.about.mirror && (
+        <p class="notice">
+          This topic is read-only until it is promoted in <a href={hrefOf(['mirrors', value.about.mirror])}>mirror {value.about.mirror}</a>.
+        </p>
+      )}
       <BlockedNotice blocking={blocking} />
       <ArchiveNotice status={archive.value} />
       <Tabs tabs={tabs} current={tab} />

@@ -16,7 +16,17 @@ const COLUMNS: readonly Column<Topic>[] = [
     title: 'Topic',
     isWide: true,
     value: ({ about }) => about.name,
-    cell: ({ about }) => <a href={hrefOf(['topics', about.name])}>{about.name}</a>,
+    cell: ({ about }) => (
+      <>
+        <a href={hrefOf(['topics', about.name])}>{about.name}</a>
+        {about.mirror && (
+          <>
+            {' '}
+            <State tone="idle">mirrored</State>
+          </>
+        )}
+      </>
+    ),
   },
   { title: 'Partitions', isNumber: true, value: ({ partitions }) => partitions.length, cell: ({ partitions }) => count(partitions.length) },
   { title: 'Replicas', isNumber: true, value: ({ about }) => Number(about.replicas) },

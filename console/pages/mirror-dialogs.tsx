@@ -1,0 +1,110 @@
+/** The dialogs that pause, resume, verify and promote a mirror. */
+import { useEffect, useState } from 'preact/hooks'
+import { call } from '../api/call.ts'
+import { type Mirror, type Verification, verifyMirror } from '../api/mirrors.ts'
+import { Dialog } from '../parts/dialog.tsx'
+import { Choice } from '../parts/field.tsx'
+import { bytes, numberOf, plural, span } from '../parts/format.ts'
+import { Problem } from '../parts/notices.tsx'
+
+interface Props {
+  readonly mirror: Mirror
+  /** Receives the warnings that the page must show. */
+  readonly onDone: (warnings?: readonly string[]) => void
+  readonly onClose: () => void
+}
+
+export const MIRROR_DIALOGS = { Pause, Resume, Verify, Promote }
+
+function Pause({ mirror: { name }, onDone, onClose }: Props) {
+  const pause = () => call('Mirrors', 'pauseMirror', { name }).then(() => onDone())
+  return (
+    <Dialog title={`Pause ${name}`} action="Pause" onAction={pause} onClose={onClose}>
+      <p>Nothing is copied until the mirror is resumed. If the source deletes uncopied records meanwhile, their partitions are blocked.</p>
+    </Dialog>
+  )
+}
+
+function Resume({ mirror: { name, partitions }, onDone, onClose }: Props) {
+  const [skipMissing, setSkipMissing] = useState(false)
+  const resume = () => call('Mirrors', 'resumeMirror', { name, skipMissing }).then(() => onDone())
+  return (
+    <Dialog title={`Resume ${name}`} action="Resume" onAction={resume} onClose={onClose} isDangerous={skipMissing}>
+      <p>The mirror continues after the last copied records.</p>
+      {partitions.some(({ state }) => state === 'blocked') && (
+        <label class="check">
+          <input type="checkbox" checked={skipMissing} onChange={() => setSkipMissing(!skipMissing)} /> Skip the records that the source has
+          deleted
+        </label>
+      )}
+    </Dialog>
+  )
+}
+
+function Verify({ mirror: { name }, onClose }: Props) {
+  const [result, setResult] = useState<Verification>()
+  const [error, setError] = useState<Error>()
+  const [abort] = useState(() => new AbortController())
+  useEffect(() => () => abort.abort(), [])
+  const { comparedBytes, differences = [], groupDifferences } = result ?? {}
+  const isFinished = groupDifferences !== undefined
+  const verify = async (): Promise<boolean> => {
+    if (isFinished) return true
+    setError(undefined)
+    try {
+      for await (const progress of verifyMirror(name, abort.signal)) setResult(progress)
+    } catch (problem) {
+      setError(problem as Error)
+    }
+    return false
+  }
+  const verdict = differences.length === 0 ? 'The copied records match.' : 'The copy differs from the source.'
+  return (
+    <Dialog title={`Verify ${name}`} action={isFinished ? 'Close' : 'Verify'} onAction={verify} onClose={onClose}>
+      <p>The nodes read all copied records from the source again, and compare them. Closing this dialog stops the comparison.</p>
+      <p role="status">{result && `Compared ${bytes(comparedBytes)}${isFinished ? `. ${verdict}` : ' so far …'}`}</p>
+      {differences.map((text) => (
+        <p key={text} class="notice bad">
+          {text}
+        </p>
+      ))}
+      {isFinished && groupDifferences.length > 0 && (
+        <p class="notice warn">Group offsets differ, which is normal for an active group: {groupDifferences.join('; ')}</p>
+      )}
+      <Problem error={error} />
+    </Dialog>
+  )
+}
+
+function Promote({ mirror: { name, partitions }, onDone, onClose }: Props) {
+  const [topic, setTopic] = useState('')
+  const [force, setForce] = useState(false)
+  const pending = partitions.filter(({ state }) => state !== 'promoted')
+  const selected = pending.filter((one) => topic === '' || one.topic === topic)
+  const lag = selected.reduce((sum, one) => sum + Number(one.lag), 0)
+  const lagMs = selected.reduce((max, one) => Math.max(max, numberOf(one.lagMs)), 0)
+  const promote = async (): Promise<void> => {
+    const { partitions: ends } = await call('Mirrors', 'promoteMirror', { name, topics: topic === '' ? [] : [topic], force })
+    const aborted = ends.flatMap((end) =>
+      end.abortedTransactions.map((one) => `producer ${one.producerId} at offset ${one.firstOffset} of ${end.topic}-${end.partition}`),
+    )
+    onDone(aborted.map((text) => `The transaction of ${text} is aborted here, but may have committed at the source.`))
+  }
+  const options = { '': 'All topics', ...Object.fromEntries(pending.map((one) => [one.topic, one.topic])) }
+  return (
+    <Dialog title={`Promote ${name}`} action="Promote" onAction={promote} onClose={onClose} isDangerous confirmName={name}>
+      <p>Copying ends permanently, and the topics become writable. Stop the producers of the source first.</p>
+      <Choice label="Topics" value={topic} onValue={setTopic} options={options} />
+      <label class="check">
+        <input type="checkbox" checked={force} onChange={() => setForce(!force)} /> Force, without checking the source
+      </label>
+      {force && (
+        <p class="notice bad">
+          Records that were not copied are lost, and new records reuse their offsets. The lag is{' '}
+          {Number.isNaN(lag) ? 'unknown' : `at least ${plural(lag, 'record')}`}, and the lag time {span(lagMs)}. Open transactions are
+          aborted, and groups can process records again.
+        </p>
+      )}
+    </Dialog>
+  )
+}
