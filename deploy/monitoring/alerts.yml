@@ -205,6 +205,43 @@ groups:
           summary: "A transaction has been open for {{ $value | humanizeDuration }} and blocks consumers."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#blocking-transaction"
 
+  - name: tidemark-mirrors
+    rules:
+      - alert: TidemarkMirrorBlocked
+        expr: max by (cluster) (tidemark_node_warning{code="MIRROR_BLOCKED"}) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A mirror cannot continue without an operator."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#blocked-mirror"
+
+      - alert: TidemarkMirrorFailing
+        expr: max by (cluster) (tidemark_node_warning{code="MIRROR_FAILING"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A mirror keeps failing to copy from its source."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#failing-mirror"
+
+      - alert: TidemarkMirrorLag
+        expr: max by (cluster, mirror) (tidemark_mirror_lag_seconds) > 300
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is more than five minutes behind its source."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#mirror-lag"
+
+      - alert: TidemarkMirrorSourceWritten
+        expr: max by (cluster, mirror) (tidemark_mirror_uncopied_records) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The source of mirror {{ $labels.mirror }} has records beyond the promotion."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#source-written-after-promotion"
+
   - name: tidemark-consumers
     rules:
       - alert: TidemarkGroupStalled

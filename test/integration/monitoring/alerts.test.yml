@@ -863,3 +863,63 @@ tests:
             exp_annotations:
               summary: Delayed records are due but have not been delivered.
               runbook_url: docs/operations/application-alerts.md#overdue-delayed-records
+
+  - name: blocked mirror
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="MIRROR_BLOCKED"}'
+        values: _ 1x20
+    alert_rule_test:
+      - { alertname: TidemarkMirrorBlocked, eval_time: 1m, exp_alerts: [] }
+      - alertname: TidemarkMirrorBlocked
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a }
+            exp_annotations:
+              summary: A mirror cannot continue without an operator.
+              runbook_url: docs/operations/cluster-alerts.md#blocked-mirror
+
+  - name: failing mirror
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="MIRROR_FAILING"}'
+        values: _ 1x20
+    alert_rule_test:
+      - { alertname: TidemarkMirrorFailing, eval_time: 5m, exp_alerts: [] }
+      - alertname: TidemarkMirrorFailing
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A mirror keeps failing to copy from its source.
+              runbook_url: docs/operations/cluster-alerts.md#failing-mirror
+
+  - name: mirror lag
+    interval: 1m
+    input_series:
+      - series: 'tidemark_mirror_lag_seconds{cluster="a", instance="n1", mirror="prod", topic="orders"}'
+        values: 300 301x20
+    alert_rule_test:
+      - { alertname: TidemarkMirrorLag, eval_time: 10m, exp_alerts: [] }
+      - alertname: TidemarkMirrorLag
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, mirror: prod }
+            exp_annotations:
+              summary: Mirror prod is more than five minutes behind its source.
+              runbook_url: docs/operations/cluster-alerts.md#mirror-lag
+
+  - name: source written after promotion
+    interval: 1m
+    input_series:
+      - series: 'tidemark_mirror_uncopied_records{cluster="a", instance="n1", mirror="prod"}'
+        values: 0 3x20
+    alert_rule_test:
+      - { alertname: TidemarkMirrorSourceWritten, eval_time: 0m, exp_alerts: [] }
+      - alertname: TidemarkMirrorSourceWritten
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a, mirror: prod }
+            exp_annotations:
+              summary: The source of mirror prod has records beyond the promotion.
+              runbook_url: docs/operations/cluster-alerts.md#source-written-after-promotion
