@@ -111,3 +111,27 @@ it.each([true, false])('writes each result once if output is refused after an un
   await w.cluster.advance(TRANSACTION_SILENCE_MS + 10_000)
   expect([await invoices(w), await committedOf(w), run.isOver]).toEqual([numbers(7), 8, false])
 })
+
+it('does not commit a result that has overtaken an unfinished record', async () => {
+  const w = await prepared()
+  const records = numbers(3).map((value) => ({ key: value, value, partition: 0 }))
+  await w.cluster.run(w.outside.tm.producer().send('orders', records))
+  const gates = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const member = w.cluster.openClient('member').tm.consumer('orders', { group: 'billing', start: 'earliest', delivery: 'effectively-once' })
+  outcomeOf(
+    member.run(
+      async ({ offset, value }, { tx }) => {
+        await gates[Number(offset)]?.promise
+        await tx.send('invoices', { value })
+      },
+      { ordering: 'key', concurrency: 3 },
+    ),
+  )
+  await w.cluster.advance(2000)
+  gates[0]?.resolve()
+  await w.cluster.advance(2000)
+  expect([await invoices(w), await committedOf(w)]).toEqual([['0'], 1])
+  gates[1]?.resolve()
+  await w.cluster.advance(2000)
+  expect([(await invoices(w)).sort(), await committedOf(w)]).toEqual([numbers(3), 3])
+})

@@ -505,7 +505,7 @@ const CLIENT_MUTANTS: readonly Mutant[] = [
     file: 'client/group/transactional-commits.ts',
     find: '?.filter(({ work }) => work.nextOffset <= low)',
     replace: '',
-    tests: WORKLOAD,
+    tests: CONSUMER,
   },
 ]
 
