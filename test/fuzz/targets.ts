@@ -8,6 +8,7 @@ import { fileTargets } from './targets/files.ts'
 import { kafkaTargets } from './targets/kafka.ts'
 import { stateTargets } from './targets/metadata.ts'
 import { messageTargets } from './targets/messages.ts'
+import { mirrorTargets } from './targets/mirrors.ts'
 import { queueTargets } from './targets/queues.ts'
 import { quorumTargets } from './targets/quorum.ts'
 import { recoveryTargets } from './targets/recovery.ts'
@@ -42,5 +43,6 @@ export const targets: readonly Target[] = [
   ...responseTargets,
   ...reflectionTargets,
   ...kafkaTargets,
+  ...mirrorTargets,
   ...connectionTargets,
 ]

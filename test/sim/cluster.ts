@@ -19,6 +19,8 @@ import { VirtualTime } from './virtual-time.ts'
 
 export interface ClusterOptions {
   readonly seed: number
+  /** The clock of another cluster in the same run. */
+  readonly time?: VirtualTime
   readonly nodeCount?: number
   /** Number of nodes that are also controllers, starting with node 1. Default: all. */
   readonly controllerCount?: number
@@ -77,7 +79,7 @@ export class SimCluster {
    * timeouts, and larger with the production ones.
    */
   readonly pace: number
-  readonly time = new VirtualTime()
+  readonly time: VirtualTime
   readonly network: SimNetwork
   /** The object store of nodes that have an `archive.url`. */
   readonly bucket: SimBucket
@@ -104,6 +106,7 @@ export class SimCluster {
 
   constructor({
     seed,
+    time = new VirtualTime(),
     nodeCount = 3,
     controllerCount = nodeCount,
     nodesPerMachine = 1,
@@ -116,6 +119,7 @@ export class SimCluster {
     print,
   }: ClusterOptions) {
     this.seed = seed
+    this.time = time
     this.pace = isShipped ? SHIPPED_PACE : 1
     this.#tailCacheBytes = tailCacheBytes
     this.#archiveCacheBytes = archiveCacheBytes

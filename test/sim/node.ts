@@ -2,6 +2,7 @@
 import type { OpenStore } from '../../broker/archive/store/object-store.ts'
 import type { NodeConfig } from '../../broker/config/node-config.ts'
 import { defaultNodeConfig } from '../../broker/config/config.ts'
+import type { OpenSource, Source, SourceOptions } from '../../broker/mirrors/source.ts'
 import type { NodeNetwork } from '../../broker/transport/node-network.ts'
 import { type RunningNode, startNode } from '../../broker/node/server.ts'
 import { addNodeServices, addServices } from '../../broker/transport/grpc/services.ts'
@@ -130,6 +131,8 @@ export class SimNode {
   /** Ids of the nodes for the `join` setting at the next start. If empty, the node starts as an initial member of the cluster. */
   join: readonly number[] = []
   snapshotEvery: number = SNAPSHOT_EVERY
+  /** Creates the client with which a mirror reads its source. */
+  openSource: (process: SimProcess, options: SourceOptions) => Promise<Source> = () => Promise.reject(new Error('the run has no source'))
 
   constructor(parts: SimNodeParts) {
     this.nodeId = parts.nodeId
@@ -172,7 +175,9 @@ export class SimNode {
       log: process.logTo((level, event, fields) => log(nodeId, level, event, fields)),
     }
     const openStore: OpenStore = async ({ url }) => bucket.open(url, process)
-    startNode(nodeConfig, runtime, { quorumStore, snapshotEvery: this.snapshotEvery, network: this.#network(life), openStore }).then(
+    const openSource: OpenSource = (options) => this.openSource(process, options)
+    const options = { quorumStore, snapshotEvery: this.snapshotEvery, network: this.#network(life), openStore, openSource }
+    startNode(nodeConfig, runtime, options).then(
       (running) => {
         life.running = running
         life.isStarted = true

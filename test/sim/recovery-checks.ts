@@ -91,7 +91,7 @@ function isConverged(cluster: SimCluster, topic: string): boolean {
   })
 }
 
-async function checkSameBytes(cluster: SimCluster, topic: string): Promise<void> {
+export async function checkSameBytes(cluster: SimCluster, topic: string): Promise<void> {
   for (const replicas of partitionsOf(cluster, topic)) {
     const logs = replicas.map((replica) => (replica as Partition).log)
     const batches = await cluster.run(Promise.all(logs.map((log) => batchesOf(log, log.logEndOffset))))

@@ -57,7 +57,9 @@ export class SimSocket extends EventEmitter {
   write(chunk: Buffer, written?: () => void): boolean {
     if (!this.writable) return false
     this.#underWayBytes += chunk.length
-    this.#send(chunk.length, () => this.#other?.arrived(chunk))
+    // The writer may free its buffer in `written`.
+    const copy = Buffer.from(chunk)
+    this.#send(copy.length, () => this.#other?.arrived(copy))
     written?.()
     return !this.writableNeedDrain
   }

@@ -1,30 +1,15 @@
 /** The irregular batches and responses that only Apache Kafka, or a faulty source, sends. */
-import { crc32, gzipSync } from 'node:zlib'
+import { gzipSync } from 'node:zlib'
 import { expect, it } from 'vitest'
 import { importBatches } from '../../../broker/mirrors/batches.ts'
 import { type DialSource, SourceConnection } from '../../../broker/transport/kafka/source/connection.ts'
-import { WireWriter } from '../../../broker/transport/kafka/wire.ts'
 import { compress } from '../../../protocol/compression/compression.ts'
 import { BATCH_HEADER_BYTES, isTransactionalBatch, MIRRORED_PRODUCER_ID_MIN } from '../../../protocol/records/batch-header.ts'
 import { readRecords } from '../../../protocol/records/batch-reader.ts'
 import { withRecords } from '../../../protocol/records/batch-rewrite.ts'
 import { buildMarker, readMarker } from '../../../protocol/records/control-batch.ts'
 import { nodeTimers } from '../../../runtime/node.ts'
-
-function message(magic: number, offset: number, value: Buffer | string, attributes = 0): Buffer {
-  const writer = new WireWriter()
-  writer.int64(offset)
-  writer.int64(0)
-  writer.int8(magic)
-  writer.int8(attributes)
-  if (magic === 1) writer.int64(1000 + offset)
-  writer.bytes(null, false)
-  writer.bytes([Buffer.from(value)], false)
-  const bytes = Buffer.concat(writer.finish())
-  bytes.writeInt32BE(bytes.length - 12, 8)
-  bytes.writeUInt32BE(crc32(bytes.subarray(16)), 12)
-  return bytes
-}
+import { message } from './legacy-message.ts'
 
 const marker = () => buildMarker({ producerId: 7, epoch: 1, number: 3, committed: true }, 5000)
 

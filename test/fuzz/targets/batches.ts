@@ -49,7 +49,7 @@ const batches: fc.Arbitrary<Buffer> = fc
     return Buffer.from(builder.buildSync(compression, producer))
   })
 
-async function seeds(seed: number): Promise<Buffer[]> {
+export async function seeds(seed: number): Promise<Buffer[]> {
   for (const name of COMPRESSIONS) await loadCodec(name)
   return fc.sample(batches, { seed, numRuns: 200 })
 }

@@ -3,12 +3,19 @@ import { countOf, flagsOf, knownOf } from '../../../scripts/flags.ts'
 import { noteFigures } from '../../support/figures.ts'
 import { runInParallel, watchLateLoads } from '../seed-runner.ts'
 import { runJobs } from './jobs/run.ts'
+import { runMirror } from './mirrors/run.ts'
 import { runPipeline } from './run.ts'
 import { addCounts, type Counts } from './verdict.ts'
 
+const WORKLOADS = {
+  routes: { run: runPipeline, suite: 'pipelines' },
+  jobs: { run: runJobs, suite: 'job-pipelines' },
+  mirrors: { run: runMirror, suite: 'mirror-pipelines' },
+}
+
 const { values } = flagsOf({
   options: {
-    /** `routes` or `jobs`. */
+    /** `routes`, `jobs` or `mirrors`. */
     workload: { type: 'string', default: 'routes' },
     /** Runs only this seed. */
     seed: { type: 'string' },
@@ -24,8 +31,8 @@ const { values } = flagsOf({
   },
 })
 
-knownOf('workload', [values.workload], ['routes', 'jobs'])
-const run = values.workload === 'jobs' ? runJobs : runPipeline
+knownOf('workload', [values.workload], Object.keys(WORKLOADS))
+const { run, suite } = WORKLOADS[values.workload as keyof typeof WORKLOADS]
 const first = countOf('seed', values.seed ?? values.from)
 const count = values.seed === undefined ? countOf('seeds', values.seeds, 1) : 1
 const jobCount = Math.min(count, countOf('jobs', values.jobs, 1))
@@ -42,7 +49,7 @@ const totals = parts.reduce(addCounts)
 console.log(values.json ? JSON.stringify(totals) : summary(totals))
 if (!values.json) {
   const seconds = Math.round((performance.now() - startedMs) / 1000)
-  noteFigures(values.workload === 'jobs' ? 'job-pipelines' : 'pipelines', { seeds: count, failed: totals['failed'] ?? 0, seconds })
+  noteFigures(suite, { seeds: count, failed: totals['failed'] ?? 0, seconds })
 }
 process.exitCode = totals['failed'] === 0 ? 0 : 1
 

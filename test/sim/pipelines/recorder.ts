@@ -8,6 +8,8 @@ import type { Entry, Offsets } from './outcome.ts'
 
 export class Recorder {
   readonly history: Entry[] = []
+  /** The offsets that were deleted before they could be read. Retention does not wait for open transactions. */
+  readonly unread: { readonly partition: number; readonly from: number; readonly upTo: number }[] = []
   readonly #cluster: SimCluster
   readonly #topic: string
   readonly #positions: number[] = []
@@ -51,9 +53,11 @@ export class Recorder {
   async #read(leader: Partition): Promise<void> {
     const { partition, stableOffset } = leader
     const visibleMs = this.#cluster.time.nowMs
-    const batches = await readLocalBatches(leader, this.#positions[partition] ?? 0, 1 << 20, stableOffset)
+    const from = Math.max(this.#positions[partition] ?? 0, leader.records.logStartOffset)
+    const batches = await readLocalBatches(leader, from, 1 << 20, stableOffset)
     const records = (await Promise.all(batches.map((batch) => readRecords(batch)))).flat()
     const position = this.#positions[partition] ?? 0
+    if (from > position) this.unread.push({ partition, from: position, upTo: from })
     for (const { offset, timestampMs, key, value, headers } of records.filter((record) => record.offset >= position)) {
       const texts = Object.fromEntries(headers.map(([name, bytes]) => [name, String(bytes)]))
       this.history.push({ partition, offset, timestampMs, key: String(key), value: value && String(value), headers: texts, visibleMs })
