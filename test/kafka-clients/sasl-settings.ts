@@ -36,7 +36,7 @@ function linesOf(settings: Readonly<Record<string, string>>): string {
 }
 
 /** Properties for Kafka's Java client and tools. */
-export function settingsOfJava(mechanism: string, user: string, password: string, { authority }: SecureNode): string {
+export function settingsOfJava(mechanism: string, user: string, password: string, { authority }: Pick<SecureNode, 'authority'>): string {
   const module = mechanism === 'PLAIN' ? 'plain.PlainLoginModule' : 'scram.ScramLoginModule'
   return linesOf({
     'security.protocol': 'SASL_SSL',

@@ -14,6 +14,8 @@ interface KafkaOptions {
   readonly settings: readonly string[]
   /** Returns the port to advertise for a port that a node listens on, such as that of a relay. By default, it is the same port. */
   readonly advertise?: (port: number, nodeId: number) => Promise<number>
+  /** For each node, the port of an additional `SASL_SSL` listener, which `settings` must configure. */
+  readonly saslPorts?: readonly number[]
 }
 
 interface PreparedBroker {
@@ -32,7 +34,7 @@ export async function prepareKafka(libraries: string, directory: string, options
 export async function prepareKafkaCluster(
   libraries: string,
   directories: readonly string[],
-  { java, settings, advertise = async (port) => port }: KafkaOptions,
+  { java, settings, saslPorts, advertise = async (port) => port }: KafkaOptions,
 ): Promise<PreparedBroker[]> {
   const nodes = await Promise.all(
     directories.map(async (directory, at) => {
@@ -43,12 +45,13 @@ export async function prepareKafkaCluster(
   )
   const classes = ['-cp', join(libraries, '*')]
   return nodes.map(({ directory, port, controller, advertised }, at) => {
+    const sasl = saslPorts === undefined ? '' : `,SASL_SSL://127.0.0.1:${saslPorts[at]}`
     const lines = [
       'process.roles=broker,controller',
       `node.id=${at + 1}`,
       `controller.quorum.voters=${nodes.map((node, index) => `${index + 1}@127.0.0.1:${node.advertised.controller}`).join(',')}`,
-      `listeners=PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controller}`,
-      `advertised.listeners=PLAINTEXT://127.0.0.1:${advertised.port},CONTROLLER://127.0.0.1:${advertised.controller}`,
+      `listeners=PLAINTEXT://127.0.0.1:${port},CONTROLLER://127.0.0.1:${controller}${sasl}`,
+      `advertised.listeners=PLAINTEXT://127.0.0.1:${advertised.port},CONTROLLER://127.0.0.1:${advertised.controller}${sasl}`,
       'controller.listener.names=CONTROLLER',
       `log.dirs=${join(directory, 'data')}`,
       `offsets.topic.replication.factor=${nodes.length}`,

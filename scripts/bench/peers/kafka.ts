@@ -10,7 +10,7 @@ import { type Client, type ClusterOptions, type Launch, outputOf, type Peer, Ser
 const libraries = join(import.meta.dirname, 'kafka')
 const classes = ['-cp', join(libraries, '*')]
 /** The JVM options and heap sizes that Kafka's start scripts set. */
-const JAVA = ['-server', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20', '-XX:InitiatingHeapOccupancyPercent=35']
+export const JAVA = ['-server', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20', '-XX:InitiatingHeapOccupancyPercent=35']
 const BROKER_HEAP = ['-Xmx1G', '-Xms1G']
 const TOOLS_HEAP = ['-Xmx512M']
 /** The timeout for Kafka's consumer performance tool. Its default of ten seconds is too short on a busy machine. */

@@ -1,79 +1,67 @@
-/** Compares a topic or a group on Kafka with its copy on tidemark. Each difference is one sentence. */
-import type { Partitions, Settings, StoredRecord } from './java-client.ts'
+/** Compares a topic or a group on Kafka with its copy on tidemark, through Kafka's Java client. A difference throws. */
+import assert from 'node:assert/strict'
+import type { Environment } from './environment.ts'
+import type { Partitions } from './java-client.ts'
+import type { SourceGroup, SourceTopic } from './source-data.ts'
 
-/** Serializes the parts of a record that a migration preserves. The offset is omitted, because it changes. */
-function contentOf(record: StoredRecord | undefined): string {
-  if (record === undefined) return 'no record'
-  const { key, value, headers, timestamp } = record
-  return JSON.stringify({ key, value, headers, timestamp })
+const INHERITED_SETTINGS = ['cleanup.policy', 'retention.ms', 'max.message.bytes', 'message.timestamp.before.max.ms']
+
+/** Returns the number of records that were compared with `read_committed` and with `read_uncommitted`. */
+export async function compareRecords({ source, target }: Environment, { topic, settings }: SourceTopic): Promise<number[]> {
+  const counts: number[] = []
+  let latest: Partitions | undefined
+  for (const isolation of ['read_committed', 'read_uncommitted'] as const) {
+    let [expected, actual] = [await source('read', { topic, isolation }), await target('read', { topic, isolation })]
+    // The clusters compact independently, so only the latest committed record of each key is certain to be on both.
+    if (settings['cleanup.policy'] === 'compact') {
+      if (latest === undefined) assertSame(`${topic}, latest records`, latestPerKey(expected), latestPerKey(actual))
+      latest ??= latestPerKey(expected)
+      expected = atOffsetsOf(expected, actual, latest)
+      actual = atOffsetsOf(actual, expected)
+    }
+    assertSame(`${topic}, ${isolation}`, expected, actual)
+    counts.push(expected.flat().length)
+  }
+  return counts
 }
 
-/**
- * Keeps only the latest record of each key, including tombstones. The clusters compact at different times, so only these records are
- * certain to be on both.
- */
-export function latestPerKey(partitions: Partitions): Partitions {
+export async function compareSettings({ source, target }: Environment, { topic, settings }: SourceTopic): Promise<void> {
+  const [expected, actual] = [await source('settings', { topic }), await target('settings', { topic })]
+  for (const name of [...INHERITED_SETTINGS, ...Object.keys(settings)])
+    assert.equal(actual[name], expected[name], `${topic}: ${name} is ${expected[name]} on Kafka, ${actual[name]} on tidemark`)
+}
+
+/** Checks that a member on tidemark receives exactly the records from the group's `offsets` on Kafka. Returns their number. */
+export async function compareGroup({ source, target }: Environment, { group, topic }: SourceGroup, offsets: readonly number[]): Promise<number> {
+  const all = await source('read', { topic, isolation: 'read_committed' })
+  const unconsumed = all.map((records, partition) => records.filter(({ offset }) => offset >= (offsets[partition] ?? 0)))
+  assertSame(`group ${group}`, unconsumed, await target('resume', { topic, group }))
+  return unconsumed.flat().length
+}
+
+/** Keeps only the latest record of each key, including tombstones. */
+function latestPerKey(partitions: Partitions): Partitions {
   return partitions.map((records) => {
     const latest = new Map(records.map((record) => [record.key, record]))
     return records.filter((record) => latest.get(record.key) === record)
   })
 }
 
-/** Reports the first difference in each partition. */
-export function compareRecords(source: Partitions, target: Partitions): string[] {
-  if (source.length !== target.length) return [`${source.length} partitions on Kafka, ${target.length} on tidemark`]
-  return source.flatMap((expected, partition) => {
+/** Keeps the records whose offsets are in one of `others`. */
+function atOffsetsOf(partitions: Partitions, ...others: readonly Partitions[]): Partitions {
+  return partitions.map((records, partition) => {
+    const offsets = new Set(others.flatMap((other) => other[partition] ?? []).map(({ offset }) => offset))
+    return records.filter(({ offset }) => offsets.has(offset))
+  })
+}
+
+function assertSame(subject: string, source: Partitions, target: Partitions): void {
+  assert.equal(target.length, source.length, `${subject}: ${source.length} partitions on Kafka, ${target.length} on tidemark`)
+  for (const [partition, expected] of source.entries()) {
     const actual = target[partition] ?? []
     for (let index = 0; index < Math.max(expected.length, actual.length); index++) {
-      const [kafka, tidemark] = [contentOf(expected[index]), contentOf(actual[index])]
-      if (kafka !== tidemark) return [`partition ${partition}, record ${index}: ${kafka} on Kafka, ${tidemark} on tidemark`]
-    }
-    return []
-  })
-}
-
-export interface DifferingDefault {
-  readonly name: string
-  readonly kafka: string
-  readonly tidemark: string
-}
-
-/**
- * Compares the effective settings of a topic on the two clusters. A setting may differ only if the topic inherits it and the migration
- * guide documents both defaults.
- */
-export function compareSettings(source: Settings, target: Settings, documented: readonly DifferingDefault[]): string[] {
-  return Object.entries(source).flatMap(([name, { value, isInherited }]) => {
-    const actual = target[name]?.value
-    const isDocumented = isInherited && documented.some((row) => row.name === name && row.kafka === value && row.tidemark === actual)
-    return actual === value || isDocumented ? [] : [`${name} is ${value} on Kafka, ${actual ?? 'missing'} on tidemark`]
-  })
-}
-
-export interface Resumption {
-  /** Records that the group had not consumed on Kafka. */
-  readonly unconsumed: number
-  /** Unconsumed records that the group did not receive from tidemark. */
-  readonly skipped: number
-  /** Records that the group had consumed on Kafka and received again. */
-  readonly redelivered: number
-}
-
-/**
- * Counts the records that a group skipped or received again after the migration. `committed` has the group's offsets on Kafka by partition,
- * and `received` the records that it then read from tidemark.
- */
-export function compareResumption(source: Partitions, committed: readonly number[], received: Partitions): Resumption {
-  const total = { unconsumed: 0, skipped: 0, redelivered: 0 }
-  for (const [partition, records] of source.entries()) {
-    const contents = new Set(received[partition]?.map(contentOf))
-    for (const record of records) {
-      const isConsumed = record.offset < (committed[partition] ?? 0)
-      const isReceived = contents.has(contentOf(record))
-      if (!isConsumed) total.unconsumed++
-      if (!isConsumed && !isReceived) total.skipped++
-      if (isConsumed && isReceived) total.redelivered++
+      const [kafka, tidemark] = [expected, actual].map((records) => JSON.stringify(records[index] ?? 'no record'))
+      assert.ok(kafka === tidemark, `${subject}, partition ${partition}: ${kafka} on Kafka, ${tidemark} on tidemark`)
     }
   }
-  return total
 }

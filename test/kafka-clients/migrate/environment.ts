@@ -1,80 +1,118 @@
 /** The two clusters of a migration on 127.0.0.1, and a shell that runs the commands of docs/start/migrating-from-kafka.md against them. */
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { setDefaultCACertificates } from 'node:tls'
-import { connect, type ConnectOptions, type Tidemark } from '../../../client/index.ts'
-import { prepareKafka, QUICK } from '../../support/apache-kafka.ts'
-import { ClusterProcess } from '../../support/cluster-process.ts'
+import { connect, type Tidemark } from '../../../client/index.ts'
+import { prepareKafkaCluster, QUICK } from '../../support/apache-kafka.ts'
+import type { ClusterProcess } from '../../support/cluster-process.ts'
+import { freePort } from '../../support/node-process.ts'
+import { PROGRAM } from '../../support/program.ts'
+import { ADMIN, authority, caFileIn, certificate, startSecuredCluster, writeSecret } from '../../support/secured-cluster.ts'
 import { CommandProcess, type StartedProcess } from '../../support/started-process.ts'
 import { run } from '../install.ts'
-import { JavaClient, javaCommand } from './java-client.ts'
+import { settingsOfJava } from '../sasl-settings.ts'
+import { installKafka, type JavaClient, javaCommand, NEWEST_KAFKA, startJavaClients } from './java-client.ts'
 import { Page } from './page.ts'
+import { eventually } from './progress.ts'
 import { BROKER_SETTINGS } from './source-data.ts'
 
-const CLI = join(import.meta.dirname, '../../../cli/tidemark.mjs')
-
 /** The main class of each of Kafka's shell scripts. Maven provides the classes, but not the scripts that start them. */
-const KAFKA_TOOLS = {
-  'kafka-configs.sh': 'kafka.admin.ConfigCommand',
-  'kafka-get-offsets.sh': 'org.apache.kafka.tools.GetOffsetShell',
-  'connect-mirror-maker.sh': 'org.apache.kafka.connect.mirror.MirrorMaker',
-}
+const KAFKA_TOOLS = { 'kafka-acls.sh': 'org.apache.kafka.tools.AclCommand' }
 
-/** The contents of the migration guide's password files. `MIRROR_PASSWORD` is the placeholder in the guide's MirrorMaker configuration. */
-export const PASSWORDS = { mirror: 'MIRROR_PASSWORD', app: 'APP_PASSWORD' }
+/** The users of Kafka. `MIRROR_PASSWORD` is the placeholder in the migration guide. */
+export const PASSWORDS = { admin: ADMIN.password, mirror: 'MIRROR_PASSWORD', app: 'APP_PASSWORD' }
+
+export type Side = 'kafka' | 'tidemark'
+type User = keyof typeof PASSWORDS
 
 const quoted = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
 
 export class Environment {
-  page!: Page
+  readonly directory: string
+  /** The bootstrap addresses, which require TLS and SASL. */
+  readonly servers: Record<Side, string> = { kafka: '', tidemark: '' }
+  brokers: readonly CommandProcess[] = []
   cluster!: ClusterProcess
+  /** A superuser's client for Kafka. It retries failed requests, because Kafka is not under test. */
   source!: JavaClient
-  /** A Java client for the tidemark cluster, authenticated as the superuser. */
+  /** A superuser's client for tidemark. */
   target!: JavaClient
-  readonly #directory: string
-  readonly #installation: string
   readonly #processes: StartedProcess[] = []
+  #installation = ''
+  #clientOf!: (properties: string) => JavaClient
 
-  /** Files and logs go to `directory`. `installation` has Kafka's jars. */
-  constructor(directory: string, installation: string) {
-    this.#directory = directory
-    this.#installation = installation
+  /** Files and logs go to `directory`. */
+  constructor(directory: string) {
+    this.directory = directory
   }
 
-  async start(): Promise<void> {
-    const [kafka1, cluster] = await Promise.all([this.#startKafka(), this.#startTidemark()])
-    this.cluster = cluster
-    this.page = new Page({ kafka1, ...Object.fromEntries(cluster.addresses.map((address, index) => [`db${index + 1}`, address])) })
-    // The first request waits for the broker to start.
-    this.source = this.#javaClient('kafka', [`bootstrap.servers=${kafka1}`, 'default.api.timeout.ms=300000'])
-    this.target = this.#javaClient('tidemark', [
-      `bootstrap.servers=${cluster.addresses.join(',')}`,
-      'security.protocol=SSL',
-      'ssl.truststore.type=PEM',
-      `ssl.truststore.location=${this.#path('certs/ca.pem')}`,
-      'ssl.keystore.type=PEM',
-      `ssl.keystore.location=${this.#write('admin.keystore', this.#read('certs/admin.key') + this.#read('certs/admin.pem'))}`,
-    ])
-    for (const [user, password] of Object.entries(PASSWORDS)) this.#write(`${user}.password`, password)
-    this.#writeTools()
+  async startKafka(version: string, brokerCount: number): Promise<void> {
+    this.#installation = await installKafka(NEWEST_KAFKA)
+    const libraries = join(await installKafka(version), 'libraries')
+    const directories = Array.from({ length: brokerCount }, (_, at) => join(this.directory, `kafka-${at + 1}`))
+    for (const directory of directories) mkdirSync(directory)
+    const saslPorts = await Promise.all(directories.map(() => freePort()))
+    const java = [...QUICK, '-Dorg.slf4j.simpleLogger.defaultLogLevel=warn']
+    const prepared = await prepareKafkaCluster(libraries, directories, { java, saslPorts, settings: this.#brokerSettings(brokerCount) })
+    this.brokers = prepared.map(({ command }, at) => this.launch(`kafka-${at + 1}`, command))
+    this.servers.kafka = saslPorts.map((port) => `127.0.0.1:${port}`).join()
+    this.#clientOf = startJavaClients(this.#installation, join(this.directory, 'java-client.log'))
+    const plaintext = prepared.map(({ port }) => `127.0.0.1:${port}`).join()
+    const client = this.#clientOf(this.write('plaintext.properties', `bootstrap.servers=${plaintext}`))
+    this.source = (type, request) => eventually(() => client(type, request))
+    for (const [user, password] of Object.entries(PASSWORDS)) await this.source('createUser', { user, password })
   }
 
-  /** Runs the shell commands in a section of the migration guide. Rejects if one fails. */
+  async startTidemark(): Promise<void> {
+    this.cluster = await startSecuredCluster(this.directory, {
+      environment: { TIDEMARK_COMPACTION_CHECK: '1s' },
+      prepare: (node, nodeId) => {
+        node.logPath = join(this.directory, `node-${nodeId}.log`)
+        this.#processes.push(node)
+      },
+    })
+    this.servers.tidemark = this.cluster.addresses.join()
+    this.target = this.client('tidemark', 'admin')
+  }
+
+  /** The Java client settings of a user, which are the same for both clusters. */
+  credentials(user: User): string {
+    return settingsOfJava('SCRAM-SHA-512', user, PASSWORDS[user], { authority: caFileIn(this.directory) })
+  }
+
+  client(side: Side, user: User): JavaClient {
+    return this.#clientOf(this.write(`${side}-${user}.properties`, `bootstrap.servers=${this.servers[side]}\n${this.credentials(user)}`))
+  }
+
+  /** Connects tidemark's library. */
+  connect(user: User): Promise<Tidemark> {
+    return connect(this.cluster.addresses, { tls: { ca: authority.cert }, auth: { user, password: PASSWORDS[user] } })
+  }
+
+  get page(): Page {
+    return new Page({ kafka1: this.servers.kafka, db1: this.servers.tidemark })
+  }
+
+  /** Runs the shell commands in a section of the migration guide, and returns their output. Rejects if one fails. */
   follow(heading: string): Promise<string> {
-    return run(this.#directory, 'bash', this.#writeScript(heading, this.page.code(heading, 'sh')))
+    const variables = [`BOOTSTRAP=${this.servers.tidemark}`, 'TLS_CA=ca.pem', 'USER=admin', 'PASSWORD_FILE=admin.password']
+    const tools = Object.entries(KAFKA_TOOLS).map(([name, mainClass]) => [name, javaCommand(this.#installation, mainClass)] as const)
+    tools.push(['tidemark', ['env', ...variables.map((variable) => `TIDEMARK_${variable}`), process.execPath, PROGRAM]])
+    const functions = tools.map(([name, command]) => `${name}() { ${command.map(quoted).join(' ')} "$@"; }`)
+    const script = ['set -e -o pipefail', ...functions, this.page.code(heading, 'sh')].join('\n')
+    return run(this.directory, 'bash', this.write(`${heading.toLowerCase().replaceAll(' ', '-')}.sh`, script))
   }
 
-  /** Starts MirrorMaker with the configuration and the command in a section of the migration guide. */
-  startMirrorMaker(heading: string): StartedProcess {
-    this.#write('mm2.properties', this.page.code(heading, 'properties'))
-    return this.#launch('mirror-maker', ['bash', this.#writeScript(heading, `exec ${this.page.code(heading, 'sh')}`)])
+  launch(name: string, command: readonly string[]): CommandProcess {
+    const started = new CommandProcess(command)
+    started.logPath = join(this.directory, `${name}.log`)
+    this.#processes.push(started)
+    started.launch()
+    return started
   }
 
-  /** Connects tidemark's library, by default as the super user. */
-  connect(auth?: ConnectOptions['auth']): Promise<Tidemark> {
-    const ca = this.#read('certs/ca.pem')
-    const admin = { tls: { ca, cert: this.#read('certs/admin.pem'), key: this.#read('certs/admin.key') } }
-    return connect(this.cluster.addresses, auth === undefined ? admin : { tls: { ca }, auth })
+  /** Writes a file, and returns its path. */
+  write(name: string, text: string): string {
+    return writeSecret(join(this.directory, name), text)
   }
 
   /** Kills all started processes. It is synchronous, so that an exit handler can call it. */
@@ -82,71 +120,23 @@ export class Environment {
     for (const process of this.#processes) if (process.isRunning) process.signal('SIGKILL')
   }
 
-  async #startKafka(): Promise<string> {
-    mkdirSync(this.#path('kafka'))
-    const options = { java: QUICK, settings: BROKER_SETTINGS }
-    const { port, command } = await prepareKafka(join(this.#installation, 'libraries'), this.#path('kafka'), options)
-    this.#launch('kafka', command)
-    return `127.0.0.1:${port}`
-  }
-
-  async #startTidemark(): Promise<ClusterProcess> {
-    await run(this.#directory, process.execPath, CLI, 'cert', 'create', '--out', 'certs', '--host', '127.0.0.1')
-    // Trust the test CA in this process, so that its HTTPS readiness checks succeed.
-    setDefaultCACertificates([this.#read('certs/ca.pem')])
-    const cluster = await ClusterProcess.prepare(this.#directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
-      TIDEMARK_TLS_CA: this.#path('certs/ca.pem'),
-      TIDEMARK_TLS_CERT: this.#path('certs/node.pem'),
-      TIDEMARK_TLS_KEY: this.#path('certs/node.key'),
-      TIDEMARK_TLS_CLIENT_AUTH: 'want',
-      TIDEMARK_AUTH_MODE: 'required',
-      TIDEMARK_AUTH_CLUSTER_SECRET_FILE: this.#path('certs/cluster.secret'),
-    })
-    for (const [index, node] of cluster.nodes.entries()) {
-      node.scheme = 'https'
-      node.logPath = this.#path(`node-${index + 1}.log`)
-      this.#processes.push(node)
-    }
-    await Promise.all(cluster.nodes.map((node) => node.start()))
-    return cluster
-  }
-
-  /** Writes a wrapper script into `bin` for each program that the migration guide calls. */
-  #writeTools(): void {
-    const tls = ['--tls-ca', 'certs/ca.pem', '--tls-cert', 'certs/admin.pem', '--tls-key', 'certs/admin.key']
-    const tools = Object.entries(KAFKA_TOOLS).map(([name, mainClass]) => [name, javaCommand(this.#installation, mainClass)] as const)
-    tools.push(['tidemark', [process.execPath, CLI, '--bootstrap', this.cluster.addresses.join(','), ...tls]])
-    mkdirSync(this.#path('bin'))
-    for (const [name, command] of tools) this.#write(`bin/${name}`, `#!/bin/sh\nexec ${command.map(quoted).join(' ')} "$@"\n`, 0o700)
-  }
-
-  #writeScript(heading: string, commands: string): string {
-    const lines = ['set -e -o pipefail', `cd ${quoted(this.#directory)}`, 'PATH=$PWD/bin:$PATH', commands]
-    return this.#write(`${heading.toLowerCase().replaceAll(' ', '-')}.sh`, lines.join('\n'))
-  }
-
-  #launch(name: string, command: readonly string[]): StartedProcess {
-    const started = new CommandProcess(command)
-    started.logPath = this.#path(`${name}.log`)
-    this.#processes.push(started)
-    started.launch()
-    return started
-  }
-
-  #javaClient(name: string, properties: readonly string[]): JavaClient {
-    return new JavaClient(this.#installation, this.#write(`${name}.properties`, properties.join('\n')))
-  }
-
-  #path(name: string): string {
-    return join(this.#directory, name)
-  }
-
-  #read(name: string): string {
-    return readFileSync(this.#path(name), 'utf8')
-  }
-
-  #write(name: string, text: string, mode = 0o600): string {
-    writeFileSync(this.#path(name), text, { mode })
-    return this.#path(name)
+  #brokerSettings(brokerCount: number): string[] {
+    const { key, cert } = certificate()
+    return [
+      ...BROKER_SETTINGS,
+      `default.replication.factor=${brokerCount}`,
+      `transaction.state.log.replication.factor=${brokerCount}`,
+      `transaction.state.log.min.isr=${Math.min(2, brokerCount)}`,
+      `min.insync.replicas=${Math.min(2, brokerCount)}`,
+      'initial.broker.registration.timeout.ms=600000',
+      'listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL',
+      'ssl.keystore.type=PEM',
+      `ssl.keystore.location=${this.write('kafka.keystore', key + cert)}`,
+      'sasl.enabled.mechanisms=SCRAM-SHA-512',
+      'listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;',
+      'authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer',
+      // The brokers and `source` use the plaintext listener.
+      'super.users=User:ANONYMOUS;User:admin',
+    ]
   }
 }

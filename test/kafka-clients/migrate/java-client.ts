@@ -1,20 +1,26 @@
 /** Installs Kafka's jars, and reads and writes either cluster through Kafka's Java client (`java/MigrationClient.java`). */
-import { cpSync } from 'node:fs'
+import { spawn } from 'node:child_process'
+import { cpSync, createWriteStream } from 'node:fs'
 import { delimiter, join } from 'node:path'
+import { createInterface } from 'node:readline'
 import { QUICK } from '../../support/apache-kafka.ts'
-import { type Installable, run } from '../install.ts'
-import { Program } from '../program.ts'
+import { installed, run } from '../install.ts'
 
-export const KAFKA: Installable = {
-  name: 'migration',
-  // The latest release for which Maven Central has connect-mirror.
-  version: '4.3.2',
-  sources: ['migrate/java'],
-  async install(directory) {
-    cpSync(join(import.meta.dirname, 'java'), directory, { recursive: true })
-    await run(directory, 'mvn', '-q', '-B', `-Dkafka=${this.version}`, 'dependency:copy-dependencies', '-DoutputDirectory=libraries')
-    await run(directory, 'javac', '-cp', 'libraries/*', 'MigrationClient.java')
-  },
+/** The version of the client, and by default of the brokers. */
+export const NEWEST_KAFKA = '4.4.0'
+
+/** Returns the directory of the installation. */
+export function installKafka(version: string): Promise<string> {
+  return installed({
+    name: `migration-${version}`,
+    version,
+    sources: ['migrate/java'],
+    async install(directory) {
+      cpSync(join(import.meta.dirname, 'java'), directory, { recursive: true })
+      await run(directory, 'mvn', '-q', '-B', `-Dkafka=${version}`, 'dependency:copy-dependencies', '-DoutputDirectory=libraries')
+      if (version === NEWEST_KAFKA) await run(directory, 'javac', '-proc:none', '-cp', 'libraries/*', 'MigrationClient.java', 'SqlConsumer.java')
+    },
+  })
 }
 
 /** The command that runs a class from the installation in `directory`. */
@@ -34,53 +40,59 @@ export interface NewRecord {
 
 export interface StoredRecord extends Required<NewRecord> {
   readonly offset: number
-  /** The SHA-256 digest of the value. */
-  readonly value: string | null
+  readonly timestampType: string
+  /** The value or, if it is longer than 32 bytes, its SHA-256 digest. */
+  readonly value: Base64 | null
 }
 
 /** Records by partition. */
 export type Partitions = readonly (readonly StoredRecord[])[]
 
-export type Settings = Readonly<Record<string, { readonly value: string; readonly isInherited: boolean }>>
+export type Settings = Readonly<Record<string, string>>
 
 export interface Write {
   readonly records: readonly NewRecord[]
-  readonly compression: 'none' | 'lz4' | 'zstd'
-  readonly transaction?: 'commit' | 'abort'
+  readonly compression: 'none' | 'gzip' | 'snappy' | 'lz4' | 'zstd'
+  readonly batchBytes?: number
+  /** The next write to the topic continues an `open` transaction. */
+  readonly transaction?: 'commit' | 'abort' | 'open'
 }
 
 interface Requests {
-  create: { request: { partitions: number; settings: Readonly<Record<string, string>> }; result: null }
-  alter: { request: { settings: Readonly<Record<string, string>> }; result: null }
-  produce: { request: Write; result: null }
-  deleteRecords: { request: { before: number }; result: null }
+  create: { request: { topic: string; partitions: number; settings: Settings }; result: null }
+  alter: { request: { topic: string; settings: Settings }; result: null }
+  produce: { request: Write & { topic: string }; result: null }
+  deleteRecords: { request: { topic: string; before: number }; result: null }
   /** Commits, for each partition, the offset that is `lag` records before its end. Returns the offsets by partition. */
-  commit: { request: { group: string; lag: number }; result: readonly number[] }
-  settings: { request: object; result: Settings }
-  /** Reads with `isolation.level=read_committed`. */
-  read: { request: object; result: Partitions }
+  commit: { request: { topic: string; group: string; lag: number }; result: readonly number[] }
+  settings: { request: { topic: string }; result: Settings }
+  read: { request: { topic: string; isolation: 'read_committed' | 'read_uncommitted' }; result: Partitions }
   /** Reads as a member of the group, with `auto.offset.reset=earliest`. Does not commit. */
-  resume: { request: { group: string }; result: Partitions }
+  resume: { request: { topic: string; group: string }; result: Partitions }
+  createUser: { request: { user: string; password: string }; result: null }
+  /** Allows the operation on all resources of a type. */
+  grant: { request: { user: string; resource: string; operation: string }; result: null }
+  /** Runs `java/SqlConsumer.java` until it is `lag` offsets before the end of each partition. Returns all values in its table. */
+  consumeIntoSql: { request: { topic: string; url: string; lag: number }; result: readonly Base64[] }
 }
 
-export class JavaClient {
-  readonly #command: readonly string[]
+export type JavaClient = <Type extends keyof Requests>(type: Type, request: Requests[Type]['request']) => Promise<Requests[Type]['result']>
 
-  /** `properties` is a file with the address and credentials of the cluster. */
-  constructor(installation: string, properties: string) {
-    this.#command = [...javaCommand(installation, 'MigrationClient'), properties]
-  }
-
-  /** Executes the requests in order, in one JVM. */
-  async execute<Type extends keyof Requests>(
-    type: Type,
-    requests: readonly (Requests[Type]['request'] & { readonly topic: string })[],
-  ): Promise<Requests[Type]['result'][]> {
-    const program = new Program(this.#command)
-    await program.write([JSON.stringify(requests.map((request) => ({ ...request, type })))])
-    const lines = await program.done().catch((cause: unknown) => {
-      throw new Error(`the Java client failed in "${type}":\n${program.errors}`, { cause })
-    })
-    return lines.map((line) => JSON.parse(line) as Requests[Type]['result'])
+/**
+ * Starts one JVM, which executes all requests in order. Returns a function that creates a client from a properties file with the address
+ * and credentials of a cluster.
+ */
+export function startJavaClients(installation: string, logPath: string): (properties: string) => JavaClient {
+  const child = spawn('java', javaCommand(installation, 'MigrationClient').slice(1))
+  process.once('exit', () => child.kill('SIGKILL'))
+  child.stderr.pipe(createWriteStream(logPath))
+  const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
+  return (properties) => async (type, request) => {
+    child.stdin.write(`${JSON.stringify({ ...request, type, properties })}\n`)
+    const line = await lines.next()
+    if (line.done === true) throw new Error(`the Java client has exited; see ${logPath}`)
+    const { result, error } = JSON.parse(line.value) as { result: Requests[typeof type]['result']; error?: string }
+    if (error !== undefined) throw new Error(`"${type}" with ${properties} failed: ${error}`)
+    return result
   }
 }

@@ -1,7 +1,6 @@
-/** Reads the commands, the MirrorMaker configuration and the table of defaults from docs/start/migrating-from-kafka.md. */
+/** Reads the commands and the client properties from docs/start/migrating-from-kafka.md. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { DifferingDefault } from './comparison.ts'
 
 const PAGE = join(import.meta.dirname, '../../../docs/start/migrating-from-kafka.md')
 
@@ -24,11 +23,6 @@ export class Page {
       if (address === undefined) throw new Error(`the section "${heading}" of ${PAGE} uses the unknown host ${host}`)
       return address
     })
-  }
-
-  differingDefaults(): DifferingDefault[] {
-    const rows = this.#section('Defaults that differ').matchAll(/^\| `([^`]+)` \| `([^`]+)`[^|]*\| `([^`]+)`/gm)
-    return [...rows].map(([, name = '', kafka = '', tidemark = '']) => ({ name, kafka, tidemark }))
   }
 
   /** The text between a heading, given without its number, and the next heading of any level. */

@@ -6,18 +6,16 @@ const DAY_MS = 86_400_000
 const MIB = 1024 * 1024
 
 export const BROKER_SETTINGS = [
-  // MirrorMaker does not copy this broker setting. A step of the migration guide applies it to tidemark.
+  // Topics inherit this setting, so the mirror must copy their effective values.
   'log.retention.hours=720',
   'log.cleaner.backoff.ms=500',
   'log.cleaner.dedupe.buffer.size=8388608',
   'group.initial.rebalance.delay.ms=0',
-  'offsets.topic.num.partitions=1',
+  'offsets.topic.num.partitions=3',
   'transaction.state.log.num.partitions=1',
-  'transaction.state.log.replication.factor=1',
-  'transaction.state.log.min.isr=1',
 ]
 
-/** Records are written once before MirrorMaker starts and once while it runs. */
+/** Records are written once before the mirror is created, and repeatedly while it runs. */
 export type Phase = 'history' | 'live'
 
 export interface SourceTopic {
@@ -37,6 +35,13 @@ function records(count: number, fields: (index: number) => Partial<NewRecord> = 
 }
 
 const uncompressed = (all: readonly NewRecord[]): Write => ({ records: all, compression: 'none' })
+
+const EAGER_COMPACTION = { 'cleanup.policy': 'compact', 'segment.ms': '1', 'min.cleanable.dirty.ratio': '0.0001' }
+
+/** A transaction of many small batches, so that compaction can leave an offset gap inside it. */
+function transactionOver(firstKey: number, count: number, transaction: 'commit' | 'abort'): Write {
+  return { ...uncompressed(records(firstKey + count).slice(firstKey)), batchBytes: 512, transaction }
+}
 
 const UNUSUAL_FIELDS: readonly Partial<NewRecord>[] = [
   { key: null },
@@ -61,31 +66,44 @@ export const TOPICS: readonly SourceTopic[] = [
     purpose: 'retention from the broker, log start above 0',
     partitions: 6,
     settings: {},
-    writes: () => [uncompressed(records(6000, (index) => ({ timestamp: Date.now() - 3 * DAY_MS + index })))],
+    writes: () => [uncompressed(records(2400, (index) => ({ timestamp: Date.now() - 3 * DAY_MS + index })))],
   },
   {
     topic: 'customers',
     purpose: 'compacted, tombstones',
-    partitions: 3,
-    settings: { 'cleanup.policy': 'compact', 'segment.ms': '100', 'min.cleanable.dirty.ratio': '0.0001', 'compression.type': 'lz4' },
-    // Each write is a second later than the one before, so Kafka rolls the segment and can compact it.
-    writes: () =>
-      [0, 1, 2].map((second) =>
-        uncompressed(records(600, (index) => ({ timestamp: Date.now() + second * 1000, ...(index % 7 === 0 && { value: null }) }))),
-      ),
+    partitions: 2,
+    settings: EAGER_COMPACTION,
+    // Each write replaces some keys of the one before. tidemark thus compacts batches to which Kafka has added a delete horizon.
+    writes: (phase) =>
+      (phase === 'history' ? [200, 50, 10] : [100, 10]).map((count) => ({
+        records: records(count, (index) => (index % 7 === 0 ? { value: null } : {})),
+        compression: 'lz4',
+      })),
+  },
+  {
+    topic: 'balances',
+    purpose: 'compacted transactions, removed markers',
+    partitions: 1,
+    settings: { ...EAGER_COMPACTION, 'delete.retention.ms': '0' },
+    writes: (phase) => [
+      ...(phase === 'history' ? [transactionOver(0, 20, 'commit'), transactionOver(0, 200, 'commit')] : []),
+      transactionOver(0, 60, 'abort'),
+      transactionOver(50, 100, 'commit'),
+      transactionOver(60, 1, 'commit'),
+    ],
   },
   {
     topic: 'clicks',
-    purpose: 'lz4',
+    purpose: 'gzip, snappy, lz4 and zstd',
     partitions: 3,
-    settings: { 'compression.type': 'lz4', 'retention.ms': '86400000', 'retention.bytes': '1073741824' },
-    writes: () => [{ records: records(3000), compression: 'lz4' }],
+    settings: { 'retention.ms': '86400000', 'retention.bytes': '1073741824' },
+    writes: () => (['gzip', 'snappy', 'lz4', 'zstd'] as const).map((compression) => ({ records: records(500), compression })),
   },
   {
     topic: 'logs',
     purpose: 'zstd, 3 MiB records that fit only compressed',
     partitions: 2,
-    settings: { 'compression.type': 'zstd', 'compression.zstd.level': '6' },
+    settings: {},
     writes: () => [{ records: [...records(1000), { key: null, value: base64(unique().padEnd(3 * MIB, '.')) }], compression: 'zstd' }],
   },
   {
@@ -103,7 +121,7 @@ export const TOPICS: readonly SourceTopic[] = [
     purpose: '5 MiB records',
     partitions: 1,
     settings: { 'max.message.bytes': String(10 * MIB) },
-    writes: () => [uncompressed(records(2, () => ({ value: unique(5 * MIB) })))],
+    writes: () => [uncompressed(records(1, () => ({ value: unique(5 * MIB) })))],
   },
   {
     topic: 'events',
@@ -140,32 +158,46 @@ export const TOPICS: readonly SourceTopic[] = [
     settings: {},
     writes: () => (['commit', 'abort', 'commit'] as const).map((transaction) => ({ ...uncompressed(records(100)), transaction })),
   },
+  {
+    topic: 'expired',
+    purpose: 'all records deleted',
+    partitions: 1,
+    settings: {},
+    writes: (phase) => (phase === 'history' ? [uncompressed(records(100))] : []),
+  },
   { topic: 'unused', purpose: 'empty', partitions: 2, settings: {}, writes: () => [] },
 ]
 
-/** Records deleted before the migration, so that the offsets of the two clusters differ. */
-export const DELETED = { topic: 'orders', before: 100 }
+export function payment(transaction: 'open' | 'commit'): Write & { readonly topic: string } {
+  return { topic: 'payments', ...uncompressed(records(20)), transaction }
+}
 
-/**
- * A limit on the age of record timestamps. It is applied after the old records are written, to simulate records that have since aged beyond
- * the limit.
- */
-export const TIMESTAMP_LIMIT = { topic: 'readings', settings: { 'message.timestamp.before.max.ms': '3600000' } }
+/** Records that are deleted before the migration. In `orders`, the log then starts inside a batch. */
+export const DELETED = [
+  { topic: 'orders', before: 100 },
+  { topic: 'expired', before: 100 },
+]
+
+/** Settings that are applied after the history is written and compacted. They simulate a history that is older than these limits. */
+export const LATER_SETTINGS = [
+  { topic: 'readings', settings: { 'message.timestamp.before.max.ms': '3600000' } },
+  { topic: 'balances', settings: { 'delete.retention.ms': String(DAY_MS) } },
+] as const
 
 export interface SourceGroup {
   readonly group: string
   readonly topic: string
   /** Distance of the committed offset from the end of each partition. */
   readonly lag: number
-  /** True if the group made its last commit before MirrorMaker started. */
+  /** True if the group made its last commit before the mirror was created. */
   readonly isIdle?: boolean
 }
 
 export const GROUPS: readonly SourceGroup[] = [
   { group: 'billing', topic: 'orders', lag: 0 },
   { group: 'shipping', topic: 'orders', lag: 50 },
-  { group: 'reports', topic: 'orders', lag: 300, isIdle: true },
-  { group: 'search', topic: 'customers', lag: 20 },
+  { group: 'reports', topic: 'orders', lag: 150, isIdle: true },
+  { group: 'search', topic: 'events', lag: 20 },
   { group: 'settlement', topic: 'payments', lag: 0 },
   { group: 'connect-archive', topic: 'clicks', lag: 0 },
   { group: 'standby', topic: 'unused', lag: 0 },

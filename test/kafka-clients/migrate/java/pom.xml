@@ -1,4 +1,4 @@
-<!-- Kafka's broker, tools and MirrorMaker 2, in the version given on the command line. -->
+<!-- Kafka's broker and tools, in the version given on the command line, and PostgreSQL's driver. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>tidemark</groupId>
@@ -16,9 +16,9 @@
       <version>${kafka}</version>
     </dependency>
     <dependency>
-      <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-mirror</artifactId>
-      <version>${kafka}</version>
+      <groupId>org.postgresql</groupId>
+      <artifactId>postgresql</artifactId>
+      <version>42.7.4</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

@@ -1,3 +1,5 @@
+import java.io.FileReader;
+import java.io.IOException;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Locale;
@@ -9,25 +11,26 @@ import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.processor.StateRestoreListener;
 
 /**
- * The Java side of `streams.ts`.
+ * The Java side of `streams.ts`. `migrate.ts` runs it too.
  *
  * <pre>
- * WordCount SERVERS count GUARANTEE STATE_DIR   counts the words of the topic `lines`, and writes every update to `counts`
- * WordCount SERVERS read ISOLATION_LEVEL        prints the records of `counts`, one per line
+ * WordCount SERVERS count GUARANTEE STATE_DIR [PROPERTIES]   counts the words of the topic `lines`, and writes every update to `counts`
+ * WordCount SERVERS read ISOLATION_LEVEL                     prints the records of `counts`, one per line
  * </pre>
  */
 public class WordCount {
-  public static void main(String[] args) {
+  public static void main(String[] args) throws IOException {
     switch (args[1]) {
-      case "count" -> count(args[0], args[2], args[3]);
+      case "count" -> count(args[0], args[2], args[3], args.length > 4 ? args[4] : null);
       case "read" -> read(args[0], args[2]);
       default -> throw new IllegalArgumentException("unknown command " + args[1]);
     }
   }
 
-  private static void count(String servers, String guarantee, String stateDirectory) {
+  private static void count(String servers, String guarantee, String stateDirectory, String propertiesFile) throws IOException {
     var settings = new Properties();
     settings.put("bootstrap.servers", servers);
     settings.put("application.id", "word-count");
@@ -41,6 +44,7 @@ public class WordCount {
     settings.put("commit.interval.ms", 500);
     settings.put("linger.ms", 20);
     settings.put("session.timeout.ms", 10_000);
+    if (propertiesFile != null) settings.load(new FileReader(propertiesFile));
 
     var builder = new StreamsBuilder();
     builder.<String, String>stream("lines")
@@ -56,7 +60,20 @@ public class WordCount {
     streams.setStateListener((state, previous) -> {
       if (state == KafkaStreams.State.PENDING_ERROR) Runtime.getRuntime().halt(1);
     });
+    streams.setGlobalStateRestoreListener(new RestoreLog());
+    // With exactly-once processing, only a clean shutdown keeps the local state.
+    Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
     streams.start();
+  }
+
+  private static class RestoreLog implements StateRestoreListener {
+    public void onRestoreStart(TopicPartition changelog, String store, long startOffset, long endOffset) {
+      System.err.println("restoring " + changelog + " from offset " + startOffset);
+    }
+
+    public void onBatchRestored(TopicPartition changelog, String store, long endOffset, long count) {}
+
+    public void onRestoreEnd(TopicPartition changelog, String store, long count) {}
   }
 
   private static void read(String servers, String isolationLevel) {
