@@ -1,4 +1,4 @@
-/** Finds out from all group coordinators whether a topic has consumer groups. */
+/** Lists the consumer groups of all coordinators, for example to find out whether a topic has any. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import type { PartitionServices } from '../partitions/services.ts'
@@ -19,12 +19,18 @@ export async function hasConsumerGroups(broker: TopicGroupsDeps, topic: string):
   const shards = () => broker.view.image.topics.get(CONSUMER_OFFSETS_TOPIC)?.partitions ?? []
   const epochs = (): string => String(shards().map(({ leaderEpoch }) => leaderEpoch))
   const epochsBefore = epochs()
-  const lists = await Promise.all([...new Set(shards().map(({ leader }) => leader))].map((nodeId) => listOn(broker, nodeId)))
+  const lists = await listOnCoordinators(broker)
   if (lists.some(({ groups }) => groups.some(({ topics }) => topics.includes(topic)))) return true
   // After a failover between two of the responses, a group may be in neither.
   if (lists.some(({ loadingPartitions }) => loadingPartitions.length > 0) || !(await broker.catchUp.sync()) || epochs() !== epochsBefore)
     throw unavailable()
   return false
+}
+
+/** Returns one list per coordinator node. Groups can be missing during a failover. */
+export function listOnCoordinators(broker: TopicGroupsDeps): Promise<GroupTopics[]> {
+  const leaders = new Set(broker.view.image.topics.get(CONSUMER_OFFSETS_TOPIC)?.partitions.map(({ leader }) => leader))
+  return Promise.all([...leaders].map((nodeId) => listOn(broker, nodeId)))
 }
 
 async function listOn(broker: TopicGroupsDeps, nodeId: number): Promise<GroupTopics> {

@@ -1,5 +1,6 @@
 /** Validates the batches of a source, and converts them to the form in which they are stored. Records are not decompressed. */
 import { BATCH_BYTES_MAX } from '../../log/segments/batch-walk.ts'
+import type { OpenTransaction } from '../../log/transactions/transaction-state.ts'
 import { compressionOfNumber } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { OFFSET_MAX } from '../../protocol/ids.ts'
@@ -84,6 +85,13 @@ export function fillerBatch(from: number, endOffset: number): Buffer {
   batch.writeInt32BE(endOffset - from - 1, AT.lastOffsetDelta)
   updateChecksum(batch, 0)
   return batch
+}
+
+/** Returns a marker at `offset` that aborts the transaction. */
+export function abortMarker({ producerId, epoch }: OpenTransaction, offset: number): Buffer {
+  const marker = buildMarker({ producerId, epoch, number: NO_TRANSACTION_NUMBER, committed: false }, 0)
+  patchBatch(marker, 0, offset, -1)
+  return marker
 }
 
 function corrupt(detail: string): TidemarkError {

@@ -6,7 +6,7 @@ import { checkpointOf, isCopying, type MirrorCheckpoint, type TopicMirror } from
 import { readBaseOffset, readLastOffset, readMaxTimestamp, readRecordCount } from '../../protocol/records/batch-header.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Partition } from '../partitions/partition.ts'
-import { fillerBatch, importBatches } from './batches.ts'
+import { abortMarker, fillerBatch, importBatches } from './batches.ts'
 import { firstDifference, readLastBatch } from './compare.ts'
 import type { MirrorPartition, MirrorServices } from './services.ts'
 import type { FetchedPartition, SourceBroker, SourceCluster, SourcePartition } from './source.ts'
@@ -153,6 +153,7 @@ export class PartitionCopy {
     if (
       localEnd > 0 &&
       startOffset > localEnd &&
+      !isRepartitionTopic(this.partition) &&
       !this.#maySkip(`the source deleted offsets ${localEnd} to ${startOffset - 1} before they were copied`)
     )
       return
@@ -175,8 +176,7 @@ export class PartitionCopy {
       return this.#block(`the source has replaced records below offset ${localEnd}, which were already copied`)
     partition.checkEnoughReplicas()
     if (localEnd === 0) this.#syncedMs = sentMs
-    // A source without records can still have a log start offset, at which the next record must be written.
-    if (position.offset > localEnd && position.offset === fetched.endOffset) batches = [fillerBatch(position.offset - 1, position.offset)]
+    if (position.offset > localEnd && !this.#bridgeDeleted(position, batches, fetched.endOffset)) return
     this.#checkGoal()
     const isLate =
       localEnd > 0 && isCompacted(partition.config) && this.#broker.time.now() - this.#syncedMs > partition.config.deleteRetentionMs
@@ -200,6 +200,20 @@ export class PartitionCopy {
       retentionMs > 0 ? await records.offsetForTimestamp(Math.max(0, this.#broker.time.now() - retentionMs), highWatermark) : undefined
     const start = Math.min(offset, kept?.offset ?? offset)
     if (this.isActive && start > records.logStartOffset) await records.deleteRecordsBefore(start)
+  }
+
+  /** Prepends to `batches` what the log needs in place of the skipped offsets. Returns false if it has blocked the partition. */
+  #bridgeDeleted({ localEnd, offset }: Position, batches: Buffer[], sourceEnd: number): boolean {
+    const next = batches[0] === undefined ? offset : readBaseOffset(batches[0])
+    if (next <= localEnd || (batches.length === 0 && offset !== sourceEnd)) return true
+    // Only a repartition topic gets here with open transactions. Their records are deleted at the source, so the outcome is irrelevant.
+    const markers = [...(this.partition.log.transactions?.open.values() ?? [])].map((open, at) => abortMarker(open, localEnd + at))
+    if (localEnd + markers.length > next)
+      return this.#maySkip(`the source deleted offsets ${localEnd} to ${next - 1} before they were copied`)
+    // A source without records can still have a log start offset, at which the next record must be written.
+    if (batches.length === 0 && localEnd + markers.length < next) batches.push(fillerBatch(next - 1, next))
+    batches.unshift(...markers)
+    return true
   }
 
   /** Returns false if it has blocked the partition. `isLate` means that the source may have removed tombstones that the copy lacks. */
@@ -251,4 +265,9 @@ export class PartitionCopy {
     this.#hasCaughtUp = true
     this.#goal = undefined
   }
+}
+
+/** Kafka Streams is the only reader of such a topic, and deletes its records as soon as it has processed them. Skipping those loses nothing. */
+function isRepartitionTopic({ topic, config }: Partition): boolean {
+  return topic.endsWith('-repartition') && !isCompacted(config) && !Number.isFinite(Math.min(config.retentionMs, config.retentionBytes))
 }

@@ -1,11 +1,15 @@
 /** Inspects the source before a mirror is created. It changes nothing. */
 import { isMirroredSetting } from '../../controller/metadata/mirror-state.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { companionSources } from '../../protocol/jobs/companion-topics.ts'
+import { topicNameProblem } from '../../protocol/names.ts'
 import { keptSetting } from '../../protocol/settings/kept-settings.ts'
 import { parseTopicSetting, TOPIC_SETTINGS, topicSetting } from '../../protocol/settings/topic-config.ts'
 import { parseSize } from '../../protocol/units.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'
+import { listOnCoordinators } from '../groups/topic-groups.ts'
 import type { CreateMirrorResponse, Link } from './services.ts'
+import { selector } from './settings.ts'
 import { atLeaders, readOffsets, type SourceTopic } from './source.ts'
 import { readAccess } from './sync/access.ts'
 import { listSourceGroups } from './sync/groups.ts'
@@ -18,9 +22,18 @@ export async function planMirror(link: Link): Promise<Plan> {
   const plan: Plan = { topics: [], groups: [], usersToCreate: [], problems: [], warnings: [] }
   const topics = await selectedTopics(link)
   if (topics.length === 0) plan.problems.push('no topic of the source matches; the source lists only topics that the user may describe')
-  for (const step of [planRecords, planSettings, planGroups, planAccess, planSchemas])
+  for (const step of [planNames, planRecords, planSettings, planGroups, planExistingGroups, planAccess, planSchemas])
     await step(link, plan, topics).catch((error: unknown) => plan.problems.push(TidemarkError.from(error).message))
   return { ...plan, problems: [...new Set(plan.problems)], warnings: [...new Set(plan.warnings)] }
+}
+
+async function planNames({ cluster, mirror: { settings } }: Link, plan: Plan): Promise<void> {
+  for (const name of cluster.topics.keys().filter(await selector(settings?.topics, settings?.excludeTopics))) {
+    const problem = name.startsWith('__') ? 'starts with __, which marks internal topics' : topicNameProblem(name)
+    if (problem !== undefined) plan.warnings.push(`topic ${name.slice(0, 300)} is not copied: its name ${problem}`)
+    else if (companionSources(name).some((topic) => cluster.topics.has(topic)))
+      plan.warnings.push(`topic ${name} is read-only until its promotion, so a local queue cannot write dead letters or results to it`)
+  }
 }
 
 async function planRecords({ source }: Link, plan: Plan, topics: readonly SourceTopic[]): Promise<void> {
@@ -99,6 +112,16 @@ async function planGroups(link: Link, plan: Plan, topics: readonly SourceTopic[]
     }
   })
   plan.groups.sort()
+}
+
+async function planExistingGroups({ broker, mirror }: Link, plan: Plan): Promise<void> {
+  // The groups of an existing mirror exist because it has copied them.
+  if (plan.groups.length === 0 || broker.view.image.mirrors.has(mirror.name)) return
+  const lists = await listOnCoordinators(broker).catch(() => undefined)
+  if (lists === undefined) plan.warnings.push('cannot check whether the groups already exist here, because a coordinator is unavailable')
+  const local = new Set(lists?.flatMap(({ groups }) => groups.map(({ group }) => group)))
+  for (const group of plan.groups.filter((one) => local.has(one)))
+    plan.warnings.push(`group ${group} already exists here; delete it, or its earlier members and commits prevent copying its offsets`)
 }
 
 async function planAccess(link: Link, plan: Plan): Promise<void> {

@@ -8,7 +8,8 @@ import type {
   SyncMirrorGroupsResponse,
 } from '../../protocol/gen/tidemark/v1/mirror_nodes.ts'
 import type { PromoteMirrorResponse, VerifyMirrorRequest, VerifyMirrorResponse } from '../../protocol/gen/tidemark/v1/mirrors.ts'
-import type { GroupsDeps } from '../groups/operations/groups.ts'
+import type { RemoteGroups } from '../groups/operations/groups.ts'
+import type { TopicGroupsDeps } from '../groups/topic-groups.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { Router } from '../records/router.ts'
 import type { RegistryDeps, RemoteRegistry } from '../schemas/operations/registry.ts'
@@ -46,10 +47,10 @@ export interface RemoteMirrors {
 }
 
 export type MirrorServices = {
-  readonly router: Router<RemoteMirrors & RemoteRegistry>
+  readonly router: Router<RemoteMirrors & RemoteGroups & RemoteRegistry>
   readonly openSource: OpenSource
 } & PartitionServices &
-  GroupsDeps &
+  TopicGroupsDeps &
   RegistryDeps
 
 /** A mirror with a client of its source, and recent metadata of that source. */

@@ -98,7 +98,7 @@ export interface FetchedPartition extends Result {
 }
 
 export interface SourceFetch {
-  /** How long the source's quota requires the client to wait. `partitions` can then be empty. */
+  /** How long to wait before the next fetch. If the source's quota is the cause, `partitions` can be empty. */
   readonly throttleMs: number
   readonly partitions: readonly FetchedPartition[]
 }

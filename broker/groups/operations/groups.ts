@@ -47,7 +47,7 @@ export interface RemoteGroups {
   listGroups(): Promise<GroupTopics>
 }
 
-export type GroupTopics = Pick<GroupList, 'loadingPartitions'> & { readonly groups: readonly Pick<GroupSummary, 'topics'>[] }
+export type GroupTopics = Pick<GroupList, 'loadingPartitions'> & { readonly groups: readonly Pick<GroupSummary, 'group' | 'topics'>[] }
 
 export const GROUPS_PER_REQUEST_MAX = 1000
 export const PARTITIONS_PER_REQUEST_MAX = 10_000

@@ -61,6 +61,10 @@ export class SourceConnection {
     })
   }
 
+  get isIdle(): boolean {
+    return this.#pending.length === 0
+  }
+
   async negotiate(): Promise<void> {
     const { errorCode, apiKeys } = await this.#send(API_VERSIONS, 0, { clientSoftwareName: '', clientSoftwareVersion: '' })
     checkCode(errorCode, `negotiate versions with ${this.name}`)

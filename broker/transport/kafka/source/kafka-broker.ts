@@ -17,6 +17,8 @@ const SOURCE_FETCH = {
 
 const CONSUMER = -1
 const PARTITION_BYTES_MAX = 4 * 1024 * 1024
+const PARTITIONS_PER_PACING_MS = 10
+const PACING_MAX_MS = 400
 const NO_RECORDS = Buffer.alloc(0)
 const OMITTED = { error: 'no result', offset: -1, startOffset: -1, endOffset: -1, records: NO_RECORDS }
 
@@ -90,8 +92,10 @@ export class KafkaBroker implements SourceBroker {
         records: one.records ?? NO_RECORDS,
       })),
     )
+    const bytes = results.reduce((sum, { records }) => sum + records.length, 0)
+    const throttleMs = Math.max(throttleTimeMs, bytes > 0 && bytes < limits.maxBytes / 8 ? pacingMs(partitions.length) : 0)
     // Kafka responds without partitions while it throttles a client.
-    return { throttleMs: throttleTimeMs, partitions: results.length === 0 && throttleTimeMs > 0 ? [] : inOrder(partitions, results) }
+    return { throttleMs, partitions: results.length === 0 && throttleTimeMs > 0 ? [] : inOrder(partitions, results) }
   }
 
   async sizes(partitions: readonly TopicPartition[]): Promise<(number | undefined)[]> {
@@ -129,6 +133,14 @@ export class KafkaBroker implements SourceBroker {
   close(): void {
     this.#connection.close()
   }
+}
+
+/**
+ * The pause after a small response. Each fetch lists all partitions, so without it one busy partition among thousands would keep a core of
+ * both clusters busy.
+ */
+function pacingMs(partitionCount: number): number {
+  return Math.min(PACING_MAX_MS, Math.floor(partitionCount / PARTITIONS_PER_PACING_MS))
 }
 
 /** Some requests call the topic's field `name`, and others `topic`. */

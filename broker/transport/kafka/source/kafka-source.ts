@@ -1,6 +1,7 @@
 /** The Kafka client of a mirror: broker discovery, its connections, and the requests that any broker can serve. */
 import type { Acl } from '../../../../controller/metadata/access.ts'
-import { splitAddress } from '../../../../protocol/addresses.ts'
+import { formatAddress, splitAddress } from '../../../../protocol/addresses.ts'
+import { waitAtMost } from '../../../../protocol/retry.ts'
 import { chunksOf } from '../../../../runtime/turns.ts'
 import {
   type Source,
@@ -28,6 +29,12 @@ const ALLOW = 3
 const TOPICS_PER_REQUEST = 200
 const BROKERS_MAX = 1000
 
+/** The metadata is then read from the next broker, because one that is isolated from its controller returns stale metadata. */
+const DESCRIPTIONS_PER_BROKER = 30
+
+/** How long an unresponsive address delays the attempt on the next one. */
+const NEXT_ADDRESS_MS = 2000
+
 /** Tests can replace the network with `dial`. */
 export function kafkaSource(options: SourceOptions, dial: DialSource = tcpDial(options.source)): Source {
   return new KafkaSource(options, dial)
@@ -39,6 +46,9 @@ class KafkaSource implements Source {
   readonly #connections = new Set<SourceConnection>()
   readonly #shared = new Map<number | 'any', Promise<SourceConnection>>()
   #addresses = new Map<number, Address>()
+  #descriptions = 0
+  /** The address that the last connection to any broker used. */
+  #lastAddress = ''
   #isClosed = false
 
   constructor(options: SourceOptions, dial: DialSource) {
@@ -47,6 +57,13 @@ class KafkaSource implements Source {
   }
 
   async describe(): Promise<SourceCluster> {
+    if (++this.#descriptions > DESCRIPTIONS_PER_BROKER) {
+      const current = await this.#share('any')
+      if (current.isIdle) {
+        current.close()
+        this.#descriptions = 0
+      }
+    }
     const request = { topics: null, allowAutoTopicCreation: false }
     const { clusterId, brokers, topics } = await (await this.#share('any')).call(METADATA, [8, 12], request)
     if (brokers.length === 0 || brokers.length > BROKERS_MAX) throw sourceError(`the source lists ${brokers.length} brokers`)
@@ -134,31 +151,41 @@ class KafkaSource implements Source {
     return shared
   }
 
-  /** Tries the addresses in order, and throws the first error if all fail. */
-  async #openFirst(brokerId: number | 'any', onClose: () => void): Promise<SourceConnection> {
-    const addresses =
-      brokerId === 'any'
-        ? [...this.#options.source.brokers.map(splitAddress), ...this.#addresses.values()]
-        : [this.#addresses.get(brokerId)]
-    const errors: unknown[] = []
-    for (const address of addresses) {
-      try {
-        if (address !== undefined && !this.#isClosed) return await this.#open(address, onClose)
-      } catch (error) {
-        errors.push(error)
-      }
-    }
-    throw errors.length > 0 ? errors[0] : sourceError(`source broker ${brokerId} is not available`)
+  /** The bootstrap addresses and those of the brokers, starting after the one that was used last. */
+  #rotatedAddresses(): Address[] {
+    const all = [...this.#options.source.brokers.flatMap((text) => splitAddress(text) ?? []), ...this.#addresses.values()]
+    const byName = new Map(all.map((address) => [formatAddress(address.host, address.port), address]))
+    const [addresses, next] = [[...byName.values()], [...byName.keys()].indexOf(this.#lastAddress) + 1]
+    return [...addresses.slice(next), ...addresses.slice(0, next)]
   }
 
-  /** `onClose` is called only for a connection that this method has returned. */
-  async #open(address: Address, onClose: () => void): Promise<SourceConnection> {
+  /** Tries the addresses in order, and returns the first connection that opens. Throws the first error if all fail. */
+  async #openFirst(brokerId: number | 'any', onClose: () => void): Promise<SourceConnection> {
+    const attempts: Promise<SourceConnection>[] = []
+    let winner: SourceConnection | undefined
+    const attempt = async (address: Address): Promise<SourceConnection> => {
+      const connection = await this.#open(address, (closed) => (closed === winner ? onClose() : undefined))
+      winner ??= connection
+      if (winner !== connection) connection.close()
+      else if (brokerId === 'any') this.#lastAddress = connection.name
+      return winner
+    }
+    for (const address of brokerId === 'any' ? this.#rotatedAddresses() : [this.#addresses.get(brokerId)]) {
+      if (address === undefined || winner !== undefined || this.#isClosed) break
+      attempts.push(attempt(address))
+      await waitAtMost(this.#options.runtime.timers, NEXT_ADDRESS_MS, Promise.race([attempts.at(-1), Promise.any(attempts)])).catch(
+        () => {},
+      )
+    }
+    return Promise.any(attempts).catch(() => attempts[0] ?? Promise.reject(sourceError(`source broker ${brokerId} is not available`)))
+  }
+
+  async #open(address: Address, onClose: (connection: SourceConnection) => void): Promise<SourceConnection> {
     const { runtime, source, clusterId: expected } = this.#options
     if (address.host === '' || address.port < 1 || address.port > 65_535) throw sourceError('the source advertises an invalid address')
-    let isOpen = false
     const connection = new SourceConnection(address, this.#dial, runtime.timers, () => {
       this.#connections.delete(connection)
-      if (isOpen) onClose()
+      onClose(connection)
     })
     this.#connections.add(connection)
     try {
@@ -167,8 +194,7 @@ class KafkaSource implements Source {
       const clusterId = (await connection.call(METADATA, [8, 12], { topics: [], allowAutoTopicCreation: false })).clusterId ?? ''
       if (expected !== undefined && clusterId !== expected)
         throw sourceError(`${connection.name} belongs to cluster ${clusterId}, but the source of the mirror is cluster ${expected}`)
-      isOpen = this.#connections.has(connection)
-      if (!isOpen) throw sourceError(`the connection to the source broker ${connection.name} was closed`)
+      if (!this.#connections.has(connection)) throw sourceError(`the connection to the source broker ${connection.name} was closed`)
       return connection
     } catch (error) {
       connection.close()
