@@ -15,7 +15,6 @@ import { join } from 'node:path'
 import Table from 'cli-table3'
 import { flagsOf, refuse } from '../../scripts/flags.ts'
 import { POSTGRES_MISSING, startPostgres } from '../integration/offset-stores/postgres-server.ts'
-import { authority } from '../support/secured-cluster.ts'
 import { SqlConsumer, WordCount } from './migrate/applications.ts'
 import { compareGroup, compareRecords, compareSettings } from './migrate/comparison.ts'
 import { Environment, PASSWORDS } from './migrate/environment.ts'
@@ -27,7 +26,9 @@ import { DELETED, GROUPS, LATER_SETTINGS, type Phase, payment, type SourceGroup,
 const MIRROR = 'prod'
 const TIMEOUT_MS = 1_200_000
 
-const { values: flags } = flagsOf({ options: { kafka: { type: 'string', default: NEWEST_KAFKA }, quick: { type: 'boolean', default: false } } })
+const { values: flags } = flagsOf({
+  options: { kafka: { type: 'string', default: NEWEST_KAFKA }, quick: { type: 'boolean', default: false } },
+})
 const postgres = (await startPostgres()) ?? refuse(POSTGRES_MISSING)
 const environment = new Environment(mkdtempSync(join(tmpdir(), 'tidemark-migrate-')))
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
@@ -56,6 +57,7 @@ await cutOver()
 await compareClusters()
 await runApplicationsOnTidemark()
 await comparePartitioning()
+await follow('Delete the mirror')
 await postgres.close()
 log(`PASSED: no differences from Kafka ${flags.kafka}`)
 process.exit(0)
@@ -74,9 +76,10 @@ async function writeHistory(): Promise<void> {
 }
 
 async function createMirror(): Promise<void> {
-  for (const [resource, operation] of [['topic','read'],['topic','describe_configs'],['group','describe'],['cluster','describe']]) await source('grant', { user: 'mirror', resource, operation })
-  await admin.users.setPassword('app', PASSWORDS.app)
-  log(JSON.stringify(await eventually(() => admin.mirrors.create(MIRROR, { acls: true, from: { brokers: environment.servers.kafka, tls: { ca: authority.cert }, sasl: { mechanism: 'SCRAM-SHA-512', user: 'mirror', password: PASSWORDS.mirror } } }))))
+  environment.write('admin.properties', environment.credentials('admin'))
+  environment.write('kafka.properties', environment.credentials('mirror'))
+  environment.write('app.password', PASSWORDS.app)
+  for (const heading of ['Check the source', 'Start the mirror', 'Create users']) await follow(heading)
   await untilCopied()
 }
 
@@ -105,7 +108,7 @@ async function runApplicationsOnKafka(): Promise<void> {
   await wordCount.checkOutput(source)
   await untilCopied('-repartition')
   // Streams purges its repartition topic while the mirror is behind.
-  //await eventually(() => admin.mirrors.pause(MIRROR))
+  await eventually(() => admin.mirrors.pause(MIRROR))
   await wordCount.writeInput(source)
   await wordCount.checkOutput(source)
   await wordCount.stop()
@@ -117,8 +120,10 @@ async function runApplicationsOnKafka(): Promise<void> {
 async function checkOpenTransaction(): Promise<void> {
   log('Copy an open transaction and a deletion')
   await source('produce', payment('open'))
-  await source('deleteRecords', { topic: 'orders', before: 120 })
-  for (const topic of TOPICS.filter((one) => ['orders', 'payments'].includes(one.topic))) await eventually(() => compareRecords(environment, topic))
+  // A killed broker can forget its log start offsets, so the earlier deletions are repeated.
+  for (const deletion of [...DELETED, { topic: 'orders', before: 120 }]) await source('deleteRecords', deletion)
+  for (const topic of TOPICS.filter((one) => ['orders', 'payments'].includes(one.topic)))
+    await eventually(() => compareRecords(environment, topic))
   const refusal = await eventually(() =>
     admin.mirrors.promote(MIRROR).then(
       () => 'the mirror was promoted',
@@ -133,19 +138,23 @@ async function cutOver(): Promise<void> {
   await untilCopied()
   await untilCompacted(target, 'customers', 210)
   await commit(GROUPS.filter(({ isIdle }) => isIdle !== true))
-  log(JSON.stringify(await admin.mirrors.verify(MIRROR)))
-  await eventually(() => admin.mirrors.promote(MIRROR))
+  await follow('Verify the copy')
+  await follow('Cut over')
 }
 
 async function compareClusters(): Promise<void> {
   log('Compare the clusters')
-  const table = new Table({ head: ['topic', 'covers', 'read_committed', 'read_uncommitted'], style: { head: [], border: [], compact: true } })
+  const table = new Table({
+    head: ['topic', 'covers', 'read_committed', 'read_uncommitted'],
+    style: { head: [], border: [], compact: true },
+  })
   for (const topic of TOPICS) {
     table.push([topic.topic, topic.purpose, ...(await compareRecords(environment, topic))])
     await compareSettings(environment, topic)
   }
   console.log(`Equal records at equal offsets:\n${table.toString()}`)
-  for (const [group, offsets] of committed) log(`Group ${group.group} received its ${await compareGroup(environment, group, offsets)} unconsumed records`)
+  for (const [group, offsets] of committed)
+    log(`Group ${group.group} received its ${await compareGroup(environment, group, offsets)} unconsumed records`)
 }
 
 async function runApplicationsOnTidemark(): Promise<void> {
@@ -166,9 +175,13 @@ async function comparePartitioning(): Promise<void> {
   const [producer, onKafka] = [tm.producer(), await source('read', { topic: 'orders', isolation: 'read_committed' })]
   const expected = new Map(onKafka.flatMap((records, partition) => records.map(({ key }) => [atob(key ?? ''), partition])))
   const sent = await Promise.all([...expected.keys()].map((key) => producer.send('orders', { key, value: 'after the cut-over' })))
-  assert.deepEqual(sent.map(({ partition }) => partition), [...expected.values()])
+  assert.deepEqual(
+    sent.map(({ partition }) => partition),
+    [...expected.values()],
+  )
 }
 
+/** Retries, because users and ACLs reach some brokers late, and a promotion is refused after a leader change. */
 async function follow(heading: string): Promise<void> {
   log(heading)
   console.log((await eventually(() => environment.follow(heading))).trimEnd().replaceAll(/^/gm, '          '))
@@ -193,7 +206,13 @@ function untilCompacted(client: JavaClient, topic: string, recordsMax: number): 
 function untilCopied(suffix = 'orders'): Promise<void> {
   return eventually(async () => {
     const { partitions } = await admin.mirrors.describe(MIRROR)
-    assert.ok(partitions.some((one) => one.topic.endsWith(suffix)), `the mirror has no topic *${suffix}`)
-    assert.deepEqual(partitions.filter(({ lag, error }) => lag !== 0 || error !== undefined), [])
+    assert.ok(
+      partitions.some((one) => one.topic.endsWith(suffix)),
+      `the mirror has no topic *${suffix}`,
+    )
+    assert.deepEqual(
+      partitions.filter(({ lag, error }) => lag !== 0 || error !== undefined),
+      [],
+    )
   })
 }

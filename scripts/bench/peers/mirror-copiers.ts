@@ -23,7 +23,14 @@ export async function startMirror({ admin: { mirrors } }: Tidemark, from: string
 }
 
 export function startMirrorMaker(directory: string, from: string, to: string, topic: string, compression: string): Copier {
-  const internalTopics = ['checkpoints.topic', 'heartbeats.topic', 'offset-syncs.topic', 'offset.storage', 'status.storage', 'config.storage']
+  const internalTopics = [
+    'checkpoints.topic',
+    'heartbeats.topic',
+    'offset-syncs.topic',
+    'offset.storage',
+    'status.storage',
+    'config.storage',
+  ]
   const settings = [
     'clusters=kafka,tidemark',
     `kafka.bootstrap.servers=${from}`,

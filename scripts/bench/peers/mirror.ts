@@ -24,7 +24,11 @@ import { type Peer, type ServerProcess, turns } from './peer.ts'
 import { tidemark } from './tidemark.ts'
 
 const { values: flags } = flagsOf({
-  options: { compression: { type: 'string', default: 'none' }, size: { type: 'string', default: '1024' }, quick: { type: 'boolean', default: false } },
+  options: {
+    compression: { type: 'string', default: 'none' },
+    size: { type: 'string', default: '1024' },
+    quick: { type: 'boolean', default: false },
+  },
 })
 knownOf('compression', [flags.compression], ['none', 'gzip', 'snappy', 'lz4', 'zstd'])
 const RECORD_BYTES = countOf('size', flags.size, 1)
@@ -39,7 +43,8 @@ const COPY_TIMEOUT_MS = 180_000
 const RATE = 'catch-up rate, MB/s'
 const CPU = 'CPU time of the copier and the node, s/GB'
 
-if (kafka.version() === undefined || !existsSync(MIRROR_MAKER_LIBRARIES)) refuse('Kafka or MirrorMaker is not installed; see scripts/bench/peers/README.md')
+if (kafka.version() === undefined || !existsSync(MIRROR_MAKER_LIBRARIES))
+  refuse('Kafka or MirrorMaker is not installed; see scripts/bench/peers/README.md')
 if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 const directory = mkdtempSync(join(tmpdir(), 'tidemark-mirror-'))
@@ -80,7 +85,13 @@ async function start(peer: Peer): Promise<{ address: string; server: ServerProce
 async function createTopics(names: readonly string[], numPartitions: number): Promise<void> {
   const configEntries = [{ name: 'message.timestamp.type', value: 'LogAppendTime' }]
   await sourceAdmin.connect()
-  await sourceAdmin.createTopics({ waitForLeaders: false, timeout: 30_000, topics: names.map((topic) => ({ topic, numPartitions, configEntries })) })
+  await sourceAdmin.createTopics({
+    waitForLeaders: false,
+    timeout: 30_000,
+    topics: names.map((topic) => ({ topic, numPartitions, configEntries })),
+  })
+  // An idle kafkajs connection runs a timer every millisecond.
+  await sourceAdmin.disconnect()
 }
 
 /** Writes to Kafka, by default at full speed. Returns the achieved rate in MB/s. */
@@ -176,7 +187,10 @@ function printResults(): void {
 
 async function measureIdle(): Promise<void> {
   const count = IDLE_TOPICS * IDLE_PARTITIONS_PER_TOPIC
-  await createTopics(Array.from({ length: IDLE_TOPICS }, (_, at) => `${TOPIC}-idle-${at}`), IDLE_PARTITIONS_PER_TOPIC)
+  await createTopics(
+    Array.from({ length: IDLE_TOPICS }, (_, at) => `${TOPIC}-idle-${at}`),
+    IDLE_PARTITIONS_PER_TOPIC,
+  )
   await mirror.resume()
   for (const signal = AbortSignal.timeout(COPY_TIMEOUT_MS); ; await sleep(1000, undefined, { signal })) {
     const { partitions, lag } = await tm.admin.mirrors.describe(TOPIC)

@@ -32,7 +32,11 @@ export async function compareSettings({ source, target }: Environment, { topic, 
 }
 
 /** Checks that a member on tidemark receives exactly the records from the group's `offsets` on Kafka. Returns their number. */
-export async function compareGroup({ source, target }: Environment, { group, topic }: SourceGroup, offsets: readonly number[]): Promise<number> {
+export async function compareGroup(
+  { source, target }: Environment,
+  { group, topic }: SourceGroup,
+  offsets: readonly number[],
+): Promise<number> {
   const all = await source('read', { topic, isolation: 'read_committed' })
   const unconsumed = all.map((records, partition) => records.filter(({ offset }) => offset >= (offsets[partition] ?? 0)))
   assertSame(`group ${group}`, unconsumed, await target('resume', { topic, group }))

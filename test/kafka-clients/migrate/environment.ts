@@ -18,7 +18,7 @@ import { BROKER_SETTINGS } from './source-data.ts'
 /** The main class of each of Kafka's shell scripts. Maven provides the classes, but not the scripts that start them. */
 const KAFKA_TOOLS = { 'kafka-acls.sh': 'org.apache.kafka.tools.AclCommand' }
 
-/** The users of Kafka. `MIRROR_PASSWORD` is the placeholder in the migration guide. */
+/** The users of Kafka. */
 export const PASSWORDS = { admin: ADMIN.password, mirror: 'MIRROR_PASSWORD', app: 'APP_PASSWORD' }
 
 export type Side = 'kafka' | 'tidemark'
@@ -88,17 +88,13 @@ export class Environment {
     return connect(this.cluster.addresses, { tls: { ca: authority.cert }, auth: { user, password: PASSWORDS[user] } })
   }
 
-  get page(): Page {
-    return new Page({ kafka1: this.servers.kafka, db1: this.servers.tidemark })
-  }
-
   /** Runs the shell commands in a section of the migration guide, and returns their output. Rejects if one fails. */
   follow(heading: string): Promise<string> {
     const variables = [`BOOTSTRAP=${this.servers.tidemark}`, 'TLS_CA=ca.pem', 'USER=admin', 'PASSWORD_FILE=admin.password']
     const tools = Object.entries(KAFKA_TOOLS).map(([name, mainClass]) => [name, javaCommand(this.#installation, mainClass)] as const)
     tools.push(['tidemark', ['env', ...variables.map((variable) => `TIDEMARK_${variable}`), process.execPath, PROGRAM]])
     const functions = tools.map(([name, command]) => `${name}() { ${command.map(quoted).join(' ')} "$@"; }`)
-    const script = ['set -e -o pipefail', ...functions, this.page.code(heading, 'sh')].join('\n')
+    const script = ['set -e -o pipefail', ...functions, new Page({ kafka1: this.servers.kafka }).code(heading)].join('\n')
     return run(this.directory, 'bash', this.write(`${heading.toLowerCase().replaceAll(' ', '-')}.sh`, script))
   }
 

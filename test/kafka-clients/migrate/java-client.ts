@@ -18,7 +18,8 @@ export function installKafka(version: string): Promise<string> {
     async install(directory) {
       cpSync(join(import.meta.dirname, 'java'), directory, { recursive: true })
       await run(directory, 'mvn', '-q', '-B', `-Dkafka=${version}`, 'dependency:copy-dependencies', '-DoutputDirectory=libraries')
-      if (version === NEWEST_KAFKA) await run(directory, 'javac', '-proc:none', '-cp', 'libraries/*', 'MigrationClient.java', 'SqlConsumer.java')
+      if (version === NEWEST_KAFKA)
+        await run(directory, 'javac', '-proc:none', '-cp', 'libraries/*', 'MigrationClient.java', 'SqlConsumer.java')
     },
   })
 }

@@ -1,4 +1,4 @@
-/** Reads the commands and the client properties from docs/start/migrating-from-kafka.md. */
+/** Reads the commands from docs/start/migrating-from-kafka.md. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
@@ -13,10 +13,10 @@ export class Page {
     this.#addresses = addresses
   }
 
-  /** The code blocks in `language` below a heading, joined, with the example addresses replaced. */
-  code(heading: string, language: 'sh' | 'properties'): string {
-    const blocks = [...this.#section(heading).matchAll(new RegExp(`^ *\`\`\`${language}\\n(.*?)^ *\`\`\`$`, 'gms'))]
-    if (blocks.length === 0) throw new Error(`the section "${heading}" of ${PAGE} has no ${language} block`)
+  /** The shell blocks below a heading, joined, with the example addresses replaced. */
+  code(heading: string): string {
+    const blocks = [...this.#section(heading).matchAll(/^ *```sh\n(.*?)^ *```$/gms)]
+    if (blocks.length === 0) throw new Error(`the section "${heading}" of ${PAGE} has no sh block`)
     const code = blocks.map(([, block]) => block).join('')
     return code.replaceAll(/([\w.-]+):9092/g, (_, host: string) => {
       const address = this.#addresses[host]
