@@ -16,6 +16,7 @@ import {
 import { ownerProblem } from '../settings.ts'
 import { readOffsets } from '../source.ts'
 import { syncAccess } from '../sync/access.ts'
+import { readSourcePositions } from '../sync/groups.ts'
 import { syncSchemas } from '../sync/schemas.ts'
 import { syncTopics } from '../sync/topics.ts'
 import { describeMirror } from './list.ts'
@@ -88,7 +89,7 @@ async function drain(broker: MirrorDeps, link: Link, request: PromoteMirrorReque
     failures.map(({ topic, message }) => (isRequested(topic) ? message : undefined)),
   )
   const topics = requestedTopics(broker, request).filter(isMirrored)
-  const before = await readSource(link, topics)
+  const [before, positions] = [await readSource(link, topics), await readSourcePositions(link, topics)]
   const checkIdle = async (): Promise<void> =>
     refuseIf(
       name,
@@ -127,8 +128,18 @@ async function drain(broker: MirrorDeps, link: Link, request: PromoteMirrorReque
       return endOffset === before.get(key)?.end ? undefined : `the copy of ${key} has changed during the promotion`
     }),
   )
+  await checkGroupsIdle(link, topics, positions)
   await checkIdle()
   return { topics, ends }
+}
+
+/** Offsets are not copied after the promotion, so a group that still advances would process those records again here. */
+async function checkGroupsIdle(link: Link, topics: readonly MirrorTopic[], before: ReadonlyMap<string, string>): Promise<void> {
+  const active = [...(await readSourcePositions(link, topics))].filter(([group, position]) => position !== before.get(group))
+  refuseIf(
+    link.mirror.name,
+    active.map(([group]) => `group ${group} still commits new offsets at the source`),
+  )
 }
 
 /** Returns the end offset and leader epoch of each source partition, by name. Refuses a source with an open transaction. */

@@ -1,5 +1,5 @@
 /** Copies committed offsets. Each node handles the groups that it coordinates, so the check for local members is atomic with the write. */
-import { isCopying, type MirrorTopic, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
+import { checkpointOf, isCopying, type MirrorTopic, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { resourceOfGroup } from '../../../controller/metadata/named-resources.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { groupIdProblem } from '../../../protocol/names.ts'
@@ -24,6 +24,7 @@ export interface SourceGroup {
 /** How long to wait for a coordinator that is still loading, as it is in a new cluster. */
 const LOADING_MS = 3000
 
+type Mode = 'periodic' | 'final' | 'compare'
 type Commit = PartitionCommit & { readonly key: PartitionKey }
 
 /** The selected groups. An unreachable broker is reported in `errors`, so that it does not delay the groups of the others. */
@@ -45,7 +46,7 @@ export async function copyGroups(link: Link): Promise<MirrorWarning[]> {
 }
 
 /** Returns the errors and, for `compare`, the differences. A `final` copy fails while an offset is part of an open transaction. */
-export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mode: 'periodic' | 'final' | 'compare'): Promise<string[]> {
+export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mode: Mode): Promise<string[]> {
   const { broker, source } = link
   if (topics.length === 0) return []
   const { groups: all, errors: problems } = await listSourceGroups(link)
@@ -57,9 +58,8 @@ export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mod
   const [ends, ids] = [await readEnds(broker, topics), new Map(topics.map(({ name, topicId }) => [name, topicId]))]
   // If a topic is still mirrored after this, `ends` includes no records of local producers.
   await broker.catchUp.requireSync()
-  const { clock } = broker.runtime
-  const retryUntilMs = clock.monotonic() + LOADING_MS
-  const sync = async ({ group, brokerId }: SourceGroup): Promise<void> => {
+  const commitsByGroup = new Map<string, Commit[]>()
+  const read = async ({ group, brokerId }: SourceGroup): Promise<void> => {
     const offsets = await (await source.broker(brokerId)).groupOffsets(group, mode === 'final')
     const commits = offsets.flatMap(({ topic, partition, offset, metadata, error }): Commit[] => {
       const topicId = ids.get(topic)
@@ -70,24 +70,52 @@ export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mod
       if (typeof end !== 'number' || offset < 0) return []
       return [{ key, topic, topicId, partition, offset: Math.min(offset, end), metadata, leaderEpoch: -1, assignedEpoch: 0 }]
     })
-    const apply = (): Promise<string[]> => applyCommits(link, group, commits, mode === 'compare')
-    if (commits.length > 0) problems.push(...(await broker.router.retry(THIS_NODE, retryUntilMs - clock.monotonic(), apply)))
+    if (commits.length > 0) commitsByGroup.set(group, commits)
   }
-  await mapConcurrently(groups, 8, (one) =>
-    sync(one).catch((error: unknown) => problems.push(`cannot copy group ${one.group}: ${TidemarkError.from(error).message}`)),
+  const reportFor = (group: string) => (error: unknown) => problems.push(`cannot copy group ${group}: ${TidemarkError.from(error).message}`)
+  await mapConcurrently(groups, 8, (one) => read(one).catch(reportFor(one.group)))
+  if (commitsByGroup.size === 0) return problems
+  // Only metadata that is newer than the offsets shows whether they refer to the copied history.
+  const current = { ...link, cluster: await source.describe() }
+  const { clock } = broker.runtime
+  const retryUntilMs = clock.monotonic() + LOADING_MS
+  await mapConcurrently([...commitsByGroup], 8, ([group, commits]) =>
+    broker.router
+      .retry(THIS_NODE, retryUntilMs - clock.monotonic(), () => applyCommits(current, group, commits, mode))
+      .then((found) => problems.push(...found), reportFor(group)),
   )
   return problems
 }
 
-async function applyCommits(link: Link, group: string, commits: readonly Commit[], isComparison: boolean): Promise<string[]> {
+/** The offsets that each selected group has in `topics` at the source, as text for comparison. */
+export async function readSourcePositions(link: Link, topics: readonly MirrorTopic[]): Promise<Map<string, string>> {
+  const [{ groups, errors }, names] = [await listSourceGroups(link), new Set(topics.map(({ name }) => name))]
+  if (errors[0] !== undefined) throw sourceError(errors[0])
+  const positions = new Map<string, string>()
+  await mapConcurrently(
+    groups.filter(({ protocol }) => protocol !== 'share'),
+    8,
+    async ({ group, brokerId }) => {
+      const offsets = await (await link.source.broker(brokerId)).groupOffsets(group, false)
+      const texts = offsets.flatMap(({ topic, partition, offset }) => (names.has(topic) ? `${topic} ${partition} ${offset}` : []))
+      if (texts.length > 0) positions.set(group, texts.sort().join())
+    },
+  )
+  return positions
+}
+
+async function applyCommits(link: Link, group: string, commits: readonly Commit[], mode: Mode): Promise<string[]> {
   const { broker } = link
   const user = resourceOfGroup(broker.view.image, group)
   const problem = groupIdProblem(group) ?? (user && `a local ${user} has this name`)
   if (problem !== undefined) throw new TidemarkError('INVALID_GROUP_ID', problem)
   return (await broker.groups.shardOf(group)).change<string[]>(group, (live) => {
     const { state } = live
-    const partitions = commits.filter((commit) => mayOverwrite(link, live, commit))
-    if (isComparison || partitions.length === 0) {
+    const replaceable = commits.filter((commit) => mayOverwrite(link, live, commit))
+    const partitions = replaceable.filter((commit) => mode === 'compare' || isValidated(link, commit))
+    if (mode === 'final' && partitions.length < replaceable.length)
+      return { records: [], respond: () => [`cannot copy group ${group}: a leader has just changed at the source`] }
+    if (mode === 'compare' || partitions.length === 0) {
       const differences = partitions.flatMap(({ key, topic, partition, offset }) => {
         const local = state.offsets.get(key)?.offset
         return local === offset
@@ -121,6 +149,12 @@ function mayOverwrite({ broker, cluster, signal }: Link, { state, classic }: Liv
   const isSameLog =
     !mirror?.checkpoints[partition]?.blocked && (!mirror?.sourceTopicId || mirror.sourceTopicId === cluster.topics.get(topic)?.topicId)
   return !hasHadMembers && !hasLocalCommit && isSameLog && isCopying({ mirror }) && !signal.aborted
+}
+
+/** An election at the source can replace records, and only the local leader detects that. It saves the new epoch once it has checked. */
+function isValidated({ broker, cluster }: Link, { topic, partition }: Commit): boolean {
+  const { sourceEpoch } = checkpointOf(broker.view.image.topics.get(topic) ?? {}, partition)
+  return sourceEpoch < 0 || sourceEpoch === cluster.topics.get(topic)?.partitions[partition]?.epoch
 }
 
 /** Lowers the committed offsets that are beyond the end of a copy, because their groups would skip the first local records. */
