@@ -20,7 +20,7 @@ const MINIMUMS: readonly Minimum[] = [
   { suite: 'crash-images', atLeast: { images: 20_000 } },
   { suite: 'crash-images-quorum', atLeast: { images: 2000 } },
   { suite: 'fuzzing', atLeast: { executions: 1_000_000 } },
-  { suite: 'mutants', atLeast: { killed: 35 } },
+  { suite: 'mutants', atLeast: { killed: 38 } },
   { suite: 'properties', atLeast: { cases: 1_000_000 } },
   // A combined seed runs transactions, queues and the archive together.
   { suite: 'simulation', atLeast: { seeds: 300, 'combined seeds': 100 } },

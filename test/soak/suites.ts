@@ -16,6 +16,11 @@ export const SUITES: readonly Suite[] = [
     command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${Math.floor(seconds / 5)} --workload jobs`,
   },
   {
+    name: 'mirror-pipelines',
+    minSeconds: 15,
+    command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${Math.floor(seconds / 4)} --workload mirrors`,
+  },
+  {
     name: 'fuzz',
     minSeconds: 45,
     command: (seed, seconds) => `npm run fuzz -- --seed ${seed} --executions ${(seconds - 30) * 8000}`,

@@ -16,4 +16,3 @@ export function message(magic: number, offset: number, value: Buffer | string, a
   bytes.writeUInt32BE(crc32(bytes.subarray(16)), 12)
   return bytes
 }
-

@@ -8,7 +8,14 @@ import type { DialSource } from '../../../broker/transport/kafka/source/connecti
 import { kafkaSource } from '../../../broker/transport/kafka/source/kafka-source.ts'
 import { WireWriter } from '../../../broker/transport/kafka/wire.ts'
 import { MirrorSource } from '../../../protocol/gen/tidemark/v1/mirror_types.ts'
-import { AT, BATCH_HEADER_BYTES, isControl, MIRRORED_PRODUCER_ID_MIN, readBatchSize, updateChecksum } from '../../../protocol/records/batch-header.ts'
+import {
+  AT,
+  BATCH_HEADER_BYTES,
+  isControl,
+  MIRRORED_PRODUCER_ID_MIN,
+  readBatchSize,
+  updateChecksum,
+} from '../../../protocol/records/batch-header.ts'
 import { checkedHeader } from '../../../protocol/records/batch-reader.ts'
 import { buildMarker, readMarker } from '../../../protocol/records/control-batch.ts'
 import { message } from '../../broker/mirrors/legacy-message.ts'

@@ -45,7 +45,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await to().createTopic('emails', { partitions: 1, configs: { 'jobs.dead.letter.topic': 'failures' } })
     await produce(tm, 'emails', ['local'])
     await rejectOneJob('emails')
-    await expect.poll(async () => (await tm.admin.queues.describe({ topic: 'emails' }))[0]?.warnings[0]?.message).toContain('read-only mirror')
+    await expect
+      .poll(async () => (await tm.admin.queues.describe({ topic: 'emails' }))[0]?.warnings[0]?.message)
+      .toContain('read-only mirror')
     await promote()
     await expect.poll(() => valuesOf('failures')).toContain('local')
   })

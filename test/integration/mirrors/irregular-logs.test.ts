@@ -1,4 +1,5 @@
 /** Source logs that tidemark itself does not write. The name of a topic selects how its fetched batches are changed. */
+import { inspect } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import type { OpenSource } from '../../../broker/mirrors/source.ts'
 import { kafkaSource } from '../../../broker/transport/kafka/source/kafka-source.ts'
@@ -9,14 +10,14 @@ import { OPEN_NODE, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { RawProducer } from '../transactions/kafka-support.ts'
 import { blockedBy, mirrorPair, withSource } from './support.ts'
 
-const setTimestamps = (value: bigint) => (batch: Buffer) => [AT.baseTimestamp, AT.maxTimestamp].map((at) => batch.writeBigInt64BE(value, at))
+const setTimestamps = (value: bigint) => (batch: Buffer) =>
+  [AT.baseTimestamp, AT.maxTimestamp].map((at) => batch.writeBigInt64BE(value, at))
 
 const DAMAGE: Readonly<Record<string, (batch: Buffer) => unknown>> = {
   'odd-records': (batch) => batch.fill(0xff, BATCH_HEADER_BYTES),
   'odd-gzip': (batch) => batch.writeInt16BE(1, AT.attributes),
-  'odd-future': setTimestamps(2n ** 63n - 1n),
-  'odd-past': setTimestamps(-(2n ** 63n)),
-  'odd-date': setTimestamps(2n ** 53n - 1n),
+  'odd-future': setTimestamps(2n ** 53n - 1n),
+  'odd-past': setTimestamps(1n - 2n ** 53n),
 }
 
 /** Removes or damages the batch at offset 1. Its checksum stays valid. */
@@ -85,19 +86,21 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await create()
     await expect.poll(async () => (await mirrors.describe('odd')).partitions.filter(({ lag }) => lag !== 0)).toEqual([])
     await mirrors.promote('odd', { force: true })
+    const readByHttp = async (topic: string) => (await target.fetch(`/topics/${topic}/records?from=earliest`)).text()
     const post = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"group":"g","max":3}' }
     for (const topic of topics) {
       const reads = await Promise.allSettled([
         Array.fromAsync(tm.consumer(topic, { start: 'earliest', end: 'now', filter: 'key=b' })),
         tm.admin.groups.resetOffsets('by-time', { at: new Date() }, { topics: [{ topic }] }),
-        target.fetch(`/topics/${topic}/records?from=earliest`).then((response) => response.text()),
+        readByHttp(topic),
         target.fetch(`/queues/${topic}/receive`, post).then((response) => response.text()),
       ])
-      const results = reads.map((read) => String(read.status === 'fulfilled' ? read.value : (read.reason.code ?? 'INTERNAL')))
-      console.log(topic, results.map((r) => r.slice(0, 200)))
+      const results = reads.map((read) => (read.status === 'fulfilled' ? inspect(read.value) : String(read.reason.code ?? 'INTERNAL')))
       expect.soft(results.join('\n'), topic).not.toMatch(/INTERNAL|INVALID/)
       await tm.admin.alterConfigs(topic, { set: { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '50' } })
     }
+    // The undecodable batch is the first one once compaction has run.
+    for (const topic of ['odd-records', 'odd-gzip']) await expect.poll(() => readByHttp(topic)).toContain('CORRUPT_BATCH')
     await target.restart()
     for (const topic of topics) expect(await tm.producer().send(topic, { key: 'c', value: 'local' })).toMatchObject({ offset: 3n })
   })

@@ -7,7 +7,11 @@ import { CALM_CONFIG } from '../pipelines/run.ts'
 const OFFSET_RETENTION_MS = 300_000
 
 async function mirrorOf100Records(throttle: number | 'off' = 'off') {
-  const config = { groups: { ...CALM_CONFIG.groups, offsetsRetentionMs: OFFSET_RETENTION_MS } }
+  const config = {
+    retentionCheckMs: 60_000,
+    compactionCheckMs: 60_000,
+    groups: { ...CALM_CONFIG.groups, offsetsRetentionMs: OFFSET_RETENTION_MS },
+  }
   const clusters = new Clusters({ seed: 1, nodeCount: 1, config })
   const { source, target, from } = clusters
   await clusters.begin()

@@ -27,7 +27,11 @@ export class Clusters {
   readonly link: SimLink
 
   constructor({ seed, print, config, ...options }: ClusterOptions) {
-    const optionsOf = (name: string) => ({ ...options, config: { ...CONFIG, ...config }, print: (line: string) => print?.(`${name} ${line}`) })
+    const optionsOf = (name: string) => ({
+      ...options,
+      config: { ...CONFIG, ...config },
+      print: (line: string) => print?.(`${name} ${line}`),
+    })
     this.target = new SimCluster({ ...optionsOf('target'), seed })
     // The same seed would give both clusters the same id.
     this.source = new SimCluster({ ...optionsOf('source'), seed: seed + 2 ** 30, time: this.target.time })

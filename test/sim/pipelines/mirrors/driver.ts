@@ -34,7 +34,10 @@ export class MirrorDriver {
     this.#verdict = verdict
     this.#model = new MirrorModel(clusters, plan, verdict)
     this.#chance = streamOf(target.seed, 'steps')
-    this.#faults = [new Faults(source, streamOf(source.seed, 'faults'), FAULTS), new Faults(target, streamOf(target.seed, 'faults'), FAULTS)]
+    this.#faults = [
+      new Faults(source, streamOf(source.seed, 'faults'), FAULTS),
+      new Faults(target, streamOf(target.seed, 'faults'), FAULTS),
+    ]
     const { expectsError } = target.oracles
     target.oracles.expectsError = (nodeId, event) => event === 'mirror.blocked' || expectsError(nodeId, event)
     this.#sourceAdmin = source.openClient('admin').tm.admin
@@ -46,9 +49,14 @@ export class MirrorDriver {
     const clusters = this.#clusters
     await clusters.begin()
     await clusters.target.run(this.#fillSource())
-    this.#writers.start(() => this.#commit('staying', pick(this.#chance, TOPICS)), () => this.#commit('moving', 'events'))
+    this.#writers.start(
+      () => this.#commit('staying', pick(this.#chance, TOPICS)),
+      () => this.#commit('moving', 'events'),
+    )
     await clusters.target.advance(between(this.#chance, 0, 3000))
-    await clusters.eventually('the mirror is created', () => this.#admin.mirrors.create(MIRROR, { from: clusters.from, throttle: this.#plan.throttle }))
+    await clusters.eventually('the mirror is created', () =>
+      this.#admin.mirrors.create(MIRROR, { from: clusters.from, throttle: this.#plan.throttle }),
+    )
     await this.#injectFaults(4000)
     this.#inBackground(this.#sourceAdmin.growTopic('events', 2).then(() => this.#writers.send('events', undefined, 1)))
     this.#heal()
@@ -94,7 +102,8 @@ export class MirrorDriver {
     this.#hasMoved = true
     const { tm, process } = this.#clusters.target.openClient('consumer')
     const consume = async (): Promise<void> => {
-      for await (const { value } of tm.consumer('events', { group: 'moving', start: 'earliest' })) this.#model.processed.moving.add(String(value))
+      for await (const { value } of tm.consumer('events', { group: 'moving', start: 'earliest' }))
+        this.#model.processed.moving.add(String(value))
     }
     const start = (): void => this.#inBackground(consume().finally(() => process.timers.after(500, start)))
     start()
@@ -148,9 +157,12 @@ export class MirrorDriver {
     const ends = await clusters.eventually('the planned promotion succeeds', () => this.#unblock().then(promote))
     const offsetsAt = async ({ groups }: Admin): Promise<string[]> =>
       (await groups.offsets('staying')).map(({ topic, partition, offset }) => `${topic}-${partition} ${offset}`).sort()
-    const [theirs, ours] = await clusters.eventually('the offsets are readable', () => Promise.all([offsetsAt(this.#sourceAdmin), offsetsAt(this.#admin)]))
+    const [theirs, ours] = await clusters.eventually('the offsets are readable', () =>
+      Promise.all([offsetsAt(this.#sourceAdmin), offsetsAt(this.#admin)]),
+    )
     // The offsets of a deleted copy are listed until they expire.
-    if (!theirs.every((offset) => ours.includes(offset))) this.#verdict.fail('offsets-differ', `${String(ours)}, expected ${String(theirs)}`)
+    if (!theirs.every((offset) => ours.includes(offset)))
+      this.#verdict.fail('offsets-differ', `${String(ours)}, expected ${String(theirs)}`)
     return ends
   }
 
@@ -190,13 +202,17 @@ export class MirrorDriver {
     this.#heal()
     await clusters.target.run(writers.stop(), 180_000)
     await clusters.eventually('a local transaction commits', () => writers.transact(true))
-    await clusters.until('all transactions end', () => TOPICS.every((topic) => originals.latest(topic).isComplete && copies.latest(topic).isComplete))
+    await clusters.until('all transactions end', () =>
+      TOPICS.every((topic) => originals.latest(topic).isComplete && copies.latest(topic).isComplete),
+    )
     this.#model.checkLocalWrites(writers)
   }
 
   async #checkReaders(): Promise<void> {
     const { copies, processed } = this.#model
-    await this.#clusters.until('the moved group processes every record', () => copies.latest('events').history.every((entry) => processed.moving.has(idOf(entry))))
+    await this.#clusters.until('the moved group processes every record', () =>
+      copies.latest('events').history.every((entry) => processed.moving.has(idOf(entry))),
+    )
     await untilConverged(this.#clusters.target, TOPICS)
     await checkSameBytes(this.#clusters.target, 'events')
   }

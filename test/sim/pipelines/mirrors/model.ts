@@ -35,7 +35,8 @@ export class MirrorModel {
     target.onEvent = (nodeId, event, { topic, partition, cause }) => {
       if (event !== 'mirror.blocked') return
       verdict.count(`blocks of ${String(topic)}`)
-      if (!this.#mayBlock(nodeId, String(topic), Number(partition), String(cause))) verdict.fail('false-block', `${String(topic)}: ${String(cause)}`)
+      if (!this.#mayBlock(nodeId, String(topic), Number(partition), String(cause)))
+        verdict.fail('false-block', `${String(topic)}: ${String(cause)}`)
     }
   }
 
@@ -50,10 +51,13 @@ export class MirrorModel {
         const endOffset = isComplete ? Number.POSITIVE_INFINITY : Number(end?.endOffset ?? recorder.positions[partition] ?? 0)
         const mayBeAborted = (entry: Entry): boolean =>
           idOf(entry).includes('transactional') && end?.abortedTransactions.some(({ firstOffset }) => firstOffset <= entry.offset) === true
-        const isDue = (entry: Entry): boolean => entry.offset < endOffset && !this.skipping.has(topicId) && (isComplete || !mayBeAborted(entry))
+        const isDue = (entry: Entry): boolean =>
+          entry.offset < endOffset && !this.skipping.has(topicId) && (isComplete || !mayBeAborted(entry))
         const unread = [recorder, ...candidates.map((one) => one.recorder)].flatMap((one) => one.unread)
-        const isUnread = ({ offset }: Entry): boolean => unread.some((one) => one.partition === partition && one.from <= offset && offset < one.upTo)
-        const select = (entries: Entry[]): Entry[] => entries.filter((one) => one.partition === partition && idOf(one).startsWith('source') && !isUnread(one))
+        const isUnread = ({ offset }: Entry): boolean =>
+          unread.some((one) => one.partition === partition && one.from <= offset && offset < one.upTo)
+        const select = (entries: Entry[]): Entry[] =>
+          entries.filter((one) => one.partition === partition && idOf(one).startsWith('source') && !isUnread(one))
         const copy = select(recorder.history)
         const problems = candidates.map((one) => this.#difference(topic, select(one.recorder.history), copy, isDue))
         if (problems.includes(undefined)) this.#verdict.count(this.skipping.has(topicId) ? 'copies excused' : 'copies exact')
@@ -65,7 +69,10 @@ export class MirrorModel {
   }
 
   checkLocalWrites({ acknowledged, aborted }: Writers): void {
-    const byId = Map.groupBy(this.copies.all.flatMap(({ recorder }) => recorder.history), idOf)
+    const byId = Map.groupBy(
+      this.copies.all.flatMap(({ recorder }) => recorder.history),
+      idOf,
+    )
     for (const id of [...acknowledged, ...aborted]) {
       const [count, expected] = [byId.get(id)?.length ?? 0, aborted.has(id) ? 0 : 1]
       if (count !== expected) this.#verdict.fail('local-write', `${id} is committed ${count} times, expected ${expected}`)
@@ -79,7 +86,8 @@ export class MirrorModel {
     if (foreign !== undefined) return `the source lacks ${describeEntry(topic, foreign)}`
     const isObsolete = ({ key, value, offset, partition }: Entry): boolean => {
       // A copy begins at the source's log start offset.
-      if (topic !== 'table') return offset < Math.min(this.originals.starts.get(`${topic}-${partition}`) ?? 0, copy[0]?.offset ?? offset + 1)
+      if (topic !== 'table')
+        return offset < Math.min(this.originals.starts.get(`${topic}-${partition}`) ?? 0, copy[0]?.offset ?? offset + 1)
       if (original.some((later) => later.key === key && later.offset > offset)) return true
       return value === null && this.#plan.expiresTombstones && !copy.findLast((one) => one.key === key)?.value
     }
@@ -108,7 +116,8 @@ export class MirrorModel {
         const history = this.copies.all.find((one) => one.topicId === topicId)?.recorder.history
         const skipped = history?.find((one) => one.partition === partition && one.offset < offset && !processed.has(idOf(one)))
         // The source's history of `expiring` can lack records.
-        if (skipped !== undefined && topic !== 'expiring') this.#verdict.fail('record-skipped', `${position}, past ${describeEntry(topic, skipped)}`)
+        if (skipped !== undefined && topic !== 'expiring')
+          this.#verdict.fail('record-skipped', `${position}, past ${describeEntry(topic, skipped)}`)
       }
     }
   }

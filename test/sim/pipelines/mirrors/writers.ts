@@ -40,7 +40,10 @@ export class Writers {
 
   async send(topic: string, tm = this.#tm, partition?: number): Promise<void> {
     const ids = Array.from({ length: partition === undefined ? pick(this.#chance, [1, 2, 3]) : 1 }, () => this.#nextId('plain'))
-    await tm.producer().send(topic, ids.map((id) => ({ ...this.#record(topic, id), ...(partition !== undefined && { partition }) })))
+    await tm.producer().send(
+      topic,
+      ids.map((id) => ({ ...this.#record(topic, id), ...(partition !== undefined && { partition }) })),
+    )
     for (const id of ids) this.acknowledged.add(id)
   }
 
