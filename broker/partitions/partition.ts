@@ -380,6 +380,8 @@ export class Partition implements LogListener, ParkingPlace {
     logStartOffset,
   }: Pick<ReplicaFetched, 'nodeId' | 'logStartOffset'>): { readonly isCountedOn: boolean } | undefined {
     this.#releaseArchived()
+    // Retention settings cannot justify the start of a mirrored replica, which an earlier leader took from the source.
+    if (this.isMirrored) this.#starts.release(logStartOffset)
     if (this.#leader === undefined || !this.#starts.isTooLate(this.#log, logStartOffset)) return undefined
     return { isCountedOn: this.#leader.isCountedOn(nodeId) }
   }
