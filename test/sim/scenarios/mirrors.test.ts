@@ -6,13 +6,13 @@ import { CALM_CONFIG } from '../pipelines/run.ts'
 
 const OFFSET_RETENTION_MS = 300_000
 
-async function mirrorOf100Records(throttle: number | 'off' = 'off') {
+async function mirrorOf100Records(throttle: number | 'off' = 'off', nodeCount = 1) {
   const config = {
     retentionCheckMs: 60_000,
     compactionCheckMs: 60_000,
     groups: { ...CALM_CONFIG.groups, offsetsRetentionMs: OFFSET_RETENTION_MS },
   }
-  const clusters = new Clusters({ seed: 1, nodeCount: 1, config })
+  const clusters = new Clusters({ seed: 1, nodeCount, config })
   const { source, target, from } = clusters
   await clusters.begin()
   const [{ tm }, { admin }] = [source.openClient(), target.openClient().tm]
@@ -56,4 +56,14 @@ it('refuses a planned promotion while a group still advances at the source', asy
   await target.advance(500)
   await target.run(admin.mirrors.promote(MIRROR))
   expect(await target.run(admin.groups.offsets('billing'))).toMatchObject([{ offset: BigInt(offset) }])
+})
+
+it('keeps a follower in sync that has followed the log start offset further than its leader, as after a failover', async () => {
+  const { target } = await mirrorOf100Records('off', 3)
+  await target.advance(2000)
+  const before = target.stateOf('orders')
+  for (const node of target.followersOf('orders'))
+    expect(await target.run(Promise.resolve(target.partitionOf(node, 'orders')?.log.deleteRecordsBefore(50)))).toBe(50)
+  await target.advance(5000)
+  expect(target.stateOf('orders')).toEqual(before)
 })

@@ -34,7 +34,7 @@ export class MirrorModel {
     target.time.every(200, () => this.#checkOffsets())
     target.onEvent = (nodeId, event, { topic, partition, cause }) => {
       if (event !== 'mirror.blocked') return
-      verdict.count(`blocks of ${String(topic)}`)
+      verdict.count(`blocks: ${/has lost|replaced|created again|deleted offsets|tombstones|compacted/.exec(String(cause))?.[0]}`)
       if (!this.#mayBlock(nodeId, String(topic), Number(partition), String(cause)))
         verdict.fail('false-block', `${String(topic)}: ${String(cause)}`)
     }

@@ -7,7 +7,8 @@ import { between, type Chance, pick, streamOf } from '../../../support/random.ts
 import type { SimCluster } from '../../cluster.ts'
 import { reasonOf } from '../../trace.ts'
 
-const BUSY_TOPICS = ['events', 'table', 'expiring']
+/** Every local record must be found, so none goes to a topic in which it can expire first. */
+const BUSY_TOPICS = { source: ['events', 'table', 'expiring'], local: ['events', 'table', 'lossy'] }
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f']
 const ABORT = new Error('the workload aborts the transaction')
 
@@ -15,7 +16,7 @@ export class Writers {
   readonly acknowledged = new Set<string>()
   readonly aborted = new Set<string>()
   readonly #cluster: SimCluster
-  readonly #name: string
+  readonly #name: 'source' | 'local'
   readonly #chance: Chance
   readonly #tm: Tidemark
   #count = 0
@@ -52,7 +53,7 @@ export class Writers {
     const work = async (tx: Transaction): Promise<void> => {
       ids = []
       while (ids.length < 3) {
-        const [topic, id] = [pick(this.#chance, BUSY_TOPICS), this.#nextId('transactional')]
+        const [topic, id] = [pick(this.#chance, BUSY_TOPICS[this.#name]), this.#nextId('transactional')]
         ids.push(id)
         if (!commits) this.aborted.add(id)
         await tx.send(topic, this.#record(topic, id))
@@ -73,7 +74,7 @@ export class Writers {
   start(...others: (() => Promise<unknown>)[]): void {
     this.#isRunning = true
     const transact = (): Promise<void> => this.transact(this.#chance() < 0.7)
-    const actions = [...BUSY_TOPICS.map((topic) => () => this.send(topic)), transact, transact, ...others]
+    const actions = [...BUSY_TOPICS[this.#name].map((topic) => () => this.send(topic)), transact, transact, ...others]
     const repeat = async (action: () => Promise<unknown>): Promise<void> => {
       for (; this.#isRunning; await this.#pause(900))
         await action().catch((error: unknown) => this.#cluster.trace.say('app', `failed: ${reasonOf(error)}`))
