@@ -184,7 +184,7 @@ async function comparePartitioning(): Promise<void> {
 /** Retries, because users and ACLs reach some brokers late, and a promotion is refused after a leader change. */
 async function follow(heading: string): Promise<void> {
   log(heading)
-  console.log((await eventually(() => environment.follow(heading))).trimEnd().replaceAll(/^/gm, '          '))
+  console.log((await eventually(() => environment.follow(heading), 1)).trimEnd().replaceAll(/^/gm, '          '))
 }
 
 async function produce(phase: Phase): Promise<void> {

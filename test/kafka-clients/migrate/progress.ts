@@ -3,21 +3,20 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 const TIMEOUT_MS = 240_000
 const POLL_MS = 1000
-const POLLS_PER_LOG_LINE = 15
 
 export function log(step: string): void {
   console.log(`${(performance.now() / 1000).toFixed(0).padStart(4)} s  ${step}`)
 }
 
 /** Repeats `attempt` until it succeeds. Rejects with its last error after a timeout. */
-export async function eventually<Result>(attempt: () => Promise<Result>): Promise<Result> {
+export async function eventually<Result>(attempt: () => Promise<Result>, pollsPerLogLine = 15): Promise<Result> {
   const deadlineMs = performance.now() + TIMEOUT_MS
   for (let polls = 1; ; polls++) {
     try {
       return await attempt()
     } catch (error) {
       if (performance.now() > deadlineMs) throw error
-      if (polls % POLLS_PER_LOG_LINE === 0) log(`Still waiting: ${String(error).slice(0, 1000)}`)
+      if (polls % pollsPerLogLine === 0) log(`Still waiting: ${String(error).slice(0, 1000)}`)
     }
     await sleep(POLL_MS)
   }

@@ -72,7 +72,7 @@ export const TOPICS: readonly SourceTopic[] = [
     topic: 'customers',
     purpose: 'compacted, tombstones',
     partitions: 2,
-    settings: EAGER_COMPACTION,
+    settings: { ...EAGER_COMPACTION, 'max.compaction.lag.ms': '1000' },
     // Each write replaces some keys of the one before. tidemark thus compacts batches to which Kafka has added a delete horizon.
     writes: (phase) =>
       (phase === 'history' ? [200, 50, 10] : [100, 10]).map((count) => ({
