@@ -172,6 +172,8 @@ export class MirrorDriver {
     for (const { name, topicId, mirror } of topics) {
       const block = mirror?.checkpoints.find(({ blocked }) => blocked !== '')
       if (block === undefined) continue
+      // A new copy is blocked again if it takes longer than `delete.retention.ms`.
+      if (this.#plan.throttle !== 'off') await this.#admin.mirrors.update(MIRROR, { throttle: 'off' })
       if (name === 'lossy' || !block.isSkippable || this.#clusters.target.seed % 2 === 0) await this.#admin.deleteTopic(name)
       else this.#model.skipping.add(topicId)
     }
