@@ -8,11 +8,15 @@ import {
   AT,
   BATCH_HEADER_BYTES,
   type BatchHeader,
+  CODEC_MASK,
+  CONTROL_BIT,
   codecOf,
+  DELETE_HORIZON_BIT,
   isControl,
   isTransactional,
   patchBatch,
   readBatchSize,
+  TRANSACTIONAL_BIT,
   updateChecksum,
   writeInt64,
   MIRRORED_PRODUCER_ID_MIN,
@@ -56,6 +60,9 @@ function importBatch(batch: Buffer): Buffer {
     writeInt64(batch, localId, AT.producerId)
     updateChecksum(batch, 0)
   }
+  // A plain empty batch is kept as it is, because its base timestamp can mark the aborted records of a tidemark source.
+  const isPlain = (attributes & (CODEC_MASK | DELETE_HORIZON_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)) === 0
+  if (recordCount === 0 && batch.length === BATCH_HEADER_BYTES && isPlain) return batch
   // Kafka's compaction keeps the flags of a batch or marker that it has emptied. Here they would open a transaction.
   if (recordCount === 0 || (isControl(attributes) && !isTransactional(attributes))) return withoutRecords(batch)
   return isControl(attributes) ? rebuildMarker(batch, header, localId) : batch
