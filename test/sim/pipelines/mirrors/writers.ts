@@ -76,8 +76,10 @@ export class Writers {
     const transact = (): Promise<void> => this.transact(this.#chance() < 0.7)
     const actions = [...BUSY_TOPICS[this.#name].map((topic) => () => this.send(topic)), transact, transact, ...others]
     const repeat = async (action: () => Promise<unknown>): Promise<void> => {
-      for (; this.#isRunning; await this.#pause(900))
+      while (this.#isRunning) {
         await action().catch((error: unknown) => this.#cluster.trace.say('app', `failed: ${reasonOf(error)}`))
+        await this.#pause(900)
+      }
     }
     this.#loops = Promise.all(actions.map(repeat))
   }
