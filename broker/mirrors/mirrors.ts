@@ -43,6 +43,12 @@ export class Mirrors {
     return { partitions, warnings: session?.warnings ?? [], remainingMs: lag === 0 ? 0 : estimate }
   }
 
+  /** The copies with a lasting error that no warning of the session explains. */
+  failingCopies(name: string): PartitionCopy[] {
+    const { copies = [], session } = this.#mirrors.get(name) ?? {}
+    return session?.link === undefined ? [] : copies.filter(({ lastingError }) => lastingError !== undefined)
+  }
+
   linkOf(name: string): Link | undefined {
     return this.#mirrors.get(name)?.session?.link
   }
@@ -61,8 +67,7 @@ export class Mirrors {
     for (const [name, local] of this.#mirrors) {
       const [mirror, started] = [this.#broker.view.image.mirrors.get(name), local.session?.mirror]
       if (mirror === undefined) this.#mirrors.delete(name)
-      else if (this.#mayRun(mirror) && mirror.mirrorId === started?.mirrorId && isDeepStrictEqual(mirror.settings, started.settings))
-        continue
+      else if (this.#mayRun(mirror) && isUnchanged(mirror, started)) continue
       local.session?.close()
       local.session = undefined
     }
@@ -98,4 +103,8 @@ export class Mirrors {
     if (hasLostCopies || local.session === undefined || lag > (local.lags[0]?.lag ?? 0)) local.lags = []
     local.lags = [...local.lags.slice(1 - LAG_SAMPLES), { lag, atMs: this.#broker.runtime.clock.monotonic() }]
   }
+}
+
+function isUnchanged({ mirrorId, promoted, settings }: StoredMirror, started: StoredMirror | undefined): boolean {
+  return mirrorId === started?.mirrorId && promoted === started.promoted && isDeepStrictEqual(settings, started.settings)
 }

@@ -1,4 +1,5 @@
 /** The metrics and health warnings of mirrors. A node reports the partitions that it leads and the tasks that it runs. */
+import { responsibleNode } from '../../controller/metadata/lookup.ts'
 import { topicsOfMirror } from '../../controller/metadata/mirror-state.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
@@ -6,13 +7,14 @@ import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { collected, labelled, type Metrics, type Scrape, unlessEmpty, worstRows } from '../telemetry/metrics.ts'
 import { type HealthReason, listedWarnings } from '../telemetry/warnings.ts'
 import type { Mirrors } from './mirrors.ts'
-import type { MirrorServices } from './services.ts'
+import type { MirrorPartition, MirrorServices } from './services.ts'
 import { ownerProblem } from './settings.ts'
+import { perCause } from './summaries.ts'
 
-export type MirrorMonitoringDeps = Pick<MirrorServices, 'view' | 'guard'> & { readonly lazyMirrors: LazyCoordinator<Mirrors> }
+export type MirrorMonitoringDeps = Pick<MirrorServices, 'view' | 'guard' | 'config'> & { readonly lazyMirrors: LazyCoordinator<Mirrors> }
 
-/** Fetch errors are routine during a failover, so they cause a warning only when the copy is this far behind. */
-const FAILING_AFTER_MS = 30_000
+/** A paused mirror causes a warning when it is this far behind. */
+const PAUSED_MINUTES = 10
 
 type Statuses = ReturnType<typeof statusesOf>
 
@@ -43,7 +45,7 @@ export const METRICS: Metrics<MirrorMonitoringDeps> = [
         {
           name: 'tidemark_mirror_lag_seconds',
           help: 'Time since the copy was last known to be complete',
-          note: 'It also grows while the source is unreachable or the mirror is paused.',
+          note: 'It is an upper bound, and also grows while the source is unreachable or the mirror is paused.',
           read: ({ lagMs }) => lagMs / 1000,
         },
         {
@@ -79,14 +81,30 @@ export function healthWarnings(access: Access, broker: MirrorMonitoringDeps): He
     }
     const topics = topicsOfMirror(broker.view.image, mirror)
     const seesAll = topics.every(({ name }) => isVisible(name))
-    add('MIRROR_BLOCKED', '', ownerProblem(broker.guard, stored))
-    for (const { name } of topics.filter((topic) => topic.mirror.stopped))
-      add('MIRROR_BLOCKED', name, `the forced promotion of ${name} is unfinished; repeat it, or resume the mirror`)
-    for (const { topic, partition, state, error, lagMs } of partitions) {
-      if (state === 'blocked') add('MIRROR_BLOCKED', topic, `${topic}-${partition} is blocked: ${error}`)
-      else if (lagMs > FAILING_AFTER_MS && !stored.paused)
-        add('MIRROR_FAILING', topic, error && `cannot copy ${topic}-${partition}: ${error}`)
+    // All nodes have the same metadata, so only one reports these.
+    if (responsibleNode(broker.view.image) === broker.config.nodeId) {
+      add('MIRROR_BLOCKED', '', ownerProblem(broker.guard, stored))
+      for (const { name } of topics.filter((topic) => topic.mirror.stopped))
+        add('MIRROR_BLOCKED', name, `the forced promotion of ${name} is unfinished; repeat it, or resume the mirror`)
     }
+    if (stored.paused && partitions.some(({ lagMs }) => lagMs > PAUSED_MINUTES * 60_000))
+      add(
+        'MIRROR_PAUSED',
+        '',
+        `it is paused and over ${PAUSED_MINUTES} minutes behind; resume it before the source deletes uncopied records`,
+      )
+    const addPerCause = (code: string, affected: readonly MirrorPartition[]): void => {
+      const causes = affected.filter(({ topic }) => isVisible(topic)).map((one) => [`${one.topic}-${one.partition}`, one.error] as const)
+      for (const message of perCause(causes, (names, cause) => `cannot copy ${names}: ${cause}`)) add(code, '', message)
+    }
+    addPerCause(
+      'MIRROR_BLOCKED',
+      partitions.filter(({ state }) => state === 'blocked'),
+    )
+    addPerCause(
+      'MIRROR_FAILING',
+      broker.lazyMirrors.loaded.failingCopies(mirror).map(({ progress }) => progress),
+    )
     for (const { topic, message, uncopied } of warnings) {
       if (uncopied !== undefined) add('MIRROR_SOURCE_WRITTEN', topic, message)
       // The source of a promoted mirror is expected to be shut down.
@@ -94,6 +112,6 @@ export function healthWarnings(access: Access, broker: MirrorMonitoringDeps): He
     }
   }
   return [...Map.groupBy(found, ({ code }) => code)].flatMap(([code, all]) =>
-    listedWarnings(code, all, ({ message }) => message, 'warnings about mirrors'),
+    listedWarnings(code, [...new Set(all.map(({ message }) => message))], String, 'warnings about mirrors'),
   )
 }

@@ -11,9 +11,12 @@ import { firstDifference, readLastBatch } from './compare.ts'
 import type { MirrorPartition, MirrorServices } from './services.ts'
 import type { FetchedPartition, SourceBroker, SourceCluster, SourcePartition } from './source.ts'
 
-/** The bounds of the interval at which `syncedMs` is saved. */
+/** The bounds of the interval at which `syncedMs` is saved. A new leader overestimates the lag time by up to that interval. */
 const SAVE_MIN_MS = 10_000
-const SAVE_MAX_MS = 600_000
+const SAVE_MAX_MS = 60_000
+
+/** Fetch errors are routine during a failover, so they cause a health warning only when the copy is this far behind. */
+const FAILING_AFTER_MS = 30_000
 
 const RETRY_MS = 500
 const RECOPY = 'delete the local topic to copy it again, or force its promotion to keep this copy'
@@ -46,6 +49,7 @@ export class PartitionCopy {
   /** The next fetch waits until this offset is committed. It lags by one response, so fetching overlaps with replication. */
   awaitedOffset = 0
   readonly #broker: MirrorServices
+  readonly #createdMs: number
   #error: string | undefined
   #retryAtMs = 0
   #unsavedBlock: Pick<MirrorCheckpoint, 'blocked' | 'isSkippable'> | undefined
@@ -58,6 +62,7 @@ export class PartitionCopy {
 
   constructor(broker: MirrorServices, partition: Partition) {
     this.#broker = broker
+    this.#createdMs = broker.time.now()
     this.partition = partition
     this.leaderEpoch = partition.leaderEpoch
     this.#syncedMs = this.saved.sourceEpoch < 0 && this.saved.syncedMs === 0 ? broker.time.now() : this.saved.syncedMs
@@ -91,17 +96,18 @@ export class PartitionCopy {
     const { blocked } = this.saved
     const isVerified = this.position !== undefined && this.position.anchor === undefined
     const remaining = Math.max(0, (this.#sourceEnd ?? 0) - Math.max(endOffset, this.#sourceStart))
-    const lag = isVerified || remaining > 0 ? remaining : undefined
+    const isPaused = this.#broker.view.image.mirrors.get(this.#state?.name ?? '')?.paused
+    const error = blocked || (this.#unsavedBlock?.blocked ?? (isPaused ? 'the mirror is paused' : this.#error))
+    // A promotion takes a lag of 0 without an error as proof of a complete copy. With an error, it is the last known lag.
+    const lag = isVerified || remaining > 0 || (error !== undefined && this.#sourceEnd !== undefined) ? remaining : undefined
     const lagMs = Math.max(0, Math.round(this.#broker.time.now() - this.#syncedMs))
-    return {
-      topic,
-      partition,
-      state: blocked === '' ? 'copying' : 'blocked',
-      endOffset,
-      lag,
-      lagMs,
-      error: blocked || (this.#unsavedBlock?.blocked ?? this.#error),
-    }
+    return { topic, partition, state: blocked === '' ? 'copying' : 'blocked', endOffset, lag, lagMs, error }
+  }
+
+  /** The error, if this leader has been behind for long. The age of its predecessor's checkpoint does not count. */
+  get lastingError(): string | undefined {
+    const behindMs = this.#broker.time.now() - Math.max(this.#syncedMs, this.#createdMs)
+    return this.isActive && behindMs > FAILING_AFTER_MS ? this.#error : undefined
   }
 
   /** The checkpoint to save, if it differs enough from the saved one. */
@@ -128,6 +134,11 @@ export class PartitionCopy {
     this.#error = error
     this.position = undefined
     this.#retryAtMs = this.#broker.runtime.clock.monotonic() + RETRY_MS
+  }
+
+  /** Forgets the state of a session that has ended. */
+  disconnect(): void {
+    this.position = this.located = this.#error = undefined
   }
 
   locate({ topics }: SourceCluster): void {
@@ -251,7 +262,7 @@ export class PartitionCopy {
   #block(cause: string, isSkippable = false): void {
     const { topic, partition } = this.partition
     this.#unsavedBlock = {
-      blocked: `${cause}; ${isSkippable ? 'resume the mirror and skip the missing records, ' : ''}${RECOPY}`,
+      blocked: `${cause}; ${isSkippable ? 'resume the mirror with --skip-missing to accept the gap, ' : ''}${RECOPY}`,
       isSkippable,
     }
     this.position = this.#goal = this.#sourceEnd = undefined

@@ -11,10 +11,11 @@ import { listOnCoordinators } from '../groups/topic-groups.ts'
 import type { CreateMirrorResponse, Link } from './services.ts'
 import { selector } from './settings.ts'
 import { atLeaders, readOffsets, type SourceTopic } from './source.ts'
+import { perCause } from './summaries.ts'
 import { readAccess } from './sync/access.ts'
 import { listSourceGroups } from './sync/groups.ts'
 import { sourceRegistry } from './sync/schemas.ts'
-import { changedSettings, conflictOf, selectedTopics } from './sync/topics.ts'
+import { changedSettings, nameConflicts, selectedTopics } from './sync/topics.ts'
 
 type Plan = Omit<CreateMirrorResponse, 'created'>
 
@@ -49,9 +50,12 @@ async function planRecords({ source }: Link, plan: Plan, topics: readonly Source
       )
     ).partitions
   })
-  for (const [{ topic }, { error }] of fetched)
-    if (error !== undefined)
-      plan.problems.push(`cannot mirror topic ${topic}: fetching needs read on the topic, and the source returned ${error}`)
+  plan.problems.push(
+    ...perCause(
+      [...fetched].map(([{ topic }, { error }]) => [topic, error]),
+      (names, error) => `cannot mirror topic ${names}: fetching needs read on the topic, and the source returned ${error}`,
+    ),
+  )
   plan.topics = topics.map(({ name, partitions }) => {
     const records = partitions.reduce((sum, one) => sum + Math.max(0, endOf(one) - startOf(one)), 0)
     const bytes = partitions.reduce((sum, one) => sum + (sizes?.get(one) ?? Number.NaN), 0)
@@ -60,16 +64,17 @@ async function planRecords({ source }: Link, plan: Plan, topics: readonly Source
 }
 
 async function planSettings(link: Link, plan: Plan, topics: readonly SourceTopic[]): Promise<void> {
+  plan.problems.push(...nameConflicts(link, topics))
   const settings = await link.source.settings(topics.map(({ name }) => name))
-  const differences: { readonly name: string; readonly text: string }[] = []
-  const refuse = (name: string, problem: string | undefined) => problem && plan.problems.push(`cannot mirror topic ${name}: ${problem}`)
+  const differences: [string, string][] = []
+  const refusals: [string, string | undefined][] = []
+  const refuse = (name: string, problem: string | undefined) => refusals.push([name, problem])
   const missing = topics.flatMap(({ name, partitions }) => {
     try {
-      refuse(name, conflictOf(link, name))
       const configs = changedSettings(link, name, settings.get(name))
       for (const [key, value] of Object.entries(settings.get(name)?.values ?? {})) {
         const difference = differenceOf(key, value)
-        if (difference !== undefined) differences.push({ name, text: `${key}=${value}: ${difference}` })
+        if (difference !== undefined) differences.push([name, `${key}=${value}. ${difference}`])
       }
       return link.broker.view.image.topics.has(name) ? [] : [{ name, partitions: partitions.length, replicas: undefined, configs }]
     } catch (error) {
@@ -77,10 +82,10 @@ async function planSettings(link: Link, plan: Plan, topics: readonly SourceTopic
       return []
     }
   })
-  for (const [text, [first, ...others]] of Map.groupBy(differences, (one) => one.text))
-    plan.warnings.push(`topic ${first?.name}${others.length > 0 ? ` and ${others.length} more` : ''}: ${text}`)
+  plan.warnings.push(...perCause(differences, (names, text) => `in topic ${names}, the source has ${text}`))
   for (const { name, error } of (await link.broker.controller.send('createTopics', { topics: missing, validateOnly: true })).topics)
     refuse(name, error?.message)
+  plan.problems.push(...perCause(refusals, (names, cause) => `cannot mirror topic ${names}: ${cause}`))
 }
 
 /** Describes how a setting behaves differently here, if it does. */
@@ -91,7 +96,9 @@ function differenceOf(key: string, value: string): string | undefined {
   const setting = topicSetting(key)
   const effective = parseTopicSetting(key, setting, value)
   if (!isMirroredSetting(key))
-    return effective === parseTopicSetting(key, setting, setting.defaultText) ? undefined : "Not copied: this cluster's value applies."
+    return effective === parseTopicSetting(key, setting, setting.defaultText)
+      ? undefined
+      : "The target cluster's own value applies instead."
   const isClamped = setting.type.kind === 'size' && Number.isFinite(effective) && effective !== parseSize(value, key)
   return isClamped ? `Outside the supported range, so ${effective} applies.` : undefined
 }

@@ -1,4 +1,4 @@
-/** The work of one node on a running mirror. A pause or a change of the settings ends the session. */
+/** The work of one node on a running mirror. A pause, the promotion or a change of the settings ends the session. */
 import { responsibleNode } from '../../controller/metadata/lookup.ts'
 import type { StoredMirror } from '../../controller/metadata/mirror-state.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -21,6 +21,7 @@ const SLOW_MS = 30_000
 interface Task {
   /** When the last run ended (monotonic). Infinity while it runs. */
   endedAtMs: number
+  hasFailed?: boolean
   warnings: readonly MirrorWarning[]
 }
 
@@ -73,12 +74,9 @@ export class Session implements FetcherHost {
 
   /** Starts the work that is due. */
   tick(): void {
-    const {
-      broker: { view, config },
-      link,
-    } = this
+    const { view, config } = this.broker
     const copies = this.copies()
-    const waiting = copies.filter((copy) => copy.isActive && copy.position === undefined)
+    const waiting = copies.filter((copy) => copy.isActive && (copy.position === undefined || this.#cluster === undefined))
     const refreshMs = waiting.some((copy) => !this.#described.has(copy)) ? 0 : waiting.length > 0 ? RETRY_MS : FAST_MS
     this.#runIfDue('read the metadata of the source', refreshMs, () => this.#describe())
     this.#runIfDue('save the checkpoints', 0, () => this.saveCheckpoints(copies).then(() => []))
@@ -87,10 +85,10 @@ export class Session implements FetcherHost {
       return []
     })
     this.#startFetchers()
-    if (link !== undefined) this.#runIfDue('copy the group offsets', FAST_MS, () => copyGroups(link))
+    this.#runLinked('copy the group offsets', FAST_MS, copyGroups)
     for (const [name, periodMs, run] of CLUSTER_TASKS) {
       if (responsibleNode(view.image) !== config.nodeId) this.#tasks.delete(name)
-      else if (link !== undefined) this.#runIfDue(name, periodMs, () => run(link))
+      else this.#runLinked(name, periodMs, run)
     }
   }
 
@@ -105,7 +103,7 @@ export class Session implements FetcherHost {
   close(): void {
     this.#abort.abort()
     this.#source?.close()
-    for (const copy of this.copies()) copy.position = copy.located = undefined
+    for (const copy of this.copies()) copy.disconnect()
   }
 
   async #describe(): Promise<MirrorWarning[]> {
@@ -116,6 +114,9 @@ export class Session implements FetcherHost {
       this.#cluster = await this.#source.describe()
     } catch (error) {
       this.#cluster = undefined
+      // These copies have no fetcher that could report the error.
+      for (const copy of this.#described)
+        if (copy.located === undefined && !this.signal.aborted) copy.fail(TidemarkError.from(error).message)
       throw error
     }
     if (this.signal.aborted) return []
@@ -133,14 +134,23 @@ export class Session implements FetcherHost {
     }
   }
 
+  /** While the source is unreachable, a task cannot confirm its warnings, and only uncopied records are certain to remain. */
+  #runLinked(name: string, periodMs: number, run: (link: Link) => Promise<MirrorWarning[]>): void {
+    const [link, task] = [this.link, this.#tasks.get(name)]
+    if (link !== undefined) this.#runIfDue(name, periodMs, () => run(link))
+    else if (task !== undefined) task.warnings = task.warnings.filter(({ uncopied }) => uncopied !== undefined)
+  }
+
   /** The result or error of a run becomes the task's warnings. */
   #runIfDue(name: string, periodMs: number, run: () => Promise<MirrorWarning[]>): void {
     const { clock, log } = this.broker.runtime
-    const task = this.#tasks.get(name) ?? { endedAtMs: Number.NEGATIVE_INFINITY, warnings: [] }
-    if (clock.monotonic() - task.endedAtMs < periodMs) return
+    const task: Task = this.#tasks.get(name) ?? { endedAtMs: Number.NEGATIVE_INFINITY, warnings: [] }
+    if (clock.monotonic() - task.endedAtMs < (task.hasFailed ? Math.min(periodMs, FAST_MS) : periodMs)) return
     this.#tasks.set(name, task)
     task.endedAtMs = Number.POSITIVE_INFINITY
+    task.hasFailed = false
     const failed = (error: unknown): MirrorWarning[] => {
+      task.hasFailed = true
       const message = `cannot ${name}: ${TidemarkError.from(error).message}`
       if (!this.signal.aborted && message !== task.warnings[0]?.message)
         log.warn('mirror.failed', { mirror: this.mirror.name, error: message })

@@ -55,5 +55,5 @@ export function withoutSecrets({ source, schemaRegistry, ...settings }: MirrorSe
 export function ownerProblem(guard: Guard | undefined, mirror: StoredMirror): string | undefined {
   const block = ownerBlockOf(accessOfOwner(guard, mirror), isOwnerDeleted(guard, mirror), [['alter', 'cluster', CLUSTER_NAME]])
   const cause = block?.missing === undefined ? 'was deleted' : 'lacks the permission alter on the cluster'
-  return block && `the owner ${block.owner} ${cause}; update the mirror to become its owner`
+  return block && `the owner ${block.owner} ${cause}; to become the owner, update the mirror with --take-ownership`
 }

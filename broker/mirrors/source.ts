@@ -107,6 +107,13 @@ export function sourceError(message: string): TidemarkError {
   return new TidemarkError('MIRROR_SOURCE_FAILED', message, { outcome: 'failed' })
 }
 
+/** Throws if topics are absent from the source's metadata for another reason than their deletion. */
+export async function checkNotHidden(source: Source, cluster: SourceCluster, topics: readonly string[]): Promise<void> {
+  for (const [topic, { error }] of await source.settings(topics.filter((name) => !cluster.topics.has(name))))
+    if (error !== 'UNKNOWN_TOPIC')
+      throw sourceError(`the source does not list topic ${topic} for the mirror's user; grant it read and describe-configs on the topic`)
+}
+
 /** Sends one request to each leader, and returns the results by partition. */
 export async function atLeaders<Value>(
   source: Source,

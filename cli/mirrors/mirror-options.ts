@@ -70,7 +70,12 @@ export async function sourceOf(flags: SettingFlags): Promise<MirrorSource> {
   const { identityOf, MECHANISMS, readClientConfig, readKeyStore, trustOf } = await import('./client-config.ts')
   const file = flags.clientConfig === undefined ? {} : readClientConfig(flags.clientConfig)
   const { from = file.brokers, sourceUser: user = file.sasl?.user, sourceMechanism = file.sasl?.mechanism, sourcePasswordFile } = flags
-  if (!from) throw new TidemarkError('USAGE', 'the source needs an address: pass --from, or --client-config with bootstrap.servers')
+  if (!from)
+    throw new TidemarkError(
+      'USAGE',
+      'the source needs an address: pass --from, or --client-config with bootstrap.servers. ' +
+        'An update replaces the whole connection, so it also needs all TLS and SASL options again',
+    )
   const read = (option: string, path: string | undefined) => (path === undefined ? [] : [readKeyStore(`--source-tls-${option}`, path)])
   const tls = asUsage(() => ({
     ...file.tls,

@@ -52,12 +52,18 @@ export async function printMirror(mirror: MirrorDescription, format: OutputForma
   }
   await printOne({ ...summaryRow(mirror), ...settings }, format)
   await write('\n')
-  await printRows(partitions.map(partitionRow), format)
+  await printRows(
+    partitions.map((one) => partitionRow(mirror, one)),
+    format,
+  )
   warnAbout(mirror)
 }
 
-export function partitionRow({ topic, partition, state, endOffset, lag, lagMs, error }: MirrorPartition): Row {
-  return { topic, partition, state, endOffset, lag: lag ?? 'unknown', lagTime: durationText(lagMs), ...(error !== undefined && { error }) }
+export function partitionRow(mirror: MirrorDescription, progress: MirrorPartition): Row {
+  const { topic, partition, state, endOffset, lag, lagMs, error } = progress
+  const row = { topic, partition, state, endOffset, lag: lag ?? 'unknown', lagTime: durationText(lagMs) }
+  if (mirror.state === 'paused' && state === 'copying') return { ...row, state: 'paused' }
+  return error === undefined ? row : { ...row, state: state === 'copying' ? 'retrying' : state, error }
 }
 
 export function warnAbout({ name, warnings, partitions }: MirrorDescription): void {
@@ -66,7 +72,8 @@ export function warnAbout({ name, warnings, partitions }: MirrorDescription): vo
   if (blocked > 0) note(`warning: mirror ${name} has ${plural(blocked, 'blocked partition')}`)
 }
 
-function summaryRow({ name, from, state, lag, lagMs, remainingMs }: MirrorDescription): Row {
+function summaryRow({ name, from, state: reported, lag, lagMs, remainingMs, partitions }: MirrorDescription): Row {
+  const state = reported === 'running' && partitions.some(({ error }) => error !== undefined) ? 'retrying' : reported
   const timeToCatchUp = remainingMs === undefined ? 'unknown' : durationText(remainingMs)
   return { name, from: from.brokers.join(','), state, lag: lag ?? 'unknown', lagTime: durationText(lagMs), timeToCatchUp }
 }

@@ -1,5 +1,5 @@
 /** `tidemark mirror promote`: ends the copying, and makes the topics writable. */
-import type { MirrorPartition, PromotedPartition } from '../../client/index.ts'
+import type { MirrorDescription, MirrorPartition, PromotedPartition } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { plural } from '../terminal/arguments.ts'
@@ -14,11 +14,12 @@ interface PromoteFlags {
 
 export function promote(name: string, { topic: topics, force = false }: PromoteFlags, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin: { mirrors } }) => {
-    const { partitions } = await mirrors.describe(name)
+    const mirror = await mirrors.describe(name)
+    const { partitions } = mirror
     const unknown = topics?.find((topic) => !partitions.some((one) => one.topic === topic))
     if (unknown !== undefined) throw new TidemarkError('USAGE', `mirror ${name} has no topic ${JSON.stringify(unknown)}`)
     const pending = partitions.filter(({ topic, state }) => state !== 'promoted' && (topics?.includes(topic) ?? true))
-    if (force && pending.length > 0) warnAboutLoss(pending)
+    if (force && pending.length > 0) warnAboutLoss(mirror, pending)
     const subject = `${topics?.join(', ') ?? 'all topics'} of mirror ${name}`
     await confirm(`${force ? 'Force the promotion of' : 'Promote'} ${subject}, which ends the copying permanently`, options)
     const ends = await mirrors.promote(name, { force, ...(topics !== undefined && { topics }) })
@@ -32,12 +33,14 @@ export function promote(name: string, { topic: topics, force = false }: PromoteF
   })
 }
 
-function warnAboutLoss(partitions: readonly MirrorPartition[]): void {
+function warnAboutLoss(mirror: MirrorDescription, partitions: readonly MirrorPartition[]): void {
   const known = partitions.reduce((sum, { lag = 0 }) => sum + lag, 0)
-  process.stderr.write(plainTable(partitions.map(partitionRow)))
+  process.stderr.write(plainTable(partitions.map((one) => partitionRow(mirror, one))))
   note('warning: a forced promotion does not check the source:')
   note('  - all records beyond these end offsets are lost here, and new records reuse their offsets')
-  note(`  - ${known > 0 ? `the known lag is ${plural(known, 'record')}, and ` : ''}the source may have received more since the last fetch`)
+  note(
+    `  - ${known > 0 ? `the last known lag is ${plural(known, 'record')}, and ` : ''}the source may have received more since the last fetch`,
+  )
   note('  - open transactions are aborted, even if they have committed at the source or in other partitions')
   note('  - groups resume from their last copied offsets, and can process records again')
 }

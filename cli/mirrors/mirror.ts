@@ -69,12 +69,13 @@ function show(name: string, _flags: object, options: GlobalOptions): Promise<voi
 
 async function verify(name: string, { topic: topics }: { readonly topic?: readonly string[] }, options: GlobalOptions): Promise<void> {
   const status = startStatusLine()
-  const result = await withClient(options, ({ admin }) =>
-    admin.mirrors.verify(name, {
+  const { result, mirror } = await withClient(options, async ({ admin }) => ({
+    mirror: await admin.mirrors.describe(name),
+    result: await admin.mirrors.verify(name, {
       ...(topics !== undefined && { topics }),
       onProgress: ({ comparedBytes }) => status.update(`comparing: ${sizeText(comparedBytes)} so far`),
     }),
-  ).finally(() => status.stop())
+  })).finally(() => status.stop())
   const { comparedBytes, differences, groupDifferences } = result
   const rows = [...differences, ...groupDifferences].map((difference) => ({ difference }))
   if (differences.length > 0) process.exitCode = EXIT.differences
@@ -83,7 +84,9 @@ async function verify(name: string, { topic: topics }: { readonly topic?: readon
   const verdict =
     differences.length === 0 ? 'the copied records match' : plural(differences.length, 'partition differs', 'partitions differ')
   note(`compared ${sizeText(comparedBytes)}: ${verdict}`)
-  if (groupDifferences.length > 0) note('warning: group offsets differ; those of an active group normally trail by about 5 seconds')
+  for (const { topic, partition, state, error } of mirror.partitions)
+    if (state === 'blocked' && (topics?.includes(topic) ?? true)) note(`warning: ${topic}-${partition} is blocked: ${error}`)
+  if (groupDifferences.length > 0) note('warning: group offsets differ or are not copied; only a delay of about 5 seconds is normal')
 }
 
 async function pause(name: string, _flags: object, options: GlobalOptions): Promise<void> {
@@ -92,8 +95,12 @@ async function pause(name: string, _flags: object, options: GlobalOptions): Prom
 }
 
 async function resume(name: string, { skipMissing = false }: { readonly skipMissing?: boolean }, options: GlobalOptions): Promise<void> {
-  if (skipMissing) await confirm(`Resume mirror ${name} without the records and tombstones that its source has deleted`, options)
   await withClient(options, async ({ admin }) => {
+    if (skipMissing) {
+      const gaps = (await admin.mirrors.describe(name)).partitions.filter(({ error }) => error?.includes('--skip-missing'))
+      for (const { topic, partition, error } of gaps) note(`${topic}-${partition}: ${error?.split(';')[0]}`)
+      await confirm(`Resume mirror ${name} without the missing records and tombstones of ${plural(gaps.length, 'partition')}`, options)
+    }
     await admin.mirrors.resume(name, { skipMissing })
     note(`mirror ${name} resumed`)
     // The change has succeeded, so a failure to describe the mirror must not fail the command.

@@ -3,6 +3,7 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 import type {
   AlterMirrorRequest,
   MirrorCheckpointChange,
+  MirrorCreation,
   MirrorPromotion,
   MirrorTopicChange,
 } from '../../protocol/gen/tidemark/v1/controller.ts'
@@ -25,6 +26,7 @@ export function alterMirror(image: MetadataImage, request: AlterMirrorRequest, c
 
 function recordsFor(image: MetadataImage, { name, mirrorId, change }: AlterMirrorRequest, context: CreateContext): MetadataRecord[] {
   if (change?.$case === 'definition') return define(image, name, change.value.before, change.value.after)
+  if (change?.$case === 'creation') return create(image, name, change.value, context)
   const mirror = image.mirrors.get(name)
   if (mirror?.mirrorId !== mirrorId) throw refusal('UNKNOWN_MIRROR', `mirror ${name} was deleted`)
   switch (change?.$case) {
@@ -57,21 +59,38 @@ function define(image: MetadataImage, name: string, before: StoredMirror | undef
   return [...topics.map(({ topicId }) => topicMirrorRecord(topicId, undefined)), mirrorRecord(name, undefined)]
 }
 
-/** A topic is created together with its mirror state, so that it is never writable. */
+function create(image: MetadataImage, name: string, { mirror, topics }: MirrorCreation, context: CreateContext): MetadataRecord[] {
+  const records = define(image, name, undefined, mirror)
+  return records.length === 0 ? [] : [...records, ...createCopies(image, name, topics, context)]
+}
+
+/** A topic is created together with its mirror state, so that it is never writable. Throws unless all topics can be created. */
+function createCopies(
+  image: MetadataImage,
+  mirror: string,
+  changes: readonly MirrorTopicChange[],
+  context: CreateContext,
+): MetadataRecord[] {
+  const ids = changes.map(() => context.newTopicId())
+  const unused = [...ids]
+  const topics = changes.map(({ name, partitions, configs }) => ({ name, partitions, replicas: undefined, configs }))
+  const { records, response } = createTopics(
+    image,
+    { topics, validateOnly: false },
+    { ...context, newTopicId: () => unused.shift() as string },
+  )
+  throwIfFailed(response.topics)
+  const states = changes.map(({ sourceTopicId, isFromTidemark }, at) =>
+    topicMirrorRecord(ids[at] as string, { name: mirror, sourceTopicId, isFromTidemark, stopped: false, checkpoints: [], ends: [] }),
+  )
+  return [...records, ...states]
+}
+
 function syncTopic(image: MetadataImage, mirror: StoredMirror, change: MirrorTopicChange, context: CreateContext): MetadataRecord[] {
-  const { name, sourceTopicId, isFromTidemark, partitions, configs } = change
+  const { name, partitions, configs } = change
   const topic = image.topics.get(name)
   if (mirror.paused || mirror.promoted || mirror.promotedTopics.includes(name)) return []
-  if (topic === undefined) {
-    const topicId = context.newTopicId()
-    const request = { topics: [{ name, partitions, replicas: undefined, configs }], validateOnly: false }
-    const { records, response } = createTopics(image, request, { ...context, newTopicId: () => topicId })
-    throwIfFailed(response.topics)
-    return [
-      ...records,
-      topicMirrorRecord(topicId, { name: mirror.name, sourceTopicId, isFromTidemark, stopped: false, checkpoints: [], ends: [] }),
-    ]
-  }
+  if (topic === undefined) return createCopies(image, mirror.name, [change], context)
   if (topic.mirror?.name !== mirror.name) throw refusal('TOPIC_ALREADY_EXISTS', `topic ${name} already exists`)
   if (!isCopying(topic)) return []
   // Clients may not make these changes to a mirrored topic.

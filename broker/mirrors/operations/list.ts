@@ -25,15 +25,18 @@ export async function describeMirror(broker: MirrorDeps, mirror: StoredMirror, i
   const reports = await collectReports(broker, name)
   const reported = new Map(reports.flatMap((report) => report.partitions).map((one) => [`${one.topic}-${one.partition}`, one]))
   const topics = topicsOfMirror(broker.view.image, name)
+  const problem = ownerProblem(broker.guard, mirror)
   const partitions = topics
     .filter((topic) => isVisible(topic.name))
     .flatMap((topic) => topic.partitions.map((_, at) => reported.get(`${topic.name}-${at}`) ?? fromMetadata(topic, at, broker.time.now())))
+    .map((one) => (problem !== undefined && one.state === 'copying' ? { ...one, state: 'blocked', error: problem } : one))
   // A warning about the whole mirror can quote an error that names any of its topics.
   const seesAll = topics.every((topic) => isVisible(topic.name))
   const warnings = reports.flatMap((report) => report.warnings).filter(({ topic }) => (topic === '' ? seesAll : isVisible(topic)))
-  const problem = ownerProblem(broker.guard, mirror)
   const isBlocked = problem !== undefined || partitions.some(({ state }) => state === 'blocked' || state === 'stopped')
-  const lag = partitions.reduce((sum, one) => sum + (one.lag ?? Number.NaN), 0)
+  const known = partitions.reduce((sum, one) => sum + (one.lag ?? Number.NaN), 0)
+  // A partition with an error reports its last known lag, which does not show that the mirror has caught up.
+  const lag = known === 0 && partitions.some(({ error }) => error !== undefined) ? Number.NaN : known
   const remainingMs = Math.max(0, ...reports.map((report) => report.remainingMs ?? Number.NaN))
   const activeState = isBlocked ? 'blocked' : 'running'
   return {

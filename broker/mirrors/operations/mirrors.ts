@@ -1,7 +1,7 @@
 /** Mirror administration: create, update, pause, resume and delete. */
 import { isDeepStrictEqual } from 'node:util'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
-import type { StoredMirror } from '../../../controller/metadata/mirror-state.ts'
+import { type StoredMirror, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
 import { ownerOf } from '../../access/owner-access.ts'
@@ -21,23 +21,15 @@ import {
 } from '../services.ts'
 import { checkSettings } from '../settings.ts'
 import { sourceError } from '../source.ts'
-import { syncTopics } from '../sync/topics.ts'
+import { summarize } from '../summaries.ts'
+import { createWithTopics, nameConflicts, selectedTopics, syncTopics } from '../sync/topics.ts'
 import { collectReports, existingMirror, type MirrorDeps } from './nodes.ts'
-
-const PROBLEMS_SHOWN = 5
 
 /** Authorizes an administrator, and updates the metadata. Call it again after a long step, because permissions can be revoked. */
 export async function beginChange({ access }: RequestContext, broker: MirrorDeps): Promise<void> {
   broker.checkServing()
   access.check('alter', 'cluster', CLUSTER_NAME)
   await broker.catchUp.requireSync()
-}
-
-export function summarize(problems: readonly string[]): string {
-  return (
-    problems.slice(0, PROBLEMS_SHOWN).join('; ') +
-    (problems.length > PROBLEMS_SHOWN ? `; and ${problems.length - PROBLEMS_SHOWN} more` : '')
-  )
 }
 
 export const createMirror = audited(create, {
@@ -68,8 +60,10 @@ async function create(
     const plan = await planMirror(link)
     if (dryRun) return { ...plan, created: false }
     await beginChange(context, broker)
+    const conflicts = nameConflicts(link, await selectedTopics(link))
+    if (conflicts.length > 0) throw invalidRequest(summarize(conflicts), 'TOPIC_ALREADY_EXISTS')
     if (plan.problems.length > 0) throw sourceError(`cannot create mirror ${name}: ${summarize(plan.problems)}`)
-    await alterMirror(broker, draft, { $case: 'definition', value: { before: undefined, after: { ...draft, sourceClusterId: clusterId } } })
+    await createWithTopics(link, () => beginChange(context, broker))
     // The mirror exists now. It retries the topics that fail here, and reports them in its warnings.
     await syncTopics(link, 'new').catch(() => {})
     await collectReports(broker, name)
@@ -105,7 +99,11 @@ export const pauseMirror = audited(
 export const resumeMirror = audited(
   async (context: RequestContext, broker: MirrorDeps, { name, skipMissing }: ResumeMirrorRequest) => {
     await beginChange(context, broker)
+    const topics = skipMissing ? topicsOfMirror(broker.view.image, name) : []
     await alterMirror(broker, existingMirror(broker, name), { $case: 'resumption', value: { skipMissing } })
+    for (const { name: topic, mirror } of topics)
+      for (const [partition, { isSkippable, blocked }] of mirror.checkpoints.entries())
+        if (isSkippable) broker.runtime.log.warn('mirror.skipped', { mirror: name, topic, partition, cause: blocked.split(';')[0] })
   },
   {
     requested: ({ name, skipMissing }) => ({

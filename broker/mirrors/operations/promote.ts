@@ -1,5 +1,6 @@
 /** Planned and forced promotion. Both end in one metadata change, which stores the result, so that a retry returns it too. */
 import { checkpointOf, isMirrored, type MirrorTopic, type StoredMirror, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -14,13 +15,14 @@ import {
   withLink,
 } from '../services.ts'
 import { ownerProblem } from '../settings.ts'
-import { readOffsets } from '../source.ts'
+import { checkNotHidden, readOffsets } from '../source.ts'
+import { summarize } from '../summaries.ts'
 import { syncAccess } from '../sync/access.ts'
 import { readSourcePositions } from '../sync/groups.ts'
 import { syncSchemas } from '../sync/schemas.ts'
 import { syncTopics } from '../sync/topics.ts'
 import { describeMirror } from './list.ts'
-import { beginChange, summarize } from './mirrors.ts'
+import { beginChange } from './mirrors.ts'
 import { collectEnds, collectReports, existingMirror, type MirrorDeps, onCoordinators } from './nodes.ts'
 
 /** The source counts as idle if its partitions do not grow for this long. */
@@ -50,7 +52,11 @@ async function promote(context: RequestContext, broker: MirrorDeps, request: Pro
     if (!force) refuseIf(name, [mirror.paused ? 'it is paused' : ownerProblem(broker.guard, mirror)])
     const { topics, ends } = await (force
       ? stop(broker, mirror, request)
-      : withLink(broker, mirror, (link) => drain(broker, link, request)))
+      : withLink(broker, mirror, (link) => drain(broker, link, request)).catch((error: unknown) => {
+          const { code, message } = TidemarkError.from(error)
+          if (code === 'MIRROR_SOURCE_FAILED') refuseIf(name, [message, 'only --force promotes without reading the source'])
+          throw error
+        }))
     await beginChange(context, broker)
     context.signal.throwIfAborted()
     await alterMirror(broker, mirror, {
@@ -145,12 +151,17 @@ async function checkGroupsIdle(link: Link, topics: readonly MirrorTopic[], befor
 /** Returns the end offset and leader epoch of each source partition, by name. Refuses a source with an open transaction. */
 async function readSource({ source, mirror }: Link, topics: readonly MirrorTopic[]): Promise<Map<string, { end: number; epoch: number }>> {
   const cluster = await source.describe()
+  await checkNotHidden(
+    source,
+    cluster,
+    topics.map(({ name }) => name),
+  )
   refuseIf(
     mirror.name,
     topics.map(({ name, partitions, mirror: { sourceTopicId } }) => {
       const found = cluster.topics.get(name)
       if (found === undefined || (sourceTopicId || found.topicId) !== found.topicId)
-        return `the source has deleted topic ${name}, so only a forced promotion is possible`
+        return `the source has deleted topic ${name}, so only --force can promote it`
       return found.partitions.length === partitions.length ? undefined : `topic ${name} has another partition count at the source`
     }),
   )

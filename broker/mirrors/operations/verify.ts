@@ -13,7 +13,7 @@ import { THIS_NODE } from '../../records/router.ts'
 import { importBatches } from '../batches.ts'
 import { firstDifference } from '../compare.ts'
 import { type Link, type VerifyMirrorRequest, type VerifyMirrorResponse, withLink } from '../services.ts'
-import { readOffsets, sourceError } from '../source.ts'
+import { checkNotHidden, readOffsets, sourceError } from '../source.ts'
 import { beginChange } from './mirrors.ts'
 import { existingMirror, type MirrorDeps, onCoordinators, SOURCE_CALL_TIMEOUT_MS } from './nodes.ts'
 
@@ -73,6 +73,7 @@ async function comparePage(
   const copiedEnd = ends.length === 0 ? led.highWatermark : (ends[led.partition]?.endOffset ?? 0)
   const located = cluster.topics.get(led.topic)?.partitions[led.partition]
   if (copiedEnd === 0) return { differences: [], comparedBytes: 0 }
+  await checkNotHidden(source, cluster, [led.topic])
   if (located === undefined || (sourceTopicId || located.topicId) !== located.topicId) return differs('the source has deleted the topic')
   const [startOf, endOf] = await Promise.all([readOffsets(source, [located], 'start'), readOffsets(source, [located], 'end')])
   if (endOf(located) < copiedEnd) return differs(`the source ends at offset ${endOf(located)}, and the copy at ${copiedEnd}`)

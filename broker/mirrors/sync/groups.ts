@@ -5,15 +5,17 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { groupIdProblem } from '../../../protocol/names.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import type { LiveGroup } from '../../groups/live-group.ts'
-import { commitOffsets, type PartitionCommit, resetOffsets } from '../../groups/offsets.ts'
+import { commitOffsets, resetOffsets } from '../../groups/offsets.ts'
 import { checkGroupGrowth, checkGroupLimit } from '../../groups/operations/group-limit.ts'
 import { offsetsContext } from '../../groups/operations/groups.ts'
-import { type PartitionKey, partitionKey } from '../../groups/partition-keys.ts'
+import { type PartitionKey, partitionKey, topicIdOf } from '../../groups/partition-keys.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
+import { THIS_NODE } from '../../records/router.ts'
 import type { Link, MirrorServices, MirrorWarning } from '../services.ts'
 import { selector } from '../settings.ts'
 import { sourceError } from '../source.ts'
-import { THIS_NODE } from '../../records/router.ts'
+import { firstAndCount } from '../summaries.ts'
+import { type Commit, hasMoved, movedProblems, observeActivity } from './moved-groups.ts'
 
 export interface SourceGroup {
   readonly group: string
@@ -25,7 +27,6 @@ export interface SourceGroup {
 const LOADING_MS = 3000
 
 type Mode = 'periodic' | 'final' | 'compare'
-type Commit = PartitionCommit & { readonly key: PartitionKey }
 
 /** The selected groups. An unreachable broker is reported in `errors`, so that it does not delay the groups of the others. */
 export async function listSourceGroups({ source, cluster, mirror }: Link): Promise<{ groups: SourceGroup[]; errors: string[] }> {
@@ -50,6 +51,7 @@ export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mod
   const { broker, source } = link
   if (topics.length === 0) return []
   const { groups: all, errors: problems } = await listSourceGroups(link)
+  if (problems.length === 0) problems.push(...(await findDeniedGroups(link, topics, all)))
   if (all.length > 0) await broker.groups.topic.ensure()
   const groups = all.filter(
     ({ group, protocol }) => protocol !== 'share' && broker.groups.topic.partitionOf(group)?.metadata.leader === broker.config.nodeId,
@@ -68,7 +70,19 @@ export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mod
       if (isKnown && error !== undefined) throw sourceError(`the source returned ${error}`)
       if (TidemarkError.is(end) && mode !== 'periodic') throw end
       if (typeof end !== 'number' || offset < 0) return []
-      return [{ key, topic, topicId, partition, offset: Math.min(offset, end), metadata, leaderEpoch: -1, assignedEpoch: 0 }]
+      return [
+        {
+          key,
+          topic,
+          topicId,
+          partition,
+          offset: Math.min(offset, end),
+          sourceOffset: offset,
+          metadata,
+          leaderEpoch: -1,
+          assignedEpoch: 0,
+        },
+      ]
     })
     if (commits.length > 0) commitsByGroup.set(group, commits)
   }
@@ -85,6 +99,31 @@ export async function syncGroups(link: Link, topics: readonly MirrorTopic[], mod
       .then((found) => problems.push(...found), reportFor(group)),
   )
   return problems
+}
+
+/** The source lists neither deleted groups nor those that the user may not describe. Only a request for their offsets distinguishes them. */
+async function findDeniedGroups(link: Link, topics: readonly MirrorTopic[], listed: readonly SourceGroup[]): Promise<string[]> {
+  const { broker, source, cluster, mirror } = link
+  const matches = await selector(mirror.settings?.groups)
+  const [names, ids] = [new Set(listed.map(({ group }) => group)), new Set(topics.map(({ topicId }) => topicId))]
+  const unlisted = broker.groups
+    .shards()
+    .flatMap((shard) => [...shard.entities.values()].map(({ state }) => state))
+    .filter(({ group }) => !names.has(group) && matches(group))
+    .filter(({ offsets }) => [...offsets].some(([key, { isMirrored }]) => isMirrored === true && ids.has(topicIdOf(key))))
+  const denied: string[] = []
+  await mapConcurrently(unlisted, 8, async ({ group }) => {
+    // Any broker will do, because it authorizes a request before it checks whether it is the coordinator.
+    await (await source.broker(cluster.brokers[0] as number)).groupOffsets(group, false).catch((error: unknown) => {
+      const { message } = TidemarkError.from(error)
+      if (message.endsWith('GROUP_AUTHORIZATION_FAILED')) denied.push(group)
+      else if (!/(NOT_COORDINATOR|COORDINATOR_NOT_AVAILABLE|GROUP_ID_NOT_FOUND)$/.test(message)) throw error
+    })
+  })
+  if (denied.length === 0) return []
+  return [
+    `cannot copy group ${firstAndCount(denied.sort())}: the source denies describe on the group; grant it, or omit the group from --groups`,
+  ]
 }
 
 /** The offsets that each selected group has in `topics` at the source, as text for comparison. */
@@ -111,7 +150,12 @@ async function applyCommits(link: Link, group: string, commits: readonly Commit[
   if (problem !== undefined) throw new TidemarkError('INVALID_GROUP_ID', problem)
   return (await broker.groups.shardOf(group)).change<string[]>(group, (live) => {
     const { state } = live
-    const replaceable = commits.filter((commit) => mayOverwrite(link, live, commit))
+    const { moved = [], replaceable = [] } = Object.groupBy(
+      commits.filter((commit) => refersToCopy(link, commit)),
+      (commit) => (hasMoved(live, commit) ? 'moved' : 'replaceable'),
+    )
+    // A promotion has its own check that the groups are idle.
+    const conflicts = movedProblems(live, moved, mode !== 'final' && observeActivity(live, moved, broker.runtime.clock.monotonic()))
     const partitions = replaceable.filter((commit) => mode === 'compare' || isValidated(link, commit))
     if (mode === 'final' && partitions.length < replaceable.length)
       return { records: [], respond: () => [`cannot copy group ${group}: a leader has just changed at the source`] }
@@ -122,7 +166,7 @@ async function applyCommits(link: Link, group: string, commits: readonly Commit[
           ? []
           : [`group ${group} has ${local === undefined ? 'no offset' : `offset ${local}`} in ${topic}-${partition}, expected ${offset}`]
       })
-      return { records: [], respond: () => differences }
+      return { records: [], respond: () => [...conflicts, ...differences] }
     }
     if (state.epoch === 0) checkGroupLimit(broker, group)
     const { records, results } = commitOffsets(
@@ -135,20 +179,18 @@ async function applyCommits(link: Link, group: string, commits: readonly Commit[
       records: records.map((record) =>
         record.kind === 'offset' && record.value ? { ...record, value: { ...record.value, isMirrored: true } } : record,
       ),
-      respond: () => results.flatMap(({ error }) => (error === undefined ? [] : [`cannot copy group ${group}: ${error.message}`])),
+      respond: () =>
+        conflicts.concat(results.flatMap(({ error }) => (error === undefined ? [] : [`cannot copy group ${group}: ${error.message}`]))),
     }
   })
 }
 
-function mayOverwrite({ broker, cluster, signal }: Link, { state, classic }: LiveGroup, { key, topic, partition }: Commit): boolean {
-  // A commit creates a group in epoch 1, and only members raise the epoch.
-  const hasHadMembers = state.epoch > 1 || state.members.size + classic.members.size > 0
-  const hasLocalCommit = state.pending.size > 0 || (state.offsets.has(key) && state.offsets.get(key)?.isMirrored !== true)
+function refersToCopy({ broker, cluster, signal }: Link, { topic, partition }: Commit): boolean {
   const { mirror } = broker.view.image.topics.get(topic) ?? {}
   // The offsets of a diverged source refer to other records.
   const isSameLog =
     !mirror?.checkpoints[partition]?.blocked && (!mirror?.sourceTopicId || mirror.sourceTopicId === cluster.topics.get(topic)?.topicId)
-  return !hasHadMembers && !hasLocalCommit && isSameLog && isCopying({ mirror }) && !signal.aborted
+  return isSameLog && isCopying({ mirror }) && !signal.aborted
 }
 
 /** An election at the source can replace records, and only the local leader detects that. It saves the new epoch once it has checked. */

@@ -11,6 +11,9 @@ import { alterMirror, type Link, type MirrorWarning } from '../services.ts'
 import { selector } from '../settings.ts'
 import { type SourceSettings, type SourceTopic, sourceError } from '../source.ts'
 
+/** Bounds the size of the metadata change that creates a mirror. */
+const FIRST_TOPICS_MAX = 200
+
 /** The source topics that match the patterns or have a copy, except promoted ones. By convention, names with `__` are internal. */
 export async function selectedTopics({ broker, mirror, cluster }: Link): Promise<SourceTopic[]> {
   const [matches, promoted] = [await selector(mirror.settings?.topics, mirror.settings?.excludeTopics), new Set(mirror.promotedTopics)]
@@ -21,10 +24,40 @@ export async function selectedTopics({ broker, mirror, cluster }: Link): Promise
 }
 
 /** Returns why the mirror cannot use the name, if a local topic has it. */
-export function conflictOf({ broker, mirror }: Link, name: string): string | undefined {
+function conflictOf({ broker, mirror }: Link, name: string): string | undefined {
   const local = broker.view.image.topics.get(name)
   if (local === undefined || local.mirror?.name === mirror.name) return undefined
-  return `it ${local.mirror === undefined ? 'already exists here' : `belongs to mirror ${local.mirror.name}`}; exclude it, or delete the local topic`
+  const cause = local.mirror === undefined ? 'already exists in the target cluster' : `belongs to mirror ${local.mirror.name}`
+  return `it ${cause}; omit it from this mirror with --exclude-topics`
+}
+
+export function nameConflicts(link: Link, topics: readonly SourceTopic[]): string[] {
+  return topics.flatMap(({ name }) => {
+    const conflict = conflictOf(link, name)
+    return conflict === undefined ? [] : `cannot mirror topic ${name}: ${conflict}`
+  })
+}
+
+/** Creates a mirror and its first topics in one metadata change, so that a mirror that loses a race for a name leaves nothing behind. */
+export async function createWithTopics(link: Link, authorize: () => Promise<void>): Promise<void> {
+  const { broker, source, cluster } = link
+  const mirror = { ...link.mirror, sourceClusterId: cluster.clusterId }
+  const first = (await selectedTopics(link)).slice(0, FIRST_TOPICS_MAX)
+  const settings = await source.settings(first.map(({ name }) => name))
+  const topics = first.map((topic) => changeOf(link, topic, settings.get(topic.name)))
+  await withPartitionMemory(broker, async (reserve) => {
+    for (const { name, partitions } of topics) {
+      const refusal = reserve({ topic: name, count: partitions, replicas: REPLICAS_USUAL })
+      if (refusal !== undefined) throw refusal
+    }
+    await authorize()
+    await alterMirror(broker, mirror, { $case: 'creation', value: { mirror, topics } })
+  })
+}
+
+function changeOf(link: Link, { name, topicId, partitions }: SourceTopic, settings: SourceSettings | undefined) {
+  const isFromTidemark = settings?.values['partitioner'] !== undefined
+  return { name, sourceTopicId: topicId, isFromTidemark, partitions: partitions.length, configs: changedSettings(link, name, settings) }
 }
 
 /** Returns a warning for each topic that has failed. `new` reads the settings only of topics that are missing or have grown. */
@@ -57,16 +90,12 @@ async function syncTopic(link: Link, { name, topicId, partitions }: SourceTopic,
   const local = broker.view.image.topics.get(name)
   // The settings of a recreated source topic could make compaction remove the records of the old one.
   if (signal.aborted || (local !== undefined && (!isCopying(local) || (local.mirror?.sourceTopicId || topicId) !== topicId))) return
-  const [configs, count] = [changedSettings(link, name, settings), partitions.length - (local?.partitions.length ?? 0)]
-  if (count <= 0 && Object.keys(configs).length === 0) return
+  const [change, count] = [changeOf(link, { name, topicId, partitions }, settings), partitions.length - (local?.partitions.length ?? 0)]
+  if (count <= 0 && Object.keys(change.configs).length === 0) return
   await withPartitionMemory(broker, async (reserve) => {
     const refusal = reserve({ topic: name, count, replicas: REPLICAS_USUAL })
     if (refusal !== undefined) throw refusal
-    const isFromTidemark = settings?.values['partitioner'] !== undefined
-    await alterMirror(broker, mirror, {
-      $case: 'topic',
-      value: { name, sourceTopicId: topicId, isFromTidemark, partitions: partitions.length, configs },
-    })
+    await alterMirror(broker, mirror, { $case: 'topic', value: change })
   })
 }
 

@@ -23,7 +23,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await producer.end('abort')
     await producer.write(name, 'committed')
     await commitAt(source, 'billing', name, 3)
-    const warnings = [expect.stringContaining('durability=none')]
+    const warnings = [expect.stringContaining('the source has durability=none. The target')]
     expect(await create({ dryRun: true })).toMatchObject({ topics: [{ name, records: 4 }], groups: ['billing'], problems: [], warnings })
     expect(await mirrors.list()).not.toContainEqual(expect.objectContaining({ name }))
     expect([(await create()).created, (await create()).created]).toEqual([true, false])
@@ -131,7 +131,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await mirrors.update(name, { throttle: 'off' })
     await untilPartition({ endOffset: 3n })
     await restart()
-    await expect.poll(async () => (await mirrors.verify(name)).groupDifferences).toEqual([])
+    const moved = ['a-joined', 'b-committed'].map((group) => expect.stringContaining(`${group} is ahead at the source`))
+    await expect.poll(async () => (await mirrors.verify(name)).groupDifferences.toSorted()).toEqual(moved)
     expect(await Promise.all(groups.map((group) => offsetOf(target, group)))).toEqual([1, 0, 3])
   })
 

@@ -21,6 +21,7 @@ it('a wrong address, certificate, password or permission is named, and creates n
   const valid = { ...sourceOf(source), sasl }
   const mistakes: [MirrorSource, RegExp][] = [
     [{ ...valid, brokers: `127.0.0.1:${await freePort()}` }, /ECONNREFUSED/],
+    [{ ...valid, tls: { ca: certificate().cert } }, /--source-tls-ca/],
     [{ ...valid, tls: false }, /TLS/],
     [{ ...valid, tls: { ca: authority.cert, serverName: 'other.test' } }, /certificate/],
     [{ ...valid, sasl: { ...sasl, password: 'wrong' } }, /authentication as reader/],
@@ -35,7 +36,7 @@ it('a wrong address, certificate, password or permission is named, and creates n
   await write('a')
   await create({ from: valid })
   await untilCopied()
-  await expect(mirrors.update(name, { from: sourceOf(target) })).rejects.toThrow('belongs to cluster')
+  await expect(mirrors.update(name, { from: sourceOf(target) })).rejects.toThrow(/belongs to cluster.*--from/)
   await mirrors.update(name, { from: { ...valid, sasl: { ...sasl, mechanism: 'SCRAM-SHA-256' } } })
 
   const listing = await target.fetch('/tidemark.v1.Mirrors/ListMirrors', {
@@ -87,11 +88,28 @@ it('copies ACLs, quotas and schemas, removes only its own entries, and stops whe
   await expect.poll(async () => (await target.fetch('/subjects/a-value/versions/1', { headers })).json()).toMatchObject({ id })
 
   await target.tm.admin.users.delete('operator')
-  expect(await mirrors.describe(name)).toMatchObject({ state: 'blocked', warnings: [expect.stringContaining('was deleted')] })
+  expect(await mirrors.describe(name)).toMatchObject({
+    state: 'blocked',
+    partitions: [{ state: 'blocked' }],
+    warnings: [expect.stringMatching(/was deleted.*--take-ownership/)],
+  })
   await source.tm.admin.rules.remove([{ user: 'ann' }])
   await mirrors.update(name, {})
   await restart()
   await expect.poll(() => target.tm.admin.rules.list({ user: 'ann' })).toMatchObject([local])
+})
+
+it('names a missing permission once for all topics', async () => {
+  const { source, create } = await mirrorPair(from(), to(), 'many')
+  await source.createTopic('many2', { partitions: 1 })
+  const sasl = { mechanism: 'PLAIN', user: 'viewer', password: 'a secret of the viewer' } as const
+  await source.tm.admin.users.setPassword(sasl.user, sasl.password)
+  await source.createUser(sasl.user, [
+    { operation: 'describe', topic: 'many' },
+    { operation: 'describe', topic: 'many2' },
+  ])
+  const { problems } = await create({ from: { ...sourceOf(source), sasl }, dryRun: true })
+  expect(problems).toEqual([expect.stringMatching(/and 1 more.*needs read/), expect.stringMatching(/and 1 more.*needs describe-configs/)])
 })
 
 it('presents a client certificate', async () => {

@@ -1,5 +1,7 @@
 /** The behaviour of mirrors that depends on time. */
 import { expect, it } from 'vitest'
+import { FULL_ACCESS } from '../../../broker/access/access.ts'
+import { healthWarnings } from '../../../broker/mirrors/monitoring.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { Clusters, MIRROR } from '../pipelines/mirrors/clusters.ts'
 import { CALM_CONFIG } from '../pipelines/run.ts'
@@ -20,7 +22,11 @@ async function mirrorOf100Records(throttle: number | 'off' = 'off', nodeCount = 
   for (let count = 0; count < 100; count++) await target.run(tm.producer().send('orders', { value: 'x'.repeat(1000) }))
   await target.run(admin.mirrors.create(MIRROR, { from, throttle }))
   const commit = (offset: number) => tm.admin.groups.resetOffsets('billing', { offsets: [{ topic: 'orders', partition: 0, offset }] })
-  return { target, admin, commit }
+  const health = () => {
+    const broker = target.node(1).life?.inside?.broker()
+    return broker && healthWarnings(FULL_ACCESS, broker)
+  }
+  return { target, admin, commit, health, link: clusters.link, source: tm, show: () => target.run(admin.mirrors.describe(MIRROR)) }
 }
 
 it('estimates the time to catch up', async () => {
@@ -66,4 +72,81 @@ it('keeps a follower in sync that has followed the log start offset further than
     expect(await target.run(Promise.resolve(target.partitionOf(node, 'orders')?.log.deleteRecordsBefore(50)))).toBe(50)
   await target.advance(5000)
   expect(target.stateOf('orders')).toEqual(before)
+})
+
+it('warns about a moved group that still commits at the source, even if it is behind there', async () => {
+  const { target, admin, commit, show } = await mirrorOf100Records()
+  await target.run(commit(1))
+  await target.advance(6000)
+  await target.run(admin.groups.resetOffsets('billing', { offsets: [{ topic: 'orders', partition: 0, offset: 100 }] }))
+  await target.advance(6000)
+  expect((await show()).warnings).toEqual([])
+  await target.run(commit(2))
+  await target.advance(6000)
+  expect((await show()).warnings).toEqual([expect.stringContaining('billing still commits at the source')])
+})
+
+it('a new leader overestimates the lag time by about a minute at most, and names the error', async () => {
+  const { target, link, show } = await mirrorOf100Records()
+  await target.advance(150_000)
+  link.disconnect()
+  target.node(1).kill()
+  target.node(1).start()
+  await target.advance(10_000)
+  const { lagMs, partitions } = await show()
+  expect(lagMs).toBeLessThan(75_000)
+  expect(partitions[0]?.error).toContain('ECONNREFUSED')
+})
+
+it('a new leader does not count the age of the checkpoint towards a health warning', async () => {
+  const { target, source, health } = await mirrorOf100Records()
+  await target.advance(45_000)
+  target.node(1).kill()
+  await target.run(source.admin.deleteTopic('orders'))
+  target.node(1).start()
+  await target.advance(10_000)
+  expect(health()).toEqual([])
+  await target.advance(30_000)
+  expect(health()).toMatchObject([{ code: 'MIRROR_FAILING' }])
+})
+
+it('reports an unreachable source once, with the last known lag, and only while it lasts', async () => {
+  const { target, admin, link, show, health } = await mirrorOf100Records()
+  await target.advance(27_000)
+  link.disconnect()
+  await target.advance(40_000)
+  expect.soft(health()).toMatchObject([{ code: 'MIRROR_FAILING' }])
+  expect.soft(await show()).toMatchObject({ lag: undefined, partitions: [{ lag: 0 }], warnings: [expect.stringContaining('metadata')] })
+  const refusal = { code: 'MIRROR_NOT_READY', message: expect.stringContaining('--force') }
+  await expect(target.run(admin.mirrors.promote(MIRROR))).rejects.toMatchObject(refusal)
+  link.heal()
+  await target.advance(3000)
+  expect(await show()).toMatchObject({ lag: 0, warnings: [] })
+})
+
+it('a promotion ends the warnings of the tasks that no longer run', async () => {
+  const { target, admin, source, show } = await mirrorOf100Records()
+  for (const one of [admin, source.admin]) await target.run(one.createTopic('taken', { partitions: 1 }))
+  await target.advance(35_000)
+  expect((await show()).warnings).toHaveLength(1)
+  await target.run(admin.mirrors.promote(MIRROR, { force: true }))
+  expect((await show()).warnings).toEqual([])
+})
+
+it('warns about a long pause, and logs the gap that is skipped after it', async () => {
+  const { target, admin, source, health } = await mirrorOf100Records()
+  const causes: unknown[] = []
+  target.oracles.expectsError = (_nodeId, event) => event === 'mirror.blocked'
+  target.onEvent = (_nodeId, event, { cause }) => void (event === 'mirror.skipped' && causes.push(cause))
+  await target.advance(2000)
+  await target.run(admin.mirrors.pause(MIRROR))
+  expect(health()).toEqual([])
+  await target.run(source.producer().send('orders', { value: 'x' }))
+  await target.run(source.admin.deleteRecords('orders', 0, 101))
+  await target.advance(601_000)
+  expect.soft(health()).toMatchObject([{ code: 'MIRROR_PAUSED' }])
+  await target.run(admin.mirrors.resume(MIRROR))
+  await target.advance(2000)
+  await target.run(admin.mirrors.resume(MIRROR, { skipMissing: true }))
+  expect(causes).toEqual(['the source deleted offsets 100 to 100 before they were copied'])
 })

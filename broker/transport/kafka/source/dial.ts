@@ -13,10 +13,17 @@ export function tcpDial(source: MirrorSource): DialSource {
   const tls = source.tls ? tlsClientOf(source) : undefined
   return ({ host, port }, { received, closed }) =>
     connectSocket({ host, port, tls, readBuffer: () => READ_BUFFER, received })
-      .on('error', (error: NodeJS.ErrnoException) =>
-        closed(speaksNoTls(error) ? 'the broker does not use TLS' : error.message || String(error.code)),
-      )
+      .on('error', (error: NodeJS.ErrnoException) => closed(reasonOf(error)))
       .on('close', () => closed('the broker closed it; if this persists, check whether it requires TLS, a client certificate or SASL'))
+}
+
+function reasonOf(error: NodeJS.ErrnoException): string {
+  if (speaksNoTls(error)) return 'the broker does not use TLS'
+  const { message, code = '' } = error
+  if (/SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code))
+    return `${message}; give the source's CA certificate with --source-tls-ca`
+  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return `${message}; give the certificate's name with --source-tls-server-name`
+  return message || code
 }
 
 function tlsClientOf({ ca, cert, key, serverName }: MirrorSource): TlsClient {

@@ -193,7 +193,10 @@ class KafkaSource implements Source {
       await authenticate(connection, source, runtime.random)
       const clusterId = (await connection.call(METADATA, [8, 12], { topics: [], allowAutoTopicCreation: false })).clusterId ?? ''
       if (expected !== undefined && clusterId !== expected)
-        throw sourceError(`${connection.name} belongs to cluster ${clusterId}, but the source of the mirror is cluster ${expected}`)
+        throw sourceError(
+          `${connection.name} belongs to cluster ${clusterId}, but the source of the mirror is cluster ${expected}; ` +
+            'correct the address with --from or, if the source is lost, promote the mirror with --force',
+        )
       if (!this.#connections.has(connection)) throw sourceError(`the connection to the source broker ${connection.name} was closed`)
       return connection
     } catch (error) {

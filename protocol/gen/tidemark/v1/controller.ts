@@ -484,6 +484,7 @@ export interface AlterMirrorRequest {
     | { $case: "stop"; value: MirrorStop }
     | { $case: "promotion"; value: MirrorPromotion }
     | { $case: "resumption"; value: MirrorResumption }
+    | { $case: "creation"; value: MirrorCreation }
     | undefined;
 }
 
@@ -491,7 +492,13 @@ export interface AlterMirrorRequest {
 export interface AlterMirrorResponse {
 }
 
-/** Creates, updates or deletes a mirror by compare-and-set, like AlterRouteRequest. */
+/** Creates a mirror together with its first topics, or nothing. */
+export interface MirrorCreation {
+  mirror: StoredMirror | undefined;
+  topics: MirrorTopicChange[];
+}
+
+/** Updates or deletes a mirror by compare-and-set, like AlterRouteRequest. */
 export interface MirrorDefinition {
   before: StoredMirror | undefined;
   after: StoredMirror | undefined;
@@ -3791,6 +3798,9 @@ export const AlterMirrorRequest: MessageFns<AlterMirrorRequest> = {
       case "resumption":
         MirrorResumption.encode(message.change.value, writer.uint32(66).fork()).join();
         break;
+      case "creation":
+        MirrorCreation.encode(message.change.value, writer.uint32(74).fork()).join();
+        break;
     }
     return writer;
   },
@@ -3872,6 +3882,14 @@ export const AlterMirrorRequest: MessageFns<AlterMirrorRequest> = {
             message.change = { $case: "resumption", value: MirrorResumption.decode(reader, reader.uint32()) };
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.change = { $case: "creation", value: MirrorCreation.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3907,6 +3925,63 @@ export const AlterMirrorResponse: MessageFns<AlterMirrorResponse> = {
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseMirrorCreation(): MirrorCreation {
+  return { mirror: undefined, topics: [] };
+}
+
+export const MirrorCreation: MessageFns<MirrorCreation> = {
+  encode(message: MirrorCreation, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.mirror !== undefined) {
+      StoredMirror.encode(message.mirror, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.topics) {
+      MirrorTopicChange.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): MirrorCreation {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseMirrorCreation();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.mirror = StoredMirror.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topics.push(MirrorTopicChange.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
