@@ -18,7 +18,6 @@ import {
   readBatchSize,
   TRANSACTIONAL_BIT,
   updateChecksum,
-  writeInt64,
   MIRRORED_PRODUCER_ID_MIN,
 } from '../../protocol/records/batch-header.ts'
 import { checkedHeader, readField } from '../../protocol/records/batch-reader.ts'
@@ -27,6 +26,7 @@ import { buildMarker, NO_TRANSACTION_NUMBER } from '../../protocol/records/contr
 import { readVarint } from '../../protocol/records/varint.ts'
 import { emptyBatch } from '../partitions/gap-batches.ts'
 import { convertMessage } from './legacy-messages.ts'
+import { replaceProducerId } from './producer-id.ts'
 
 /** Old messages grow when they are converted. The remaining ones are fetched again. */
 const CONVERTED_BYTES_MAX = 16 * 1024 * 1024
@@ -56,10 +56,7 @@ function importBatch(batch: Buffer): Buffer {
     throw corrupt(`at offset ${baseOffset} has an invalid header`)
   compressionOfNumber(codecOf(attributes))
   const localId = MIRRORED_PRODUCER_ID_MIN + (producerId % MIRRORED_PRODUCER_ID_MIN)
-  if (producerId >= 0) {
-    writeInt64(batch, localId, AT.producerId)
-    updateChecksum(batch, 0)
-  }
+  if (producerId >= 0) replaceProducerId(batch, localId)
   // A plain empty batch is kept as it is, because its base timestamp can mark the aborted records of a tidemark source.
   const isPlain = (attributes & (CODEC_MASK | DELETE_HORIZON_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)) === 0
   if (recordCount === 0 && batch.length === BATCH_HEADER_BYTES && isPlain) return batch

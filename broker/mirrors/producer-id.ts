@@ -1,0 +1,25 @@
+/** Replaces the producer id of a batch, and corrects its checksum without reading the records. */
+import { AT, writeInt64 } from '../../protocol/records/batch-header.ts'
+import { crc32c } from '../../protocol/records/crc32c.ts'
+
+/** The generator of CRC-32C. In all polynomials here, the highest bit is the coefficient of x^0. */
+const GENERATOR = 0x82f63b78
+const X_TO_THE_8 = 0x00800000
+
+/** A CRC is linear: the batch's checksum changes by the change of the field's checksum, times x^8 for each byte after the field. */
+export function replaceProducerId(batch: Buffer, producerId: number): void {
+  const before = crc32c(batch, AT.producerId, AT.producerEpoch)
+  writeInt64(batch, producerId, AT.producerId)
+  let change = before ^ crc32c(batch, AT.producerId, AT.producerEpoch)
+  for (let bytes = batch.length - AT.producerEpoch, factor = X_TO_THE_8; bytes > 0; bytes >>>= 1, factor = multiply(factor, factor))
+    if (bytes & 1) change = multiply(change, factor)
+  batch.writeInt32BE(batch.readInt32BE(AT.crc) ^ change, AT.crc)
+}
+
+/** Multiplies two polynomials over GF(2), modulo the generator. */
+function multiply(left: number, right: number): number {
+  let product = 0
+  for (let rest = left, term = right; rest !== 0; rest <<= 1, term = (term >>> 1) ^ (GENERATOR & -(term & 1)))
+    product ^= term & (rest >> 31)
+  return product
+}
