@@ -102,7 +102,7 @@ export class MirrorDriver {
     this.#hasMoved = true
     const { tm, process } = this.#clusters.target.openClient('consumer')
     const consume = async (): Promise<void> => {
-      for await (const { value } of tm.consumer('events', { group: 'moving', start: 'earliest' }))
+      for await (const { value } of tm.consumer('events', { group: 'moving', start: 'earliest', commit: 'handled' }))
         this.#model.processed.moving.add(String(value))
     }
     const start = (): void => this.#inBackground(consume().finally(() => process.timers.after(500, start)))
