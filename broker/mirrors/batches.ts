@@ -1,5 +1,6 @@
 /** Validates the batches of a source, and converts them to the form in which they are stored. Records are not decompressed. */
 import { BATCH_BYTES_MAX } from '../../log/segments/batch-walk.ts'
+import type { OpenTransaction } from '../../log/transactions/transaction-state.ts'
 import { compressionOfNumber } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { OFFSET_MAX } from '../../protocol/ids.ts'
@@ -7,13 +8,16 @@ import {
   AT,
   BATCH_HEADER_BYTES,
   type BatchHeader,
+  CODEC_MASK,
+  CONTROL_BIT,
   codecOf,
+  DELETE_HORIZON_BIT,
   isControl,
   isTransactional,
   patchBatch,
   readBatchSize,
+  TRANSACTIONAL_BIT,
   updateChecksum,
-  writeInt64,
   MIRRORED_PRODUCER_ID_MIN,
 } from '../../protocol/records/batch-header.ts'
 import { checkedHeader, readField } from '../../protocol/records/batch-reader.ts'
@@ -22,6 +26,7 @@ import { buildMarker, NO_TRANSACTION_NUMBER } from '../../protocol/records/contr
 import { readVarint } from '../../protocol/records/varint.ts'
 import { emptyBatch } from '../partitions/gap-batches.ts'
 import { convertMessage } from './legacy-messages.ts'
+import { replaceProducerId } from './producer-id.ts'
 
 /** Old messages grow when they are converted. The remaining ones are fetched again. */
 const CONVERTED_BYTES_MAX = 16 * 1024 * 1024
@@ -51,10 +56,10 @@ function importBatch(batch: Buffer): Buffer {
     throw corrupt(`at offset ${baseOffset} has an invalid header`)
   compressionOfNumber(codecOf(attributes))
   const localId = MIRRORED_PRODUCER_ID_MIN + (producerId % MIRRORED_PRODUCER_ID_MIN)
-  if (producerId >= 0) {
-    writeInt64(batch, localId, AT.producerId)
-    updateChecksum(batch, 0)
-  }
+  if (producerId >= 0) replaceProducerId(batch, localId)
+  // A plain empty batch is kept as it is, because its base timestamp can mark the aborted records of a tidemark source.
+  const isPlain = (attributes & (CODEC_MASK | DELETE_HORIZON_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)) === 0
+  if (recordCount === 0 && batch.length === BATCH_HEADER_BYTES && isPlain) return batch
   // Kafka's compaction keeps the flags of a batch or marker that it has emptied. Here they would open a transaction.
   if (recordCount === 0 || (isControl(attributes) && !isTransactional(attributes))) return withoutRecords(batch)
   return isControl(attributes) ? rebuildMarker(batch, header, localId) : batch
@@ -84,6 +89,13 @@ export function fillerBatch(from: number, endOffset: number): Buffer {
   batch.writeInt32BE(endOffset - from - 1, AT.lastOffsetDelta)
   updateChecksum(batch, 0)
   return batch
+}
+
+/** Returns a marker at `offset` that aborts the transaction. */
+export function abortMarker({ producerId, epoch }: OpenTransaction, offset: number): Buffer {
+  const marker = buildMarker({ producerId, epoch, number: NO_TRANSACTION_NUMBER, committed: false }, 0)
+  patchBatch(marker, 0, offset, -1)
+  return marker
 }
 
 function corrupt(detail: string): TidemarkError {

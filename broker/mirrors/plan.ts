@@ -1,16 +1,21 @@
 /** Inspects the source before a mirror is created. It changes nothing. */
 import { isMirroredSetting } from '../../controller/metadata/mirror-state.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { companionSources } from '../../protocol/jobs/companion-topics.ts'
+import { topicNameProblem } from '../../protocol/names.ts'
 import { keptSetting } from '../../protocol/settings/kept-settings.ts'
 import { parseTopicSetting, TOPIC_SETTINGS, topicSetting } from '../../protocol/settings/topic-config.ts'
 import { parseSize } from '../../protocol/units.ts'
 import { mapConcurrently } from '../../runtime/concurrently.ts'
+import { listOnCoordinators } from '../groups/topic-groups.ts'
 import type { CreateMirrorResponse, Link } from './services.ts'
+import { selector } from './settings.ts'
 import { atLeaders, readOffsets, type SourceTopic } from './source.ts'
+import { perCause } from './summaries.ts'
 import { readAccess } from './sync/access.ts'
 import { listSourceGroups } from './sync/groups.ts'
 import { sourceRegistry } from './sync/schemas.ts'
-import { changedSettings, conflictOf, selectedTopics } from './sync/topics.ts'
+import { changedSettings, nameConflicts, selectedTopics } from './sync/topics.ts'
 
 type Plan = Omit<CreateMirrorResponse, 'created'>
 
@@ -18,9 +23,18 @@ export async function planMirror(link: Link): Promise<Plan> {
   const plan: Plan = { topics: [], groups: [], usersToCreate: [], problems: [], warnings: [] }
   const topics = await selectedTopics(link)
   if (topics.length === 0) plan.problems.push('no topic of the source matches; the source lists only topics that the user may describe')
-  for (const step of [planRecords, planSettings, planGroups, planAccess, planSchemas])
+  for (const step of [planNames, planRecords, planSettings, planGroups, planExistingGroups, planAccess, planSchemas])
     await step(link, plan, topics).catch((error: unknown) => plan.problems.push(TidemarkError.from(error).message))
   return { ...plan, problems: [...new Set(plan.problems)], warnings: [...new Set(plan.warnings)] }
+}
+
+async function planNames({ cluster, mirror: { settings } }: Link, plan: Plan): Promise<void> {
+  for (const name of cluster.topics.keys().filter(await selector(settings?.topics, settings?.excludeTopics))) {
+    const problem = name.startsWith('__') ? 'starts with __, which marks internal topics' : topicNameProblem(name)
+    if (problem !== undefined) plan.warnings.push(`topic ${name.slice(0, 300)} is not copied: its name ${problem}`)
+    else if (companionSources(name).some((topic) => cluster.topics.has(topic)))
+      plan.warnings.push(`topic ${name} is read-only until its promotion, so a local queue cannot write dead letters or results to it`)
+  }
 }
 
 async function planRecords({ source }: Link, plan: Plan, topics: readonly SourceTopic[]): Promise<void> {
@@ -36,9 +50,12 @@ async function planRecords({ source }: Link, plan: Plan, topics: readonly Source
       )
     ).partitions
   })
-  for (const [{ topic }, { error }] of fetched)
-    if (error !== undefined)
-      plan.problems.push(`cannot mirror topic ${topic}: fetching needs read on the topic, and the source returned ${error}`)
+  plan.problems.push(
+    ...perCause(
+      [...fetched].map(([{ topic }, { error }]) => [topic, error]),
+      (names, error) => `cannot mirror topic ${names}: fetching needs read on the topic, and the source returned ${error}`,
+    ),
+  )
   plan.topics = topics.map(({ name, partitions }) => {
     const records = partitions.reduce((sum, one) => sum + Math.max(0, endOf(one) - startOf(one)), 0)
     const bytes = partitions.reduce((sum, one) => sum + (sizes?.get(one) ?? Number.NaN), 0)
@@ -47,16 +64,17 @@ async function planRecords({ source }: Link, plan: Plan, topics: readonly Source
 }
 
 async function planSettings(link: Link, plan: Plan, topics: readonly SourceTopic[]): Promise<void> {
+  plan.problems.push(...nameConflicts(link, topics))
   const settings = await link.source.settings(topics.map(({ name }) => name))
-  const differences: { readonly name: string; readonly text: string }[] = []
-  const refuse = (name: string, problem: string | undefined) => problem && plan.problems.push(`cannot mirror topic ${name}: ${problem}`)
+  const differences: [string, string][] = []
+  const refusals: [string, string | undefined][] = []
+  const refuse = (name: string, problem: string | undefined) => refusals.push([name, problem])
   const missing = topics.flatMap(({ name, partitions }) => {
     try {
-      refuse(name, conflictOf(link, name))
       const configs = changedSettings(link, name, settings.get(name))
       for (const [key, value] of Object.entries(settings.get(name)?.values ?? {})) {
         const difference = differenceOf(key, value)
-        if (difference !== undefined) differences.push({ name, text: `${key}=${value}: ${difference}` })
+        if (difference !== undefined) differences.push([name, `${key}=${value}. ${difference}`])
       }
       return link.broker.view.image.topics.has(name) ? [] : [{ name, partitions: partitions.length, replicas: undefined, configs }]
     } catch (error) {
@@ -64,10 +82,10 @@ async function planSettings(link: Link, plan: Plan, topics: readonly SourceTopic
       return []
     }
   })
-  for (const [text, [first, ...others]] of Map.groupBy(differences, (one) => one.text))
-    plan.warnings.push(`topic ${first?.name}${others.length > 0 ? ` and ${others.length} more` : ''}: ${text}`)
+  plan.warnings.push(...perCause(differences, (names, text) => `in topic ${names}, the source has ${text}`))
   for (const { name, error } of (await link.broker.controller.send('createTopics', { topics: missing, validateOnly: true })).topics)
     refuse(name, error?.message)
+  plan.problems.push(...perCause(refusals, (names, cause) => `cannot mirror topic ${names}: ${cause}`))
 }
 
 /** Describes how a setting behaves differently here, if it does. */
@@ -78,7 +96,9 @@ function differenceOf(key: string, value: string): string | undefined {
   const setting = topicSetting(key)
   const effective = parseTopicSetting(key, setting, value)
   if (!isMirroredSetting(key))
-    return effective === parseTopicSetting(key, setting, setting.defaultText) ? undefined : "Not copied: this cluster's value applies."
+    return effective === parseTopicSetting(key, setting, setting.defaultText)
+      ? undefined
+      : "The target cluster's own value applies instead."
   const isClamped = setting.type.kind === 'size' && Number.isFinite(effective) && effective !== parseSize(value, key)
   return isClamped ? `Outside the supported range, so ${effective} applies.` : undefined
 }
@@ -99,6 +119,16 @@ async function planGroups(link: Link, plan: Plan, topics: readonly SourceTopic[]
     }
   })
   plan.groups.sort()
+}
+
+async function planExistingGroups({ broker, mirror }: Link, plan: Plan): Promise<void> {
+  // The groups of an existing mirror exist because it has copied them.
+  if (plan.groups.length === 0 || broker.view.image.mirrors.has(mirror.name)) return
+  const lists = await listOnCoordinators(broker).catch(() => undefined)
+  if (lists === undefined) plan.warnings.push('cannot check whether the groups already exist here, because a coordinator is unavailable')
+  const local = new Set(lists?.flatMap(({ groups }) => groups.map(({ group }) => group)))
+  for (const group of plan.groups.filter((one) => local.has(one)))
+    plan.warnings.push(`group ${group} already exists here; delete it, or its earlier members and commits prevent copying its offsets`)
 }
 
 async function planAccess(link: Link, plan: Plan): Promise<void> {

@@ -98,13 +98,20 @@ export interface FetchedPartition extends Result {
 }
 
 export interface SourceFetch {
-  /** How long the source's quota requires the client to wait. `partitions` can then be empty. */
+  /** How long to wait before the next fetch. If the source's quota is the cause, `partitions` can be empty. */
   readonly throttleMs: number
   readonly partitions: readonly FetchedPartition[]
 }
 
 export function sourceError(message: string): TidemarkError {
   return new TidemarkError('MIRROR_SOURCE_FAILED', message, { outcome: 'failed' })
+}
+
+/** Throws if topics are absent from the source's metadata for another reason than their deletion. */
+export async function checkNotHidden(source: Source, cluster: SourceCluster, topics: readonly string[]): Promise<void> {
+  for (const [topic, { error }] of await source.settings(topics.filter((name) => !cluster.topics.has(name))))
+    if (error !== 'UNKNOWN_TOPIC')
+      throw sourceError(`the source does not list topic ${topic} for the mirror's user; grant it read and describe-configs on the topic`)
 }
 
 /** Sends one request to each leader, and returns the results by partition. */
