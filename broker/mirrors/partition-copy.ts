@@ -3,6 +3,7 @@
  * and otherwise blocks the partition. The position is the log end offset, so it needs no separate storage.
  */
 import { checkpointOf, isCopying, type MirrorCheckpoint, type TopicMirror } from '../../controller/metadata/mirror-state.ts'
+import { effectiveConfig } from '../../controller/metadata/topic-defaults.ts'
 import { readBaseOffset, readLastOffset, readMaxTimestamp, readRecordCount } from '../../protocol/records/batch-header.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -164,7 +165,7 @@ export class PartitionCopy {
     if (
       localEnd > 0 &&
       startOffset > localEnd &&
-      !isRepartitionTopic(this.partition) &&
+      !isRepartitionTopic(this.#broker, this.partition.topic) &&
       !this.#maySkip(`the source deleted offsets ${localEnd} to ${startOffset - 1} before they were copied`)
     )
       return
@@ -279,6 +280,10 @@ export class PartitionCopy {
 }
 
 /** Kafka Streams is the only reader of such a topic, and deletes its records as soon as it has processed them. Skipping those loses nothing. */
-function isRepartitionTopic({ topic, config }: Partition): boolean {
-  return topic.endsWith('-repartition') && !isCompacted(config) && !Number.isFinite(Math.min(config.retentionMs, config.retentionBytes))
+function isRepartitionTopic({ view: { image } }: MirrorServices, name: string): boolean {
+  const topic = image.topics.get(name)
+  if (topic === undefined || !name.endsWith('-repartition')) return false
+  // `topic.config` has unlimited retention for every mirrored topic.
+  const config = effectiveConfig(image.clusterConfigs, topic)
+  return !isCompacted(config) && !Number.isFinite(Math.min(config.retentionMs, config.retentionBytes))
 }

@@ -7,7 +7,7 @@ import { nodeRuntime } from '../../../runtime/node.ts'
 import { contentOf, produce } from '../archive/archive-support.ts'
 import { OPEN_NODE, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { RawProducer } from '../transactions/kafka-support.ts'
-import { commitAt, mirrorPair } from './support.ts'
+import { blockedBy, commitAt, mirrorPair } from './support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   const [from, to] = [shareCluster(OPEN_NODE.deploy), shareCluster(deploy)]
@@ -33,6 +33,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await write('new')
     await untilCopied()
     expect(await mirrors.promote(name, { force: true })).toMatchObject([{ abortedTransactions: [] }])
+  })
+
+  it('blocks a topic that has the name of a repartition topic, but limited retention', async () => {
+    const { name, source, mirrors, create, write, untilCopied, untilPartition } = await mirrorPair(from(), to(), 'other-repartition')
+    await write('copied')
+    await create()
+    await untilCopied()
+    await mirrors.pause(name)
+    await write('deleted', 'kept')
+    await source.tm.admin.deleteRecords(name, 0, 2)
+    await mirrors.resume(name)
+    await untilPartition(blockedBy('deleted offsets 1 to 1'))
   })
 
   it('warns in a dry run about existing groups, omitted topics and the topics of queues', async () => {
