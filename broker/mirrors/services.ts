@@ -13,7 +13,7 @@ import type { TopicGroupsDeps } from '../groups/topic-groups.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { Router } from '../records/router.ts'
 import type { RegistryDeps, RemoteRegistry } from '../schemas/operations/registry.ts'
-import type { MirrorSource, OpenSource, Source, SourceCluster } from './source.ts'
+import { type OpenSource, type Source, type SourceCluster, sourceError } from './source.ts'
 
 export type {
   MirrorNodeRequest,
@@ -64,7 +64,8 @@ export interface Link {
 }
 
 export function openSourceOf({ openSource, runtime }: MirrorServices, { settings, sourceClusterId }: StoredMirror): Promise<Source> {
-  return openSource({ runtime, source: settings?.source as MirrorSource, clusterId: sourceClusterId || undefined })
+  if (settings?.source === undefined) return Promise.reject(sourceError('the mirror has no source; update it with --from'))
+  return openSource({ runtime, source: settings.source, clusterId: sourceClusterId || undefined })
 }
 
 /** Runs `work` with its own connections to the source. */
