@@ -229,6 +229,10 @@ export class SimCluster {
     return this.nodes.every((node) => node.isUp && image.nodes.get(node.nodeId)?.fenced === false)
   }
 
+  get archiveKeptMs(): number {
+    return this.#config.archive?.keptMs ?? Number.POSITIVE_INFINITY
+  }
+
   /** The newest metadata that any node has. */
   get image(): MetadataImage {
     let newest = EMPTY_IMAGE

@@ -19,6 +19,8 @@ const { values } = flagsOf({
     jobs: { type: 'string', default: '1' },
     /** Prints the full trace. */
     trace: { type: 'boolean', default: false },
+    /** Captures stack traces. This can change the run, because failed jobs store them. */
+    stacks: { type: 'boolean', default: false },
     /** Skips the second run that checks determinism. */
     once: { type: 'boolean', default: false },
     /** Runs only the seeds that are divisible by this number a second time, to check determinism. */
@@ -79,8 +81,8 @@ const runFlags = [
   ...(values.lasting ? ['--lasting'] : []),
 ]
 
-// Faults cause many errors, and capturing their stack traces is slow. `--trace` keeps the stack traces.
-if (!values.trace) Error.stackTraceLimit = 0
+// Faults cause many errors, and capturing their stack traces is slow.
+if (!values.stacks) Error.stackTraceLimit = 0
 
 const run = values.lasting ? (await import('./lasting/run.ts')).runLastingFault : runSeed
 const missingPreloads = watchLateLoads('test/sim/node.ts')

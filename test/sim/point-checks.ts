@@ -2,7 +2,8 @@
  * The invariants of restore points, checked whenever the store changes.
  *
  * - There was an instant at which each partition had committed exactly the records below the point's offset.
- * - While a point is in the store, so are its manifests and their objects.
+ * - While a point is in the store, so are its manifests and their objects. A timed-out upload can arrive after its point has expired,
+ *   which no node can prevent. Such a point must be deleted again.
  */
 import { parsePointKey, partitionFolder, pointFolder, pointManifestFolder } from '../../broker/archive/layout.ts'
 import { type PointPartition, RestorePoint } from '../../protocol/gen/tidemark/v1/archive_records.ts'
@@ -40,6 +41,8 @@ export class PointChecks {
   readonly #chance: Chance
   /** The points in the store, by key. */
   readonly #points = new Map<string, Point>()
+  /** When each point first arrived, by key, including deleted points. */
+  readonly #arrivals = new Map<string, number>()
   #onPoint: (point: Point) => void = () => {}
 
   constructor(cluster: SimCluster, verify: VerifyManifest) {
@@ -89,7 +92,8 @@ export class PointChecks {
     const { objects } = cluster.bucket
     const { partitions } = RestorePoint.decode(objects.get(key)?.content.subarray(HEADER_BYTES) ?? Buffer.alloc(0))
     if (!cluster.oracles.acceptsLoss) this.#checkInstant(key, partitions)
-    const needs = partitions.flatMap((one) => {
+    if (!this.#arrivals.has(key)) this.#arrivals.set(key, cluster.time.nowMs)
+    const needs = (this.#hasExpired(key) ? [] : partitions).flatMap((one) => {
       const folder = pointManifestFolder(partitionFolder(key.slice(0, key.indexOf('/')), one.topicId, one.partition))
       return one.endOffset === 0 ? [] : this.#verify(folder + one.manifest, one)
     })
@@ -102,6 +106,13 @@ export class PointChecks {
     const point = { key, timeMs: parsePointKey(key)?.timeMs ?? 0, needs: new Set(needs), offsetOf }
     this.#points.set(key, point)
     return point
+  }
+
+  /** Whether a later point of the same cluster arrived at least `archive.kept` ago. */
+  #hasExpired(key: string): boolean {
+    const { time, archiveKeptMs } = this.#cluster
+    const folder = key.slice(0, key.lastIndexOf('/'))
+    return this.#arrivals.entries().some(([other, atMs]) => other.startsWith(folder) && other > key && time.nowMs - atMs >= archiveKeptMs)
   }
 
   #checkInstant(key: string, cuts: readonly PointPartition[]): void {

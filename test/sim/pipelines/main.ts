@@ -26,6 +26,8 @@ const { values } = flagsOf({
     jobs: { type: 'string', default: '1' },
     /** Prints the full trace, and the history of each topic. */
     trace: { type: 'boolean', default: false },
+    /** Captures stack traces. This can change the run, because failed jobs store them. */
+    stacks: { type: 'boolean', default: false },
     /** Prints the summary as one line of JSON. */
     json: { type: 'boolean', default: false },
   },
@@ -38,7 +40,7 @@ const count = values.seed === undefined ? countOf('seeds', values.seeds, 1) : 1
 const jobCount = Math.min(count, countOf('jobs', values.jobs, 1))
 
 // Faults cause many errors, and capturing their stack traces is slow.
-if (!values.trace) Error.stackTraceLimit = 0
+if (!values.stacks) Error.stackTraceLimit = 0
 
 const startedMs = performance.now()
 const parts =

@@ -1,5 +1,6 @@
 /** Restore points of a busy cluster. `point-checks.ts` checks each point, and `restored-cluster.ts` restores and resumes them. */
 import { expect, it } from 'vitest'
+import { pointFolder, pointManifestFolder } from '../../../broker/archive/layout.ts'
 import { EMPTY_REQUEST, HOLD_MAX_MS } from '../../../broker/archive/points/steps.ts'
 import { compactInternalTopics } from '../../support/internal-compaction.ts'
 import { ArchiveChecks } from '../archive-checks.ts'
@@ -57,6 +58,29 @@ it('each point is one instant, also on a slow network, during compaction and aft
     for (const copy of copies) await checkRestore(cluster, workload.ledger, copy)
   })
 })
+
+it('a point whose upload arrives after it has expired is not the newest, and is deleted', () =>
+  play({ config: ARCHIVE_CONFIG }, async (s) => {
+    const { bucket, image } = s.cluster
+    const checks = new ArchiveChecks(s.cluster, new TransactionLedger(s.cluster, { [TOPIC]: 1 }, () => {}))
+    await untilArchiving(s.cluster)
+    await s.send(1)
+    await s.cluster.run(s.admin.archive.createPoint())
+    let late: string | undefined
+    const upload = bucket.hold(
+      ({ key, method }) => method === 'put' && key.startsWith(pointFolder(image.clusterId)) && key === (late ??= key),
+      true,
+    )
+    await s.send(1)
+    await s.until('a point is being uploaded', () => late !== undefined)
+    const manifests = bucket.keysIn(pointManifestFolder(checks.folderOf(TOPIC)))
+    await s.send(1)
+    await s.until('its manifest is swept', () => !manifests.some((key) => bucket.objects.has(key)))
+    upload.release()
+    await s.until('it arrives', () => bucket.objects.has(late as string))
+    expect(checks.points.all.at(-1)?.offsetOf(TOPIC, 0)).toBe(3)
+    await s.until('it is deleted', () => !bucket.objects.has(late as string))
+  }))
 
 /** Runs `script` with a requested point as the only one, and with the checks of every point. */
 function withOnePoint(configs: Record<string, string>, script: (s: Scenario, take: () => Promise<Point>) => Promise<void>): Promise<void> {
