@@ -78,7 +78,7 @@ export const PLAIN_EXPORTS: Plugin = {
 const DECODER_PROLOGUE =
   /const reader = input instanceof (\S+) \? input : new \1\(input\);\s+const previousRecursionDepth = reader\.\$depth \?\? 0;\s+if \(previousRecursionDepth >= 100\) throw [^;]+;\s+reader\.\$depth = previousRecursionDepth \+ 1;/g
 
-const ENTER_MESSAGE = `
+const DECODER_HELPERS = `
 function enterMessage(input, Reader) {
   const reader = input instanceof Reader ? input : new Reader(input);
   const depth = reader.$depth ?? 0;
@@ -86,18 +86,28 @@ function enterMessage(input, Reader) {
   reader.$depth = depth + 1;
   return reader;
 }
+function endOfMessage(reader, length) {
+  return length === undefined ? reader.len : reader.pos + length;
+}
+function skipField(reader, tag) {
+  if ((tag & 7) === 4 || tag === 0) return false;
+  reader.skip(tag & 7);
+  return true;
+}
 `
 
-/** Moves the lines that start each of the 300 generated decoders into one function, because a minifier keeps every copy. */
-const SHARED_PROLOGUE: Plugin = {
-  name: 'shared-prologue',
+/** Moves the lines that all of the 300 generated decoders repeat into functions, because a minifier keeps every copy. */
+const SHARED_DECODER_LINES: Plugin = {
+  name: 'shared-decoder-lines',
   renderChunk(code) {
     if (!code.includes('.__tsProtoDecodeDepth')) return null
     const shared = code
       .replaceAll('.__tsProtoDecodeDepth', () => '.$depth')
       .replaceAll(DECODER_PROLOGUE, 'const reader = enterMessage(input, $1);')
+      .replaceAll('length === void 0 ? reader.len : reader.pos + length', 'endOfMessage(reader, length)')
+      .replaceAll(/if \(\(tag & 7\) === 4 \|\| tag === 0\) break;\s+reader\.skip\(tag & 7\);/g, 'if (!skipField(reader, tag)) break;')
     if (shared.includes('const previousRecursionDepth')) throw new Error('the generated decoders no longer match DECODER_PROLOGUE')
-    return shared.replaceAll('.$depth = previousRecursionDepth;', () => '.$depth--;') + ENTER_MESSAGE
+    return shared.replaceAll('.$depth = previousRecursionDepth;', () => '.$depth--;') + DECODER_HELPERS
   },
 }
 
@@ -127,7 +137,7 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
     renamed: { [GRPC]: '@grpc/grpc-js', [THREAD_POOL]: './client/queue/threads/pool.js' },
     bundled: BUNDLED,
     directory: 'library',
-    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES, PLAIN_EXPORTS, SHARED_PROLOGUE, SWITCH_ON_TAG],
+    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES, PLAIN_EXPORTS, SHARED_DECODER_LINES, SWITCH_ON_TAG],
     groups: (loadedBy) => [
       { name: 'grpc', priority: 3, test: /node_modules[\\/]@grpc/ },
       { name: 'client', priority: 2, test: loadedBy(['client/connect']) },
