@@ -2,7 +2,8 @@
  * Compacts a single batch. It retains the newest record of each key, records without a key, and tombstones whose delete horizon has not
  * passed. The batch keeps its offsets, sequence number, leader epoch and codec.
  *
- * An aborted batch loses all its records, and a committed one loses its transactional flag. Neither needs its marker afterwards.
+ * An aborted batch loses all its records, and a committed one loses its transactional flag. Neither needs its marker afterwards, but
+ * a mirror that has copied the batch earlier does, so a marker expires like a tombstone.
  */
 import {
   BATCH_HEADER_BYTES,
@@ -16,6 +17,7 @@ import {
   readLastOffset,
   readMaxTimestamp,
   readRecordCount,
+  stampAppendTime,
 } from '../../protocol/records/batch-header.ts'
 import { asPlainBatch, readDeleteHorizon, withoutRecords, withRecords } from '../../protocol/records/batch-rewrite.ts'
 import {
@@ -28,6 +30,7 @@ import {
   loadCodec,
 } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { readMarker } from '../../protocol/records/control-batch.ts'
 import { RecordCursor } from '../../protocol/records/record-cursor.ts'
 import { decompressIfSmall } from '../../protocol/records/record-scanner.ts'
 import { varintSize, writeVarint } from '../../protocol/records/varint.ts'
@@ -73,7 +76,7 @@ export interface CleaningRules {
 
 export interface CleaningCounts {
   removedCount: number
-  /** The latest time at which a retained tombstone becomes removable, or 0 if there is none. */
+  /** The latest time at which a retained tombstone or marker becomes removable, or 0 if there is none. */
   tombstonesUntilMs: number
   /** Batches that could not be decoded. They are retained unchanged. */
   unreadableCount: number
@@ -90,10 +93,23 @@ export async function cleanBatch(
 ): Promise<Buffer | undefined> {
   const attributes = readAttributes(batch)
   if (readBaseOffset(batch) >= rules.endOffset) return batch
-  if (isControl(attributes)) return rules.isNeeded(batch) ? batch : undefined
+  if (isControl(attributes)) return cleanMarker(batch, rules, counts)
   if (!isTransactional(attributes)) return cleanRecords(batch, rules, counts)
   if (isAborted) counts.removedCount += readRecordCount(batch)
   return cleanRecords(isAborted ? withoutRecords(batch) : asPlainBatch(batch), rules, counts)
+}
+
+function cleanMarker(marker: Buffer, rules: CleaningRules, counts: CleaningCounts): Buffer | undefined {
+  if (rules.isNeeded(marker)) return marker
+  const horizonMs = readDeleteHorizon(marker)
+  if (readMarker(marker) === undefined || (horizonMs !== undefined && horizonMs <= rules.nowMs)) return undefined
+  counts.tombstonesUntilMs = Math.max(counts.tombstonesUntilMs, horizonMs ?? rules.newHorizonMs)
+  if (horizonMs !== undefined) return marker
+  const [records, maxTimestamp] = [marker.subarray(BATCH_HEADER_BYTES), readMaxTimestamp(marker)]
+  const marked = withRecords(marker, { records, recordCount: 1, maxTimestamp, deleteHorizonMs: rules.newHorizonMs })
+  // A marker has a fixed layout, so its timestamp delta cannot be rebased. With append time, readers ignore that delta.
+  stampAppendTime(marked, 0, maxTimestamp)
+  return marked
 }
 
 async function cleanRecords(batch: Buffer, rules: CleaningRules, counts: CleaningCounts): Promise<Buffer | undefined> {

@@ -155,7 +155,7 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     type: { kind: 'duration', min: 0, max: YEARS_MS },
     accepted: atLeast(0),
     defaultText: '1d',
-    text: 'How long tombstones (records with a null value) are retained in a compacted log. A consumer that reads the whole log within this time sees every deletion.',
+    text: 'How long tombstones (records with a null value) and transaction markers are retained in a compacted log. A consumer that reads the whole log within this time sees every deletion.',
   },
   'min.compaction.lag.ms': {
     field: 'minCompactionLagMs',

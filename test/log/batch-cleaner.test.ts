@@ -5,6 +5,7 @@ import { KeyOffsets } from '../../log/compaction/key-offsets.ts'
 import { AT, patchBatch, readAttributes, updateChecksum } from '../../protocol/records/batch-header.ts'
 import { readRecords } from '../../protocol/records/batch-reader.ts'
 import { readDeleteHorizon } from '../../protocol/records/batch-rewrite.ts'
+import { buildMarker, readMarker } from '../../protocol/records/control-batch.ts'
 import { type KeyedRecord, keyedBatch } from './compaction-support.ts'
 import { createWorld, NOW } from './support.ts'
 
@@ -55,6 +56,15 @@ describe('cleaning a batch', () => {
     expect((await readRecords(later)).map(({ timestampMs }) => timestampMs)).toEqual([NOW + 1, NOW + 2])
   })
 
+  it('keeps a marker until its delete horizon', async () => {
+    const [marker, counts] = [{ producerId: 1, epoch: 2, number: 3, committed: true }, countsOf()]
+    const marked = (await cleanBatch(buildMarker(marker, NOW - 9000), rulesOf({}), counts)) as Buffer
+    expect([readMarker(marked), counts.tombstonesUntilMs]).toEqual([marker, NOW + 500])
+    expect(await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 499 }), counts)).toBe(marked)
+    expect(await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 500, isNeeded: () => true }), counts)).toBe(marked)
+    expect(await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 500 }), counts)).toBeUndefined()
+  })
+
   it('sets the delete horizon for tombstones, and removes them once it is reached', async () => {
     const batch = await batchAt(10, ['a', null], ['b', '1'])
     const counts = countsOf()
@@ -94,7 +104,7 @@ describe('cleaning a batch', () => {
     expect((await readRecords(cleaned)).map((record) => [record.offset, String(record.value)])).toEqual([[1, value]])
   })
 
-  it('keeps undecodable batches, and markers only while they are needed', async () => {
+  it('keeps undecodable batches, and unknown control batches only while they are needed', async () => {
     const lies = await batchAt(10, ['a', '1'])
     lies.writeInt16BE(readAttributes(lies) | 3, AT.attributes)
     updateChecksum(lies, 0)
