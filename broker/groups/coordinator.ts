@@ -22,7 +22,7 @@ import { TimeSlices } from '../limits/time-slices.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { ClassicEnvironment } from './classic-group.ts'
-import type { GroupRecord } from './group-state.ts'
+import type { GroupRecord, GroupState } from './group-state.ts'
 import type { GroupTransactions, GroupTransactionsParts } from './group-transactions.ts'
 import { ImageTopics } from './image-topics.ts'
 import type { GroupLag } from './lag.ts'
@@ -30,6 +30,7 @@ import { GROUPS, type LiveGroup } from './live-group.ts'
 import { rebalanceForTopics } from './member-changes.ts'
 import { groupConfigOf } from './group-config.ts'
 import { expireOffsets, keepOffsets } from './offsets.ts'
+import { partitionOf } from './partition-keys.ts'
 import { TopicPatterns } from './topic-patterns.ts'
 import { liveOffsets, type TopicView } from './topic-view.ts'
 
@@ -303,8 +304,10 @@ export class GroupCoordinator {
       // Expire nothing while a classic group forms its first generation. Its members are not stored yet, so the stored state looks empty.
       if (classic.members.size > 0 && state.classic === undefined) return []
       // While the cluster time is unknown, only the offsets of deleted topics expire.
-      const policy = groupConfigOf(view.image, state.group).paused ? keepOffsets : expireOffsets
-      return policy(state, retentionOf(state.group), { nowMs: time.atLeast() ?? 0, topics: this.topics })
+      const nowMs = time.atLeast() ?? 0
+      const isHeld = groupConfigOf(view.image, state.group).paused || hasStalledMirror(view.image, state, nowMs - offsetsRetentionMs / 4)
+      const policy = isHeld ? keepOffsets : expireOffsets
+      return policy(state, retentionOf(state.group), { nowMs, topics: this.topics })
     }
     const expire = async (shard: GroupShard, { state }: LiveGroup): Promise<void> => {
       const before = liveOffsets(state, this.topics).length
@@ -381,4 +384,13 @@ class TtlCache<Value> {
     this.#entries.set(name, { atMs: nowMs, value })
     return value
   }
+}
+
+/** Whether an offset belongs to a copy that has been behind since `sinceMs`. A paused, blocked or disconnected mirror cannot renew it. */
+function hasStalledMirror({ mirrors, topics }: MetadataImage, { offsets }: GroupState, sinceMs: number): boolean {
+  if (mirrors.size === 0) return false
+  return offsets.entries().some(([key, { topic, isMirrored }]) => {
+    const checkpoint = topics.get(topic)?.mirror?.checkpoints[partitionOf(key)]
+    return isMirrored === true && checkpoint !== undefined && checkpoint.syncedMs < sinceMs
+  })
 }

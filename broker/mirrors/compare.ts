@@ -1,6 +1,13 @@
 /** Compares imported batches of the source with local ones. */
 import { isDeepStrictEqual } from 'node:util'
-import { AT, readBaseOffset, readLastOffset, readProducerId, readRecordCount } from '../../protocol/records/batch-header.ts'
+import {
+  AT,
+  readBaseOffset,
+  readLastOffset,
+  readMaxTimestamp,
+  readProducerId,
+  readRecordCount,
+} from '../../protocol/records/batch-header.ts'
 import { readRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
 import { readMarker } from '../../protocol/records/control-batch.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -39,6 +46,7 @@ function isIdentical(one: Buffer, other: Buffer): boolean {
 /** Whether compaction can have produced both batches from the same one. */
 async function hasSameOrigin(one: Buffer, other: Buffer): Promise<boolean> {
   if (readProducerId(one) !== readProducerId(other) || !isDeepStrictEqual(readMarker(one), readMarker(other))) return false
+  if (readMarker(one) !== undefined) return readMaxTimestamp(one) === readMaxTimestamp(other)
   if (Math.max(readRecordCount(one), readRecordCount(other)) > DECODED_RECORDS_MAX) return readRecordCount(one) !== readRecordCount(other)
   const byOffset = new Map((await readRecords(one)).map((record) => [record.offset, record]))
   return (await readRecords(other)).every((record) => isDeepStrictEqual(byOffset.get(record.offset) ?? record, record))

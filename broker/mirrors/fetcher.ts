@@ -61,6 +61,7 @@ export class Fetcher {
       return {
         ...(copy.located as SourcePartition),
         connection,
+        wait: (delayMs: number) => this.#waitForSource(delayMs),
         localEnd: copy.partition.log.logEndOffset,
         earlierEpoch: copy.saved.sourceEpoch,
       }
@@ -113,7 +114,11 @@ export class Fetcher {
       else copy.fail(`the source returned ${fetched.error}`)
       queuedBytes += copy.partition.log.unwrittenBytes
     }
-    if (throttleMs > 0) await sleep(Math.min(throttleMs, SOURCE_THROTTLE_MAX_MS), runtime.timers, signal)
+    if (throttleMs > 0) await this.#waitForSource(throttleMs)
+  }
+
+  #waitForSource(throttleMs: number): Promise<void> {
+    return sleep(Math.min(throttleMs, SOURCE_THROTTLE_MAX_MS), this.#host.broker.runtime.timers, this.#host.signal)
   }
 
   /** Without this backpressure, the followers would fall out of the ISR while the leader catches up. */

@@ -8,9 +8,9 @@ import { readBaseOffset, readLastOffset, readMaxTimestamp, readRecordCount } fro
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { abortMarker, fillerBatch, importBatches } from './batches.ts'
-import { firstDifference, readLastBatch } from './compare.ts'
+import { type CopiedRange, isHistoryReplaced } from './history-check.ts'
 import type { MirrorPartition, MirrorServices } from './services.ts'
-import type { FetchedPartition, SourceBroker, SourceCluster, SourcePartition } from './source.ts'
+import type { FetchedPartition, SourceCluster, SourcePartition } from './source.ts'
 
 /** The bounds of the interval at which `syncedMs` is saved. A new leader overestimates the lag time by up to that interval. */
 const SAVE_MIN_MS = 10_000
@@ -21,15 +21,15 @@ const FAILING_AFTER_MS = 30_000
 
 const RETRY_MS = 500
 const RECOPY = 'delete the local topic to copy it again, or force its promotion to keep this copy'
+const AVOID_LATE_COPY = 'a new copy must finish within that time, so first raise delete.retention.ms at the source, or the throttle'
 
 /** Where to fetch. It is valid for one connection and one source epoch, because a restart or an election can change the source's log. */
-export interface Position extends SourcePartition {
-  readonly connection: SourceBroker
+export interface Position extends Omit<CopiedRange, 'startOffset'> {
   offset: number
   /** The local log end offset. If the log rolls back an append, the position is no longer valid. */
   localEnd: number
-  /** The last local batch, until it has been fetched again and compared. */
-  anchor: Buffer | undefined
+  /** False until the end of the copy has been fetched again and compared. */
+  isVerified: boolean
 }
 
 export interface SourceRange {
@@ -59,13 +59,17 @@ export class PartitionCopy {
   #syncedMs: number
   /** The source's end at an earlier time, which becomes `#syncedMs` when that offset is committed here. */
   #goal: { readonly offset: number; readonly atMs: number } | undefined
+  /** Whether this leader has reached a goal since the last block. */
   #hasCaughtUp = false
+  /** False during the first copy. */
+  #wasComplete: boolean
 
   constructor(broker: MirrorServices, partition: Partition) {
     this.#broker = broker
     this.#createdMs = broker.time.now()
     this.partition = partition
     this.leaderEpoch = partition.leaderEpoch
+    this.#wasComplete = this.saved.wasComplete
     this.#syncedMs = this.saved.sourceEpoch < 0 && this.saved.syncedMs === 0 ? broker.time.now() : this.saved.syncedMs
   }
 
@@ -94,15 +98,15 @@ export class PartitionCopy {
     this.#checkGoal()
     const { topic, partition, highWatermark: endOffset } = this.partition
     // A block counts once it is saved, because only then can an operator remove it.
-    const { blocked } = this.saved
-    const isVerified = this.position !== undefined && this.position.anchor === undefined
+    const { blocked, isSkippable } = this.saved
+    const isVerified = this.position?.isVerified === true
     const remaining = Math.max(0, (this.#sourceEnd ?? 0) - Math.max(endOffset, this.#sourceStart))
     const isPaused = this.#broker.view.image.mirrors.get(this.#state?.name ?? '')?.paused
     const error = blocked || (this.#unsavedBlock?.blocked ?? (isPaused ? 'the mirror is paused' : this.#error))
     // A promotion takes a lag of 0 without an error as proof of a complete copy. With an error, it is the last known lag.
     const lag = isVerified || remaining > 0 || (error !== undefined && this.#sourceEnd !== undefined) ? remaining : undefined
     const lagMs = Math.max(0, Math.round(this.#broker.time.now() - this.#syncedMs))
-    return { topic, partition, state: blocked === '' ? 'copying' : 'blocked', endOffset, lag, lagMs, error }
+    return { topic, partition, state: blocked === '' ? 'copying' : 'blocked', endOffset, lag, lagMs, error, isSkippable }
   }
 
   /** The error, if this leader has been behind for long. The age of its predecessor's checkpoint does not count. */
@@ -120,9 +124,10 @@ export class PartitionCopy {
     if (saved.blocked !== '' || !this.isCurrent) return undefined
     const [sourceEpoch, skipsMissing] = [Math.max(saved.sourceEpoch, this.position?.epoch ?? -1), saved.skipsMissing && !this.#hasCaughtUp]
     const periodMs = isCompacted(config) ? Math.min(SAVE_MAX_MS, Math.max(SAVE_MIN_MS, config.deleteRetentionMs / 4)) : SAVE_MAX_MS
-    const isSame = sourceEpoch === saved.sourceEpoch && skipsMissing === saved.skipsMissing && this.#unsavedBlock === undefined
-    if (isSame && this.#syncedMs - saved.syncedMs < periodMs) return undefined
-    return { ...saved, sourceEpoch, skipsMissing, syncedMs: Math.floor(this.#syncedMs), ...this.#unsavedBlock }
+    const wasComplete = this.#wasComplete || saved.wasComplete
+    const isSame = sourceEpoch === saved.sourceEpoch && skipsMissing === saved.skipsMissing && wasComplete === saved.wasComplete
+    if (isSame && this.#unsavedBlock === undefined && this.#syncedMs - saved.syncedMs < periodMs) return undefined
+    return { ...saved, sourceEpoch, skipsMissing, wasComplete, syncedMs: Math.floor(this.#syncedMs), ...this.#unsavedBlock }
   }
 
   /** Leaves a saved block to the metadata, where an operator can remove it. */
@@ -156,31 +161,26 @@ export class PartitionCopy {
   }
 
   /** Sets the position if the source's log still contains the local one. `localEnd` must have been read before `range`. */
-  async validate(target: Omit<Position, 'offset' | 'anchor'>, { startOffset, endOffset, epochEnd }: SourceRange): Promise<void> {
+  async validate(target: Omit<Position, 'offset' | 'isVerified'>, { startOffset, endOffset, epochEnd }: SourceRange): Promise<void> {
     const { localEnd } = target
-    const anchor = startOffset < localEnd ? await readLastBatch(this.partition) : undefined
     if (!this.isActive || this.partition.log.logEndOffset !== localEnd) return
     const commonEnd = epochEnd < 0 ? endOffset : Math.min(endOffset, epochEnd)
     if (commonEnd < localEnd) return this.#block(`the source has lost offsets ${commonEnd} to ${localEnd - 1}, which were already copied`)
-    if (
-      localEnd > 0 &&
-      startOffset > localEnd &&
-      !isRepartitionTopic(this.#broker, this.partition.topic) &&
-      !this.#maySkip(`the source deleted offsets ${localEnd} to ${startOffset - 1} before they were copied`)
-    )
-      return
+    if (localEnd > 0 && startOffset > localEnd && !(await this.#skipDeleted(localEnd, startOffset))) return
     if (localEnd === 0) this.#syncedMs = this.#broker.time.now()
     this.#sourceEnd = endOffset
-    this.position = { ...target, anchor, offset: anchor === undefined ? Math.max(localEnd, startOffset) : localEnd - 1 }
+    // Nothing can be compared if one of the clusters has deleted all copied records.
+    const isVerified = Math.max(startOffset, this.partition.records.logStartOffset) >= localEnd
+    this.position = { ...target, isVerified, offset: isVerified ? Math.max(localEnd, startOffset) : localEnd - 1 }
   }
 
   /** Appends the response to a fetch that was sent at `sentMs` (cluster time). */
   async accept(position: Position, fetched: FetchedPartition, sentMs: number): Promise<void> {
     const { partition } = this
     let batches = importBatches(fetched.records)
-    const { anchor, localEnd } = position
-    if (anchor !== undefined && batches.length === 0) return
-    const isReplaced = anchor !== undefined && (await firstDifference(batches, [anchor], true)) !== undefined
+    const { isVerified, localEnd } = position
+    if (!isVerified && batches.length === 0) return
+    const isReplaced = !isVerified && (await isHistoryReplaced(partition, { ...position, startOffset: fetched.startOffset }, batches))
     if (this.position !== position || !this.isActive) return
     if (partition.log.logEndOffset !== localEnd) return this.fail('a write to the local log has failed')
     batches = batches.filter((batch) => readLastOffset(batch) >= localEnd)
@@ -195,7 +195,8 @@ export class PartitionCopy {
     for (const batch of batches) if (!this.#append(batch, isLate)) return
     if (batches.length > 0) this.servedAtMs = this.#broker.runtime.clock.monotonic()
     this.awaitedOffset = localEnd
-    position.anchor = this.#error = undefined
+    this.#error = undefined
+    position.isVerified = true
     position.localEnd = partition.log.logEndOffset
     position.offset = Math.max(position.offset, position.localEnd)
     this.#sourceStart = fetched.startOffset
@@ -214,11 +215,32 @@ export class PartitionCopy {
     if (this.isActive && start > records.logStartOffset) await records.deleteRecordsBefore(start)
   }
 
+  /** Decides whether to continue at the source's log start offset, which is beyond the end of the copy. */
+  async #skipDeleted(localEnd: number, startOffset: number): Promise<boolean> {
+    const { topic, partition, records, config, highWatermark } = this.partition
+    const { view, runtime, time } = this.#broker
+    if (isRepartitionTopic(this.#broker, topic)) return true
+    this.#checkGoal()
+    const keepsHistory = config.holdsUnfinished || Boolean(view.image.mirrors.get(this.#state?.name ?? '')?.settings?.retentionMs)
+    if (this.#wasComplete || keepsHistory)
+      return this.#maySkip(`the source deleted offsets ${localEnd} to ${startOffset - 1} before they were copied`)
+    if (highWatermark < localEnd) {
+      this.fail('the copied records are not replicated yet')
+      return false
+    }
+    // Without its records, which the source has deleted too, a first copy is the same as one that begins now.
+    this.#goal = undefined
+    if (records.logStartOffset < localEnd) await records.deleteRecordsBefore(localEnd)
+    if (isCompacted(config)) this.#syncedMs = time.now()
+    runtime.log.warn('mirror.restarted', { topic, partition, copiedEnd: localEnd, startOffset })
+    return this.isActive
+  }
+
   /** Prepends to `batches` what the log needs in place of the skipped offsets. Returns false if it has blocked the partition. */
   #bridgeDeleted({ localEnd, offset }: Position, batches: Buffer[], sourceEnd: number): boolean {
     const next = batches[0] === undefined ? offset : readBaseOffset(batches[0])
     if (next <= localEnd || (batches.length === 0 && offset !== sourceEnd)) return true
-    // Only a repartition topic gets here with open transactions. Their records are deleted at the source, so the outcome is irrelevant.
+    // Only a first copy or a repartition topic can have open transactions here. Their records are deleted, so the outcome is irrelevant.
     const markers = [...(this.partition.log.transactions?.open.values() ?? [])].map((open, at) => abortMarker(open, localEnd + at))
     if (localEnd + markers.length > next)
       return this.#maySkip(`the source deleted offsets ${localEnd} to ${next - 1} before they were copied`)
@@ -234,15 +256,15 @@ export class PartitionCopy {
     const [from, baseOffset, endOffset] = [partition.log.logEndOffset, readBaseOffset(batch), readLastOffset(batch) + 1]
     if (isLate && readRecordCount(batch) < endOffset - from) {
       const cause = `the copy was behind for longer than delete.retention.ms, so the source may have removed tombstones after offset ${from - 1}`
-      if (!this.#maySkip(cause)) return false
+      if (!this.#maySkip(cause, `${RECOPY}; ${AVOID_LATE_COPY}`)) return false
     }
     if (baseOffset > from && partition.log.transactions?.oldestOpen !== undefined) {
-      // Kafka keeps a marker for `delete.retention.ms`, but tidemark removes it in the first compaction.
-      if (
-        this.#state?.isFromTidemark &&
-        !this.#maySkip(`the source compacted offsets ${from} to ${baseOffset - 1} before they were copied`)
-      )
-        return false
+      // Other sources keep a marker for `delete.retention.ms`.
+      if (this.#state?.sourceDropsMarkers)
+        return this.#maySkip(
+          `an older tidemark compacted offsets ${from} to ${baseOffset - 1} before they were copied`,
+          `upgrade the source and ${RECOPY}`,
+        )
       // Followers do not cross a gap while a transaction is open.
       partition.appendMirrored(fillerBatch(from, baseOffset))
     }
@@ -253,17 +275,18 @@ export class PartitionCopy {
   }
 
   /** Blocks the partition unless an operator has accepted missing records. A missing marker is never acceptable. */
-  #maySkip(cause: string): boolean {
-    if (this.partition.log.transactions?.oldestOpen !== undefined) this.#block(`${cause}, and the outcome of a transaction may be lost`)
+  #maySkip(cause: string, remedy = RECOPY): boolean {
+    if (this.partition.log.transactions?.oldestOpen !== undefined)
+      this.#block(`${cause}, and the outcome of a transaction may be lost`, remedy)
     else if (this.saved.skipsMissing && !this.#hasCaughtUp) return true
-    else this.#block(cause, true)
+    else this.#block(cause, remedy, true)
     return false
   }
 
-  #block(cause: string, isSkippable = false): void {
+  #block(cause: string, remedy = RECOPY, isSkippable = false): void {
     const { topic, partition } = this.partition
     this.#unsavedBlock = {
-      blocked: `${cause}; ${isSkippable ? 'resume the mirror with --skip-missing to accept the gap, ' : ''}${RECOPY}`,
+      blocked: `${cause}; ${isSkippable ? 'resume the mirror with --skip-missing to accept the gap, ' : ''}${remedy}`,
       isSkippable,
     }
     this.position = this.#goal = this.#sourceEnd = undefined
@@ -274,7 +297,7 @@ export class PartitionCopy {
   #checkGoal(): void {
     if (this.#goal === undefined || this.partition.highWatermark < this.#goal.offset) return
     this.#syncedMs = Math.max(this.#syncedMs, this.#goal.atMs)
-    this.#hasCaughtUp = true
+    this.#hasCaughtUp = this.#wasComplete = true
     this.#goal = undefined
   }
 }

@@ -97,8 +97,8 @@ async function pause(name: string, _flags: object, options: GlobalOptions): Prom
 async function resume(name: string, { skipMissing = false }: { readonly skipMissing?: boolean }, options: GlobalOptions): Promise<void> {
   await withClient(options, async ({ admin }) => {
     if (skipMissing) {
-      const gaps = (await admin.mirrors.describe(name)).partitions.filter(({ error }) => error?.includes('--skip-missing'))
-      for (const { topic, partition, error } of gaps) note(`${topic}-${partition}: ${error?.split(';')[0]}`)
+      const gaps = (await admin.mirrors.describe(name)).partitions.filter(({ isSkippable }) => isSkippable)
+      for (const { topic, partition, error } of gaps) note(`${topic}-${partition}: ${error}`)
       await confirm(`Resume mirror ${name} without the missing records and tombstones of ${plural(gaps.length, 'partition')}`, options)
     }
     await admin.mirrors.resume(name, { skipMissing })

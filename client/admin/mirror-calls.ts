@@ -168,6 +168,7 @@ function descriptionOf({ settings = {}, sourceClusterId: clusterId, ...mirror }:
         endOffset: endOffset === undefined ? undefined : BigInt(endOffset),
         lag,
         error,
+        isSkippable: one.isSkippable === true,
       }),
     ),
   }

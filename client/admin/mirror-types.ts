@@ -80,6 +80,8 @@ export interface MirrorPartition {
   readonly lagMs: number
   /** The cause and remedy if the partition is blocked. Otherwise the error of the last fetch, which is retried. */
   readonly error: string | undefined
+  /** Whether resuming with `skipMissing` unblocks the partition. */
+  readonly isSkippable: boolean
 }
 
 /** The settings and progress of a mirror, without its secrets. `UpdateMirrorOptions` describes the settings. */

@@ -31,7 +31,7 @@ function Resume({ mirror: { name, partitions }, onDone, onClose }: Props) {
   return (
     <Dialog title={`Resume ${name}`} action="Resume" onAction={resume} onClose={onClose} isDangerous={skipMissing}>
       <p>The mirror continues after the last copied records.</p>
-      {partitions.some(({ state }) => state === 'blocked') && (
+      {partitions.some(({ isSkippable }) => isSkippable) && (
         <label class="check">
           <input type="checkbox" checked={skipMissing} onChange={() => setSkipMissing(!skipMissing)} /> Skip the records that the source has
           deleted

@@ -8,7 +8,14 @@ export type { MirrorCheckpoint, StoredMirror, TopicMirror }
 
 export type MirrorTopic = TopicMetadata & { readonly mirror: TopicMirror }
 
-const NO_CHECKPOINT: MirrorCheckpoint = { sourceEpoch: -1, syncedMs: 0, blocked: '', isSkippable: false, skipsMissing: false }
+const NO_CHECKPOINT: MirrorCheckpoint = {
+  sourceEpoch: -1,
+  syncedMs: 0,
+  blocked: '',
+  isSkippable: false,
+  skipsMissing: false,
+  wasComplete: false,
+}
 
 /** Durability and storage depend on this cluster's hardware, and the other settings on queues, which are not mirrored. */
 const LOCAL_SETTINGS =

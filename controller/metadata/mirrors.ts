@@ -80,8 +80,8 @@ function createCopies(
     { ...context, newTopicId: () => unused.shift() as string },
   )
   throwIfFailed(response.topics)
-  const states = changes.map(({ sourceTopicId, isFromTidemark }, at) =>
-    topicMirrorRecord(ids[at] as string, { name: mirror, sourceTopicId, isFromTidemark, stopped: false, checkpoints: [], ends: [] }),
+  const states = changes.map(({ sourceTopicId, sourceDropsMarkers }, at) =>
+    topicMirrorRecord(ids[at] as string, { name: mirror, sourceTopicId, sourceDropsMarkers, stopped: false, checkpoints: [], ends: [] }),
   )
   return [...records, ...states]
 }
@@ -116,7 +116,8 @@ function saveCheckpoints(image: MetadataImage, changes: readonly MirrorCheckpoin
       const before = checkpointOf(topic, partition)
       if (checkpoint === undefined || topic.partitions[partition]?.leaderEpoch !== leaderEpoch || before.blocked !== '') continue
       const sourceEpoch = Math.max(before.sourceEpoch, checkpoint.sourceEpoch)
-      checkpoints[partition] = { ...checkpoint, sourceEpoch, skipsMissing: before.skipsMissing && checkpoint.skipsMissing }
+      const wasComplete = before.wasComplete || checkpoint.wasComplete
+      checkpoints[partition] = { ...checkpoint, sourceEpoch, wasComplete, skipsMissing: before.skipsMissing && checkpoint.skipsMissing }
     }
     return [topicMirrorRecord(topicId, { ...topic.mirror, checkpoints })]
   })

@@ -935,6 +935,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.MirrorPartition.lag": "The number of offsets that remain to be copied, if known.",
  "tidemark.v1.MirrorPartition.lag_ms": "The time since the copy last had all records of the source, or since copying began.",
  "tidemark.v1.MirrorPartition.error": "Why the partition is blocked, or why its last fetch failed.",
+ "tidemark.v1.MirrorPartition.is_skippable": "True if resuming with skip_missing unblocks the partition.",
  "tidemark.v1.VerifyMirrorRequest": "What to compare.",
  "tidemark.v1.VerifyMirrorRequest.topic": "Empty to compare the group offsets.",
  "tidemark.v1.VerifyMirrorResponse": "The result of a comparison.",

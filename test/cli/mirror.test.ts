@@ -5,14 +5,16 @@ import { expect, it, onTestFinished } from 'vitest'
 import { ADMIN } from '../integration/auth/auth-support.ts'
 import { mirrorPair } from '../integration/mirrors/support.ts'
 import { authority } from '../integration/tls-support.ts'
-import { OPEN_NODE, SECURED_CLUSTER } from '../integration/topologies.ts'
+import { SECURED_CLUSTER } from '../integration/topologies.ts'
 import { NO_CONTEXTS, runCli } from './support.ts'
 
-it('`tidemark mirror` manages a mirror of a secured cluster, and never prints its password', { timeout: 120_000 }, async () => {
-  const [source, target] = await Promise.all([SECURED_CLUSTER.deploy(), OPEN_NODE.deploy()])
+it('`tidemark mirror` manages a mirror between secured clusters, and never prints its password', { timeout: 120_000 }, async () => {
+  const [source, target] = await Promise.all([SECURED_CLUSTER.deploy(), SECURED_CLUSTER.deploy()])
   const { mirrors, write, untilCopied } = await mirrorPair(source, target, 'orders')
   const untilPartition = (expected: object) => expect.poll(() => mirrors.describe('prod')).toMatchObject({ partitions: [expected] })
   await write('a', 'b')
+  await source.tm.admin.users.setPassword('shop', 'a secret of the shop')
+  await source.untilInSync()
   const cwd = mkdtempSync(join(tmpdir(), 'tidemark-mirror-'))
   onTestFinished(() => rmSync(cwd, { recursive: true }))
   const properties = `bootstrap.servers=${source.entry.address}
@@ -25,7 +27,7 @@ it('`tidemark mirror` manages a mirror of a secured cluster, and never prints it
   const run = async (line: string, status = 0): Promise<string> => {
     const { code, stdout, stderr } = await runCli(line.split(' '), {
       cwd,
-      env: { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: target.entry.address },
+      env: { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: target.entry.address, TIDEMARK_TLS_CA: 'ca', TIDEMARK_TOKEN: target.user?.token ?? '' },
     })
     expect(code, stderr).toBe(status)
     expect(stdout + stderr).not.toContain(ADMIN.password)
@@ -35,7 +37,7 @@ it('`tidemark mirror` manages a mirror of a secured cluster, and never prints it
   const create = 'mirror create prod --client-config properties'
   expect(await run(`${create} --dry-run --topics none`, 1)).toContain('no topic of the source matches')
   expect(await run(`${create} --exclude-topics a,b`, 2)).toContain('separate names with |')
-  expect(await run(`${create} --quotas --retention 30d`)).toMatch(/orders +1 +2 [^]*users to create +.*app/)
+  expect(await run(`${create} --quotas --retention 30d`)).toMatch(/orders +1 +2 [^]*users to create +.*shop/)
   await untilCopied()
   const credentials = `--source-tls-ca ca --source-user ${ADMIN.user} --source-password-file password`
   await run(`mirror update prod --from ${source.entry.address} ${credentials} --throttle 1MiB`)

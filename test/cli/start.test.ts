@@ -70,6 +70,7 @@ it('does not load the code of mirrors in a cluster that has none', async () => {
     await tm.admin.createTopic('orders', { partitions: 1 })
     await tm.transaction((tx) => tx.send('orders', { value: 'a' }))
     await tm.admin.groups.resetOffsets('billing', { offsets: [{ topic: 'orders', partition: 0, offset: 0 }] })
+    await tm.admin.export()
     for (const path of ['metrics', 'healthz']) await (await fetch(`http://${address}/${path}`)).text()
   })
   expect(loaded.filter((name) => /\/broker\/mirrors\/|\/kafka\/source\/|\/metadata\/mirrors\.ts$/.test(name))).toEqual([])

@@ -2,8 +2,11 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
+import { kafkaSource } from '../../broker/transport/kafka/source/kafka-source.ts'
 import type { connect, Tidemark } from '../../client/index.ts'
+import { MirrorSource } from '../../protocol/gen/tidemark/v1/mirror_types.ts'
 import { TRANSACTION_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { nodeRuntime } from '../../runtime/node.ts'
 import { digestsOf, refusal, ROOT, usePlace, valuesIn } from '../faults/support.ts'
 import { ClusterProcess } from '../support/cluster-process.ts'
 import type { NodeProcess } from '../support/node-process.ts'
@@ -44,6 +47,16 @@ async function expectRefused(tm: Tidemark, directory: string, upgraded: NodeProc
   expect((await tm.admin.describeCluster()).featureLevel).toBe(1)
   expect((await tm.admin.listTopics()).map(({ name }) => name)).not.toContain(TRANSACTION_STATE_TOPIC)
   expect(await segments()).toEqual(before)
+  await expectOldToMirrors(upgraded)
+}
+
+/** A mirror must not rely on retained markers while one node of its source is older. */
+async function expectOldToMirrors({ address }: NodeProcess): Promise<void> {
+  const source = { ...MirrorSource.decode(Buffer.alloc(0)), brokers: [address] }
+  const client = kafkaSource({ runtime: nodeRuntime(), source, clusterId: undefined })
+  const settings = await client.settings(['orders']).finally(() => client.close())
+  const keys = Object.keys(settings.get('orders')?.values ?? {})
+  expect(keys.filter((key) => ['partitioner', 'schema.required'].includes(key))).toEqual(['partitioner'])
 }
 
 /** The features of level 5 are refused too, whichever node leads the topic. An older node would ignore their options. */

@@ -21,7 +21,7 @@ import { syncAccess } from '../sync/access.ts'
 import { readSourcePositions } from '../sync/groups.ts'
 import { syncSchemas } from '../sync/schemas.ts'
 import { syncTopics } from '../sync/topics.ts'
-import { describeMirror } from './list.ts'
+import { describeMirror } from './describe.ts'
 import { beginChange } from './mirrors.ts'
 import { collectEnds, collectReports, existingMirror, type MirrorDeps, onCoordinators } from './nodes.ts'
 

@@ -113,12 +113,7 @@ async function findDeniedGroups(link: Link, topics: readonly MirrorTopic[], list
     .filter(({ offsets }) => [...offsets].some(([key, { isMirrored }]) => isMirrored === true && ids.has(topicIdOf(key))))
   const denied: string[] = []
   await mapConcurrently(unlisted, 8, async ({ group }) => {
-    // Any broker will do, because it authorizes a request before it checks whether it is the coordinator.
-    await (await source.broker(cluster.brokers[0] as number)).groupOffsets(group, false).catch((error: unknown) => {
-      const { message } = TidemarkError.from(error)
-      if (message.endsWith('GROUP_AUTHORIZATION_FAILED')) denied.push(group)
-      else if (!/(NOT_COORDINATOR|COORDINATOR_NOT_AVAILABLE|GROUP_ID_NOT_FOUND)$/.test(message)) throw error
-    })
+    if (await (await source.broker(cluster.brokers[0] as number)).isGroupDenied(group)) denied.push(group)
   })
   if (denied.length === 0) return []
   return [

@@ -56,8 +56,9 @@ export async function createWithTopics(link: Link, authorize: () => Promise<void
 }
 
 function changeOf(link: Link, { name, topicId, partitions }: SourceTopic, settings: SourceSettings | undefined) {
-  const isFromTidemark = settings?.values['partitioner'] !== undefined
-  return { name, sourceTopicId: topicId, isFromTidemark, partitions: partitions.length, configs: changedSettings(link, name, settings) }
+  // Only tidemark has `partitioner`. It lists `schema.required` once all its nodes support feature level 8.
+  const sourceDropsMarkers = settings?.values['partitioner'] !== undefined && settings.values['schema.required'] === undefined
+  return { name, sourceTopicId: topicId, sourceDropsMarkers, partitions: partitions.length, configs: changedSettings(link, name, settings) }
 }
 
 /** Returns a warning for each topic that has failed. `new` reads the settings only of topics that are missing or have grown. */

@@ -97,6 +97,35 @@ describe('with the protocol versions of Kafka 2.4', () => {
     expect(await contentOf(target.tm, name)).toMatchObject([{ value: 'a' }, { value: 'b' }])
   })
 
+  it.each([
+    ['same', { state: 'copying', endOffset: 42n }],
+    ['other', blockedBy('the source has replaced')],
+  ])('compares an earlier batch if the source has compacted the last copied one: %s', async (name, expected) => {
+    const { source, mirrors, create, untilCopied, untilPartition } = await mirrorPair(from(), to(), name)
+    const fill = async (value: string): Promise<void> => {
+      await produce(source.tm, name, [{ key: 'a', value }])
+      await produce(
+        source.tm,
+        name,
+        Array.from({ length: 40 }, () => ({ key: 'b', value })),
+      )
+    }
+    await fill('copied')
+    await create()
+    await untilCopied()
+    await mirrors.pause(name)
+    if (name === 'other') {
+      await source.tm.admin.deleteTopic(name)
+      await source.createTopic(name, { partitions: 1 })
+      await fill('replaced')
+    }
+    await source.tm.admin.alterConfigs(name, { set: { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '100' } })
+    await produce(source.tm, name, [{ key: 'b', value: 'newest' }])
+    await expect.poll(() => contentOf(source.tm, name)).toHaveLength(2)
+    await mirrors.resume(name)
+    await untilPartition(expected)
+  })
+
   it('blocks if it may have missed a tombstone, and copies the compacted topic again', async () => {
     const configs = { 'cleanup.policy': 'compact', 'delete.retention.ms': '0', 'max.compaction.lag.ms': '100' }
     const { name, source, target, mirrors, create, untilCopied, untilPartition, restart } = await mirrorPair(from(), to(), 'table', configs)
@@ -112,6 +141,7 @@ describe('with the protocol versions of Kafka 2.4', () => {
     await expect.poll(() => contentOf(source.tm, name)).toMatchObject([{ value: '2' }])
     await mirrors.resume(name)
     await untilPartition(blockedBy('tombstones'))
+    await untilPartition(blockedBy('raise delete.retention.ms at the source'))
     await source.tm.admin.alterConfigs(name, { set: { 'delete.retention.ms': '1d' } })
     await target.tm.admin.deleteTopic(name)
     await restart()

@@ -31,8 +31,11 @@ function rewrite(topic: string, batch: Buffer): Buffer[] {
 const openIrregular: OpenSource = async (options) => {
   const source = kafkaSource(options)
   const [connect, settings] = [source.connect.bind(source), source.settings.bind(source)]
-  // Only tidemark has the setting `partitioner`.
-  source.settings = async (topics) => (await settings(topics)).set('gap-kafka', { values: {}, error: undefined })
+  // Only tidemark has the setting `partitioner`, and before feature level 8 it lacks `schema.required`.
+  source.settings = async (topics) =>
+    (await settings(topics))
+      .set('gap-kafka', { values: {}, error: undefined })
+      .set('gap-level-7', { values: { partitioner: 'murmur3' }, error: undefined })
   source.connect = async (id) => {
     const broker = await connect(id)
     const fetch = broker.fetch.bind(broker)
@@ -61,16 +64,16 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     return { ...pair, producer }
   }
 
-  it("replicates a gap inside one of Kafka's open transactions", async () => {
-    const { name, target, producer, untilPartition } = await mirrorWithGap('gap-kafka')
+  it.each(['kafka', 'tidemark'])('replicates a gap inside an open transaction of %s', async (kind) => {
+    const { name, target, producer, untilPartition } = await mirrorWithGap(`gap-${kind}`)
     await untilPartition({ endOffset: 3n })
     expect(await contentOf(target.tm, name)).toEqual([])
     await producer.end('commit')
     await expect.poll(() => contentOf(target.tm, name)).toMatchObject([{ offset: 0 }, { offset: 2 }])
   })
 
-  it("blocks at a gap inside one of tidemark's open transactions, which can hide its marker", async () => {
-    const { name, mirrors, untilPartition } = await mirrorWithGap('gap-tidemark')
+  it('blocks at a gap inside an open transaction of an older tidemark, which can hide its marker', async () => {
+    const { name, mirrors, untilPartition } = await mirrorWithGap('gap-level-7')
     await untilPartition({ ...blockedBy('outcome of a transaction'), endOffset: 1n })
     await mirrors.resume(name, { skipMissing: true })
     expect(await mirrors.describe(name)).toMatchObject({ state: 'blocked' })

@@ -52,6 +52,35 @@ it('rewrites an unchanged group offset only to keep it from expiring', async () 
   expect(writes).toBeLessThan(20)
 })
 
+it.each([
+  ['paused', 1],
+  ['disconnected', 1],
+  ['running', 0],
+])('a copied offset that the source no longer renews expires only while the mirror copies: %s', async (state, count) => {
+  const { target, admin, source, link, commit } = await mirrorOf100Records()
+  await target.run(commit(7))
+  await target.advance(11_000)
+  if (state === 'paused') await target.run(admin.mirrors.pause(MIRROR))
+  if (state === 'disconnected') link.disconnect()
+  await target.run(source.admin.groups.delete('billing'))
+  await target.advance(1.2 * OFFSET_RETENTION_MS)
+  await target.run(admin.mirrors.promote(MIRROR, { force: true }))
+  await target.advance(0.2 * OFFSET_RETENTION_MS)
+  expect(await target.run(admin.groups.list())).toHaveLength(count)
+})
+
+it('a new leader knows that the first copy has finished, and blocks at a gap', async () => {
+  const { target, source, show } = await mirrorOf100Records()
+  target.oracles.expectsError = (_nodeId, event) => event === 'mirror.blocked'
+  await target.advance(2000)
+  target.node(1).kill()
+  await target.run(source.producer().send('orders', { value: 'x' }))
+  await target.run(source.admin.deleteRecords('orders', 0, 101))
+  target.node(1).start()
+  await target.advance(10_000)
+  expect(await show()).toMatchObject({ state: 'blocked' })
+})
+
 it('refuses a planned promotion while a group still advances at the source', async () => {
   const { target, admin, commit } = await mirrorOf100Records()
   let offset = 0

@@ -19,6 +19,7 @@ const CONSUMER = -1
 const PARTITION_BYTES_MAX = 4 * 1024 * 1024
 const PARTITIONS_PER_PACING_MS = 10
 const PACING_MAX_MS = 400
+const GROUP_ABSENT = ['NOT_COORDINATOR', 'COORDINATOR_NOT_AVAILABLE', 'GROUP_ID_NOT_FOUND']
 const NO_RECORDS = Buffer.alloc(0)
 const OMITTED = { error: 'no result', offset: -1, startOffset: -1, endOffset: -1, records: NO_RECORDS }
 
@@ -128,6 +129,14 @@ export class KafkaBroker implements SourceBroker {
         error: errorNameOf(one.errorCode),
       })),
     )
+  }
+
+  async isGroupDenied(group: string): Promise<boolean> {
+    const { errorCode } = await this.#connection.call(OFFSET_FETCH, [5, 7], { groupId: group, topics: null, requireStable: false })
+    const error = errorNameOf(errorCode) ?? ''
+    if (error === 'GROUP_AUTHORIZATION_FAILED') return true
+    if (!GROUP_ABSENT.includes(error)) checkCode(errorCode, `read the offsets of group ${group}`)
+    return false
   }
 
   close(): void {

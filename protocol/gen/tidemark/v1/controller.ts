@@ -510,7 +510,7 @@ export interface MirrorTopicChange {
   sourceTopicId: string;
   partitions: number;
   configs: { [key: string]: string };
-  isFromTidemark: boolean;
+  sourceDropsMarkers: boolean;
 }
 
 export interface MirrorTopicChange_ConfigsEntry {
@@ -4053,7 +4053,7 @@ export const MirrorDefinition: MessageFns<MirrorDefinition> = {
 };
 
 function createBaseMirrorTopicChange(): MirrorTopicChange {
-  return { name: "", sourceTopicId: "", partitions: 0, configs: {}, isFromTidemark: false };
+  return { name: "", sourceTopicId: "", partitions: 0, configs: {}, sourceDropsMarkers: false };
 }
 
 export const MirrorTopicChange: MessageFns<MirrorTopicChange> = {
@@ -4070,8 +4070,8 @@ export const MirrorTopicChange: MessageFns<MirrorTopicChange> = {
     globalThis.Object.entries(message.configs).forEach(([key, value]: [string, string]) => {
       MirrorTopicChange_ConfigsEntry.encode({ key: key as any, value }, writer.uint32(34).fork()).join();
     });
-    if (message.isFromTidemark !== false) {
-      writer.uint32(40).bool(message.isFromTidemark);
+    if (message.sourceDropsMarkers !== false) {
+      writer.uint32(40).bool(message.sourceDropsMarkers);
     }
     return writer;
   },
@@ -4129,7 +4129,7 @@ export const MirrorTopicChange: MessageFns<MirrorTopicChange> = {
               break;
             }
 
-            message.isFromTidemark = reader.bool();
+            message.sourceDropsMarkers = reader.bool();
             continue;
           }
         }

@@ -525,7 +525,8 @@ export interface TopicMirror {
   checkpoints: MirrorCheckpoint[];
   /** Indexed by partition number. Empty until the topic is promoted. */
   ends: PromotedPartition[];
-  isFromTidemark: boolean;
+  /** The source was tidemark below feature level 8 when the copy began. Its compaction removes transaction markers at once. */
+  sourceDropsMarkers: boolean;
 }
 
 /** What a new leader of a mirrored partition cannot read from its log. */
@@ -540,6 +541,8 @@ export interface MirrorCheckpoint {
   isSkippable: boolean;
   /** An operator has accepted missing records until the partition catches up. */
   skipsMissing: boolean;
+  /** The first copy has finished. */
+  wasComplete: boolean;
 }
 
 function createBaseMetadataRecord(): MetadataRecord {
@@ -4238,7 +4241,7 @@ export const TopicMirrorRecord: MessageFns<TopicMirrorRecord> = {
 };
 
 function createBaseTopicMirror(): TopicMirror {
-  return { name: "", sourceTopicId: "", stopped: false, checkpoints: [], ends: [], isFromTidemark: false };
+  return { name: "", sourceTopicId: "", stopped: false, checkpoints: [], ends: [], sourceDropsMarkers: false };
 }
 
 export const TopicMirror: MessageFns<TopicMirror> = {
@@ -4258,8 +4261,8 @@ export const TopicMirror: MessageFns<TopicMirror> = {
     for (const v of message.ends) {
       PromotedPartition.encode(v!, writer.uint32(42).fork()).join();
     }
-    if (message.isFromTidemark !== false) {
-      writer.uint32(48).bool(message.isFromTidemark);
+    if (message.sourceDropsMarkers !== false) {
+      writer.uint32(48).bool(message.sourceDropsMarkers);
     }
     return writer;
   },
@@ -4322,7 +4325,7 @@ export const TopicMirror: MessageFns<TopicMirror> = {
               break;
             }
 
-            message.isFromTidemark = reader.bool();
+            message.sourceDropsMarkers = reader.bool();
             continue;
           }
         }
@@ -4339,7 +4342,7 @@ export const TopicMirror: MessageFns<TopicMirror> = {
 };
 
 function createBaseMirrorCheckpoint(): MirrorCheckpoint {
-  return { sourceEpoch: 0, syncedMs: 0, blocked: "", isSkippable: false, skipsMissing: false };
+  return { sourceEpoch: 0, syncedMs: 0, blocked: "", isSkippable: false, skipsMissing: false, wasComplete: false };
 }
 
 export const MirrorCheckpoint: MessageFns<MirrorCheckpoint> = {
@@ -4358,6 +4361,9 @@ export const MirrorCheckpoint: MessageFns<MirrorCheckpoint> = {
     }
     if (message.skipsMissing !== false) {
       writer.uint32(40).bool(message.skipsMissing);
+    }
+    if (message.wasComplete !== false) {
+      writer.uint32(48).bool(message.wasComplete);
     }
     return writer;
   },
@@ -4413,6 +4419,14 @@ export const MirrorCheckpoint: MessageFns<MirrorCheckpoint> = {
             }
 
             message.skipsMissing = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.wasComplete = reader.bool();
             continue;
           }
         }

@@ -106,7 +106,11 @@ export interface MirrorPartition {
   /** The time since the copy last had all records of the source, or since copying began. */
   lagMs: number;
   /** Why the partition is blocked, or why its last fetch failed. */
-  error?: string | undefined;
+  error?:
+    | string
+    | undefined;
+  /** True if resuming with skip_missing unblocks the partition. */
+  isSkippable?: boolean | undefined;
 }
 
 /** What to compare. */
@@ -809,7 +813,16 @@ export const MirrorDescription: MessageFns<MirrorDescription> = {
 };
 
 function createBaseMirrorPartition(): MirrorPartition {
-  return { topic: "", partition: 0, state: "", endOffset: undefined, lag: undefined, lagMs: 0, error: undefined };
+  return {
+    topic: "",
+    partition: 0,
+    state: "",
+    endOffset: undefined,
+    lag: undefined,
+    lagMs: 0,
+    error: undefined,
+    isSkippable: undefined,
+  };
 }
 
 export const MirrorPartition: MessageFns<MirrorPartition> = {
@@ -834,6 +847,9 @@ export const MirrorPartition: MessageFns<MirrorPartition> = {
     }
     if (message.error !== undefined) {
       writer.uint32(58).string(message.error);
+    }
+    if (message.isSkippable !== undefined) {
+      writer.uint32(64).bool(message.isSkippable);
     }
     return writer;
   },
@@ -905,6 +921,14 @@ export const MirrorPartition: MessageFns<MirrorPartition> = {
             }
 
             message.error = reader.string();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.isSkippable = reader.bool();
             continue;
           }
         }

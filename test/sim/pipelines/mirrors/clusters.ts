@@ -2,6 +2,8 @@
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import 're2js'
 import '../../../../broker/mirrors/mirrors.ts'
+import '../../../../broker/mirrors/operations/promote.ts'
+import '../../../../broker/mirrors/operations/verify.ts'
 import '../../../../broker/transport/grpc/services/mirror-services.ts'
 import { kafkaSource } from '../../../../broker/transport/kafka/source/kafka-source.ts'
 import '../../../../client/admin/mirror-calls.ts'

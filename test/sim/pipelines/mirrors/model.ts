@@ -20,6 +20,8 @@ export class MirrorModel {
   /** The ids of the local topics in which the operator has accepted missing records. */
   readonly skipping = new Set<string>()
   hasLoss = false
+  /** The offset at which a first copy last started again, by local topic id. Only `expiring` can, which has one partition. */
+  readonly #restarts = new Map<string, number>()
   readonly #clusters: Clusters
   readonly #plan: MirrorPlan
   readonly #verdict: Verdict
@@ -32,9 +34,10 @@ export class MirrorModel {
     this.originals = new Histories(source)
     this.copies = new Histories(target)
     target.time.every(200, () => this.#checkOffsets())
-    target.onEvent = (nodeId, event, { topic, partition, cause }) => {
+    target.onEvent = (nodeId, event, { topic, partition, cause, startOffset }) => {
+      if (event === 'mirror.restarted') this.#checkRestart(nodeId, String(topic), Number(startOffset))
       if (event !== 'mirror.blocked') return
-      verdict.count(`blocks: ${/has lost|replaced|created again|deleted offsets|tombstones|compacted/.exec(String(cause))?.[0]}`)
+      verdict.count(`blocks: ${/has lost|replaced|created again|deleted offsets|tombstones/.exec(String(cause))?.[0]}`)
       if (!this.#mayBlock(nodeId, String(topic), Number(partition), String(cause)))
         verdict.fail('false-block', `${String(topic)}: ${String(cause)}`)
     }
@@ -52,7 +55,10 @@ export class MirrorModel {
         const mayBeAborted = (entry: Entry): boolean =>
           idOf(entry).includes('transactional') && end?.abortedTransactions.some(({ firstOffset }) => firstOffset <= entry.offset) === true
         const isDue = (entry: Entry): boolean =>
-          entry.offset < endOffset && !this.skipping.has(topicId) && (isComplete || !mayBeAborted(entry))
+          entry.offset >= (this.#restarts.get(topicId) ?? 0) &&
+          entry.offset < endOffset &&
+          !this.skipping.has(topicId) &&
+          (isComplete || !mayBeAborted(entry))
         const unread = [recorder, ...candidates.map((one) => one.recorder)].flatMap((one) => one.unread)
         const isUnread = ({ offset }: Entry): boolean =>
           unread.some((one) => one.partition === partition && one.from <= offset && offset < one.upTo)
@@ -95,13 +101,22 @@ export class MirrorModel {
     return missing && `the copy lacks ${describeEntry(topic, missing)}`
   }
 
+  /** A copy may skip only what the source has deleted, and must keep no record below that gap. */
+  #checkRestart(nodeId: number, topic: string, startOffset: number): void {
+    const { target } = this.#clusters
+    const { log, topicId = '' } = target.partitionOf(target.node(nodeId), topic) ?? {}
+    if (startOffset > (this.originals.starts.get(`${topic}-0`) ?? 0) || log?.logStartOffset !== log?.logEndOffset)
+      this.#verdict.fail('diverged', `${topic} has a gap below offset ${startOffset}`)
+    this.#restarts.set(topicId, Math.max(startOffset, this.#restarts.get(topicId) ?? 0))
+    this.#verdict.count('first copies restarted')
+  }
+
   #mayBlock(nodeId: number, topic: string, partition: number, cause: string): boolean {
     const { target } = this.#clusters
     const log = target.partitionOf(target.node(nodeId), topic, partition)?.log
     if (topic === 'lossy') return this.hasLoss
     if (topic !== 'table') return (this.originals.starts.get(`${topic}-${partition}`) ?? 0) > (log?.logEndOffset ?? 0)
-    if (cause.includes('tombstones')) return this.#plan.expiresTombstones
-    return cause.includes('compacted') && log?.transactions?.oldestOpen !== undefined
+    return cause.includes('tombstones') && this.#plan.expiresTombstones
   }
 
   /** A group could move at any time, so no local offset may ever be past a record that the group has not processed. */

@@ -1,23 +1,15 @@
 /** Describes mirrors from the metadata and the reports of the leaders. */
 import { checkpointOf, type MirrorTopic, type StoredMirror, topicsOfMirror } from '../../../controller/metadata/mirror-state.ts'
 import { sortedByName } from '../../../controller/metadata/named-resources.ts'
-import { CLUSTER_NAME } from '../../access/access.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
-import type { MirrorDescription, MirrorPartition, MirrorRequest } from '../services.ts'
+import type { TopicFilter } from '../../access/topic-visibility.ts'
+import type { MirrorDescription, MirrorPartition } from '../services.ts'
 import { ownerProblem, withoutSecrets } from '../settings.ts'
 import { collectReports, existingMirror, type MirrorDeps } from './nodes.ts'
 
-export async function listMirrors(
-  { access }: RequestContext,
-  broker: MirrorDeps,
-  { name }: MirrorRequest,
-): Promise<{ mirrors: MirrorDescription[] }> {
-  broker.checkServing()
-  access.check('describe', 'cluster', CLUSTER_NAME)
-  await broker.catchUp.sync()
+/** An empty name selects all mirrors. */
+export function describeMirrors(broker: MirrorDeps, name: string, isVisible: TopicFilter): Promise<MirrorDescription[]> {
   const selected = name === '' ? sortedByName(broker.view.image.mirrors).map(([, mirror]) => mirror) : [existingMirror(broker, name)]
-  return { mirrors: await Promise.all(selected.map((mirror) => describeMirror(broker, mirror, visibleTo(access)))) }
+  return Promise.all(selected.map((mirror) => describeMirror(broker, mirror, isVisible)))
 }
 
 export async function describeMirror(broker: MirrorDeps, mirror: StoredMirror, isVisible: TopicFilter): Promise<MirrorDescription> {
@@ -59,9 +51,9 @@ function fromMetadata(metadata: MirrorTopic, partition: number, nowMs: number): 
     mirror: { ends, stopped },
   } = metadata
   if (ends.length > 0) return { topic, partition, state: 'promoted', endOffset: ends[partition]?.endOffset ?? 0, lag: 0, lagMs: 0 }
-  const { blocked, syncedMs } = checkpointOf(metadata, partition)
+  const { blocked, syncedMs, isSkippable } = checkpointOf(metadata, partition)
   const lagMs = syncedMs === 0 ? 0 : Math.max(0, Math.round(nowMs - syncedMs))
   if (stopped)
     return { topic, partition, state: 'stopped', lagMs, error: 'a forced promotion is unfinished; repeat it, or resume the mirror' }
-  return { topic, partition, state: blocked === '' ? 'copying' : 'blocked', lagMs, error: blocked || undefined }
+  return { topic, partition, state: blocked === '' ? 'copying' : 'blocked', lagMs, error: blocked || undefined, isSkippable }
 }
