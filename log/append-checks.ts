@@ -30,7 +30,10 @@ interface CheckParts {
   readonly decompressor: AppendDecompressor
 }
 
-/** An additional check of a well-formed batch that is not a duplicate. It throws to refuse the batch. `records` is decompressed. */
+/**
+ * An additional check of a well-formed batch that is not a duplicate. It throws to refuse the batch. `records` is decompressed, and valid
+ * only during the call.
+ */
 export interface BatchInspector {
   inspect(batch: Buffer, records: Buffer): void
 }

@@ -6,7 +6,7 @@
  */
 import { BATCH_HEADER_BYTES, codecOf, readAttributes } from '../protocol/records/batch-header.ts'
 import { compressionOfNumber } from '../protocol/compression/compression.ts'
-import { decompressSync } from '../protocol/compression/decompress-sync.ts'
+import { decompressBorrowed } from '../protocol/compression/decompress-borrowed.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Timers } from '../runtime/runtime.ts'
 
@@ -23,8 +23,8 @@ export class AppendDecompressor {
   }
 
   /**
-   * Returns the decompressed records. Throws `RECORD_TOO_LARGE` if they exceed `maxBytes`, `CORRUPT_BATCH` if decompression fails, or
-   * `BUSY` if this event loop iteration has used up its decompression budget.
+   * Returns the decompressed records, which are valid only until the process decompresses its next batch. Throws `RECORD_TOO_LARGE` if they
+   * exceed `maxBytes`, `CORRUPT_BATCH` if decompression fails, or `BUSY` if this event loop iteration has used up its budget.
    */
   recordsOf(batch: Buffer, topic: string, maxBytes: number): Buffer {
     if (this.#turnBytes === undefined) this.#timers.nextTurn(() => (this.#turnBytes = undefined))
@@ -35,7 +35,7 @@ export class AppendDecompressor {
     this.#turnBytes = usedBytes + maxBytes
     const compression = compressionOfNumber(codecOf(readAttributes(batch)))
     try {
-      const records = decompressSync(compression, batch.subarray(BATCH_HEADER_BYTES), maxBytes)
+      const records = decompressBorrowed(compression, batch.subarray(BATCH_HEADER_BYTES), maxBytes)
       this.#turnBytes = usedBytes + records.length
       return records
     } catch (caught) {

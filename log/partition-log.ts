@@ -229,7 +229,7 @@ export class PartitionLog {
     return this.#producers.knows(producerId)
   }
 
-  /** Validates a produced batch without appending it, and returns its decompressed records. */
+  /** Validates a produced batch without appending it, and returns its decompressed records. The next validation overwrites them. */
   checkBatch(batch: Buffer): Buffer {
     return checkBatch(batch, this.topic, this.#config, this.#parts) ?? batch.subarray(BATCH_HEADER_BYTES)
   }

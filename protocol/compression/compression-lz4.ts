@@ -109,7 +109,7 @@ interface FrameHeader {
   readonly contentChecksumBytes: number
 }
 
-function readFrameHeader(xxHash: XxHash32, compressed: Buffer): FrameHeader {
+export function readFrameHeader(xxHash: XxHash32, compressed: Buffer): FrameHeader {
   if (compressed.length < DESCRIPTOR_AT + 3 || compressed.readUInt32LE() !== MAGIC) throw corruptStream('lz4', 'this is not a frame')
   const flags = compressed[DESCRIPTOR_AT] as number
   const blockDescriptor = compressed[DESCRIPTOR_AT + 1] as number
@@ -168,7 +168,7 @@ interface Block {
   readonly isStored: boolean
 }
 
-function* blocksOf(frame: FrameHeader, compressed: Buffer): Generator<Block> {
+export function* blocksOf(frame: FrameHeader, compressed: Buffer): Generator<Block> {
   let { position } = frame
   for (;;) {
     if (compressed.length - position < 4) throw corruptStream('lz4', 'the frame is cut off')
@@ -190,7 +190,7 @@ function appendBlock(frame: FrameHeader, { bytes, isStored }: Block, output: Out
   else decompressBlock(bytes, output, { isIndependent: frame.isIndependent, maxBytes: frame.blockBytesMax })
 }
 
-function checkContentBytes({ contentBytes }: FrameHeader, uncompressedBytes: number): void {
+export function checkContentBytes({ contentBytes }: FrameHeader, uncompressedBytes: number): void {
   if (contentBytes !== undefined && contentBytes !== uncompressedBytes)
     throw corruptStream('lz4', `the frame claims ${contentBytes} bytes and holds ${uncompressedBytes}`)
 }

@@ -67,7 +67,7 @@ function compressFramed(snappy: SnappyJs, uncompressed: Buffer): Buffer {
   return Buffer.concat(parts)
 }
 
-function* blocksOf(compressed: Buffer): Generator<Buffer> {
+export function* blocksOf(compressed: Buffer): Generator<Buffer> {
   if (!compressed.subarray(0, FRAME_MAGIC.length).equals(FRAME_MAGIC)) {
     yield compressed
     return
@@ -125,7 +125,7 @@ function decompressBlock(block: Buffer, maxBytes: number): Buffer {
 }
 
 /** A block starts with its uncompressed length, as a varint of up to 32 bits. */
-function readUncompressedLength(block: Buffer): { uncompressedBytes: number; position: number } {
+export function readUncompressedLength(block: Buffer): { uncompressedBytes: number; position: number } {
   let uncompressedBytes = 0
   for (let at = 0, factor = 1; at < 5; at++, factor *= 128) {
     const byte = block[at]

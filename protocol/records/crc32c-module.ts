@@ -13,6 +13,7 @@
  * ```
  * Loading a byte takes one instruction and extracting it from a word takes two, so this is 25% faster than loading two 64-bit words.
  */
+import { EXPORT, name, PREAMBLE, SECTION, section, signed, sized, TYPE, unsigned } from '../wasm-encoding.ts'
 
 export const CRC_BLOCK_BYTES = 16
 export const CRC_TABLE_COUNT = 16
@@ -23,10 +24,6 @@ const PAGE_COUNT = 2
 
 /** The start of the input window, which extends to the end of memory and holds a whole number of blocks. */
 export const CRC_WINDOW_AT: number = CRC_TABLE_COUNT * TABLE_BYTES
-
-const TYPE = { i32: 0x7f, func: 0x60, noResult: 0x40 }
-const SECTION = { type: 1, function: 3, memory: 5, export: 7, code: 10 }
-const EXPORT = { func: 0, memory: 2 }
 
 const OP = {
   loop: 0x03,
@@ -57,7 +54,7 @@ const ALIGNED_32 = 2
 /** The bytes of the module. Exports `memory` and `run`. */
 export function crcModule(): Uint8Array<ArrayBuffer> {
   return Uint8Array.from([
-    ...[0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00],
+    ...PREAMBLE,
     ...section(SECTION.type, [1, TYPE.func, 2, TYPE.i32, TYPE.i32, 1, TYPE.i32]),
     ...section(SECTION.function, [1, 0]),
     ...section(SECTION.memory, [1, 0, PAGE_COUNT]),
@@ -108,26 +105,4 @@ function lookUp(byte: number): number[] {
 
 function registerByte(byte: number): number[] {
   return [OP.get, LOCAL.register, OP.i32Const, ...signed(byte * 8), OP.i32ShiftRightUnsigned, OP.i32Const, ...signed(0xff), OP.i32And]
-}
-
-function section(id: number, content: readonly number[]): number[] {
-  return [id, ...sized(content)]
-}
-
-function sized(content: readonly number[]): number[] {
-  return [...unsigned(content.length), ...content]
-}
-
-function name(text: string): number[] {
-  return sized([...Buffer.from(text, 'latin1')])
-}
-
-/** Encodes an integer as unsigned LEB128, WebAssembly's variable-length format. */
-function unsigned(value: number): number[] {
-  return value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...unsigned(value >>> 7)]
-}
-
-/** Encodes a non-negative integer as signed LEB128. Bit 6 of the last byte is the sign, so it must be clear. */
-function signed(value: number): number[] {
-  return value < 0x40 ? [value] : [(value & 0x7f) | 0x80, ...signed(value >>> 7)]
 }

@@ -14,18 +14,13 @@
  * ```
  * To measure it, run `scripts/bench/codec.ts`.
  */
+import { instantiate } from '../wasm-encoding.ts'
 import { CRC_BLOCK_BYTES, CRC_TABLE_COUNT, CRC_WINDOW_AT, crcModule } from './crc32c-module.ts'
 
 /** The generator 0x1EDC6F41 with its bits reversed. */
 const POLYNOMIAL = 0x82f63b78
 
 const BYTE_VALUES = 256
-
-/** Declared here because the WebAssembly types are part of the DOM library, not of Node's types. */
-declare const WebAssembly: {
-  readonly Module: new (bytes: Uint8Array) => object
-  readonly Instance: new (module: object) => { readonly exports: unknown }
-}
 
 interface BlockLoop {
   /** The input buffer in WebAssembly memory. */
@@ -92,8 +87,7 @@ export function crc32c(bytes: Uint8Array, start = 0, end: number = bytes.length,
 }
 
 function openBlockLoop(): BlockLoop {
-  const { exports } = new WebAssembly.Instance(new WebAssembly.Module(crcModule()))
-  const { memory, run } = exports as { memory: { buffer: ArrayBuffer }; run: BlockLoop['run'] }
+  const { memory, run } = instantiate(crcModule()) as { memory: { buffer: ArrayBuffer }; run: BlockLoop['run'] }
   const tables = new Int32Array(memory.buffer, 0, CRC_TABLE_COUNT * BYTE_VALUES)
   tables.set(BYTE_TABLE)
   // Each table is the previous one advanced by one zero byte.
