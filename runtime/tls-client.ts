@@ -30,8 +30,9 @@ export class TlsClient {
   }
 
   /** Opens a new TLS connection. */
-  connect(host: string, port: number): tls.TLSSocket {
-    return tls.connect({ ...this.#optionsFor(host), port, noDelay: true } as tls.ConnectionOptions)
+  connect(host: string, port: number, onread: net.OnReadOpts): tls.TLSSocket {
+    // Node.js 22.15 ignores the `noDelay` option here. With Nagle's algorithm, the second of two small writes can wait 40 ms.
+    return tls.connect({ ...this.#optionsFor(host), port, onread } as tls.ConnectionOptions).setNoDelay()
   }
 
   /** Upgrades an open connection to `host` to TLS, for HTTP/2. Rejects if certificate verification fails or the server does not use TLS. */
