@@ -4,7 +4,7 @@ import { availableParallelism, type CpuInfo, cpus, loadavg, platform } from 'nod
 import { join } from 'node:path'
 import { codeThatRuns } from '../../test/support/figures.ts'
 import { runTool } from '../tools.ts'
-import type { Result } from './harness.ts'
+import { median, type Result } from './harness.ts'
 
 export interface Machine {
   readonly at: string
@@ -132,6 +132,11 @@ export function table(results: readonly Result[]): string {
 export function markdown(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const row = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`
   return [row(head), row(head.map(() => '---')), ...rows.map(row)].join('\n')
+}
+
+/** The median and the range. */
+export function summaryOf(all: readonly number[]): string {
+  return show(median(all)) + textOfRange([Math.min(...all), Math.max(...all)])
 }
 
 export function show(value: number): string {

@@ -7,7 +7,7 @@ const WINDOW_ROUNDS = 8
 const IMPROVEMENT = 1.03
 
 /** Whether no median of the last rounds improved on that of the rounds before them. Each round lists its scores, and higher is better. */
-function hasLevelledOff(rounds: readonly (readonly number[])[]): boolean {
+export function hasLevelledOff(rounds: readonly (readonly number[])[]): boolean {
   const [earlier, later] = [rounds.slice(-2 * WINDOW_ROUNDS, -WINDOW_ROUNDS), rounds.slice(-WINDOW_ROUNDS)]
   const medianOf = (window: typeof rounds, at: number): number => median(window.map((scores) => scores[at] ?? 0))
   return earlier.length === WINDOW_ROUNDS && (later[0] ?? []).every((_, at) => medianOf(later, at) <= IMPROVEMENT * medianOf(earlier, at))

@@ -7,7 +7,7 @@ import { freePort } from './node-process.ts'
 /** JVM options for light workloads, with faster start-up and less memory. */
 export const QUICK = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', '-Xmx512m']
 
-interface KafkaOptions {
+export interface KafkaOptions {
   /** JVM options. */
   readonly java: readonly string[]
   /** Additional lines for server.properties. */
@@ -16,6 +16,8 @@ interface KafkaOptions {
   readonly advertise?: (port: number, nodeId: number) => Promise<number>
   /** For each node, the port of an additional `SASL_SSL` listener, which `settings` must configure. */
   readonly saslPorts?: readonly number[]
+  /** Additional arguments for `kafka-storage format`, such as initial SCRAM credentials. */
+  readonly formatArguments?: readonly string[]
 }
 
 interface PreparedBroker {
@@ -34,7 +36,7 @@ export async function prepareKafka(libraries: string, directory: string, options
 export async function prepareKafkaCluster(
   libraries: string,
   directories: readonly string[],
-  { java, settings, saslPorts, advertise = async (port) => port }: KafkaOptions,
+  { java, settings, saslPorts, formatArguments = [], advertise = async (port) => port }: KafkaOptions,
 ): Promise<PreparedBroker[]> {
   const nodes = await Promise.all(
     directories.map(async (directory, at) => {
@@ -59,9 +61,8 @@ export async function prepareKafkaCluster(
     ]
     const file = join(directory, 'server.properties')
     writeFileSync(file, `${lines.join('\n')}\n`)
-    execFileSync('java', [...QUICK, ...classes, 'kafka.tools.StorageTool', 'format', '-t', 'AAAAAAAAAAAAAAAAAAAAAQ', '-c', file], {
-      stdio: 'ignore',
-    })
+    const format = ['format', '-t', 'AAAAAAAAAAAAAAAAAAAAAQ', '-c', file, ...formatArguments]
+    execFileSync('java', [...QUICK, ...classes, 'kafka.tools.StorageTool', ...format], { stdio: 'ignore' })
     return { port, command: ['java', ...java, ...classes, 'kafka.Kafka', file] }
   })
 }

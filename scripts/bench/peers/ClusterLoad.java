@@ -1,11 +1,14 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Properties;
 import java.util.Random;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
@@ -29,6 +32,8 @@ public class ClusterLoad {
   private static final int RECORD_BYTES = 1024;
   private static final long SECOND = 1_000_000_000L;
   private static final Map<String, Clients> CLIENTS = new HashMap<>();
+  private static final Properties SETTINGS = new Properties();
+  private static byte[][] configuredValues = randomValues();
 
   public static void main(String[] none) throws Exception {
     var lines = new BufferedReader(new InputStreamReader(System.in));
@@ -36,6 +41,7 @@ public class ClusterLoad {
       String[] words = line.split(" ");
       try {
         switch (words[0]) {
+          case "configure" -> configure(Path.of(words[1]), words.length > 2 ? Path.of(words[2]) : null);
           case "create" -> create(words[1], words[2], Integer.parseInt(words[3]), Arrays.copyOfRange(words, 4, words.length));
           case "delete" -> delete(words[1], words[2]);
           case "controller" -> System.out.println(controller(words[1]));
@@ -51,11 +57,35 @@ public class ClusterLoad {
     }
   }
 
+  /** Sets the properties of the clients that are created from now on, and their values: the lines of a file, or random bytes if it is null. */
+  private static void configure(Path properties, Path values) throws Exception {
+    SETTINGS.clear();
+    try (var reader = Files.newBufferedReader(properties)) {
+      SETTINGS.load(reader);
+    }
+    // The first bytes of a value are overwritten with the time at which it is due.
+    configuredValues = values == null ? randomValues()
+        : Files.readAllLines(values).stream().map(line -> (" ".repeat(Long.BYTES) + line).getBytes()).toArray(byte[][]::new);
+  }
+
+  private static byte[][] randomValues() {
+    var value = new byte[RECORD_BYTES];
+    new Random(1).nextBytes(value);
+    return new byte[][] {value};
+  }
+
+  private static Properties settingsFor(String servers) {
+    var settings = new Properties();
+    settings.putAll(SETTINGS);
+    settings.put("bootstrap.servers", servers);
+    return settings;
+  }
+
   /** Creates a topic once all three nodes have registered, and connects its clients. */
   private static void create(String servers, String topic, int partitions, String[] settings) throws Exception {
     var configs = new HashMap<String, String>();
     for (String setting : settings) configs.put(setting.split("=")[0], setting.split("=")[1]);
-    try (Admin admin = Admin.create(Map.of("bootstrap.servers", servers))) {
+    try (Admin admin = Admin.create(settingsFor(servers))) {
       while (admin.describeCluster().nodes().get().size() < 3) Thread.sleep(100);
       admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 3).configs(configs))).all().get();
       while (!isInSync(admin, topic)) Thread.sleep(100);
@@ -74,13 +104,13 @@ public class ClusterLoad {
 
   private static void delete(String servers, String topic) throws Exception {
     CLIENTS.remove(servers + topic).close();
-    try (Admin admin = Admin.create(Map.of("bootstrap.servers", servers))) {
+    try (Admin admin = Admin.create(settingsFor(servers))) {
       admin.deleteTopics(List.of(topic)).all().get();
     }
   }
 
   private static int controller(String servers) throws Exception {
-    try (Admin admin = Admin.create(Map.of("bootstrap.servers", servers))) {
+    try (Admin admin = Admin.create(settingsFor(servers))) {
       return admin.describeMetadataQuorum().quorumInfo().get().leaderId();
     }
   }
@@ -90,21 +120,20 @@ public class ClusterLoad {
     private final String topic;
     private final KafkaProducer<byte[], byte[]> producer;
     private final KafkaConsumer<byte[], byte[]> consumer;
-    private final byte[] value = new byte[RECORD_BYTES];
+    private final byte[][] values = configuredValues;
     /** For each record of the last run, when it was due and when it was consumed. */
     private long[] times = new long[0];
 
     Clients(String servers, String topic, int partitions) throws Exception {
       this.topic = topic;
-      new Random(1).nextBytes(value);
-      Map<String, Object> settings = Map.of("bootstrap.servers", servers);
+      var settings = settingsFor(servers);
       producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
       consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
       // The first write to a partition creates its files, which is not part of the measurement.
       var all = new TopicPartition[partitions];
       for (int at = 0; at < partitions; at++) {
         all[at] = new TopicPartition(topic, at);
-        producer.send(new ProducerRecord<>(topic, at, null, value));
+        producer.send(new ProducerRecord<>(topic, at, null, values[0]));
       }
       producer.flush();
       consumer.assign(List.of(all));
@@ -122,12 +151,15 @@ public class ClusterLoad {
       var consumed = CompletableFuture.supplyAsync(() -> consume(total), task -> new Thread(task).start());
       long start = System.nanoTime();
       long count = 0;
+      long bytes = 0;
       for (long now = start; now - start < seconds * SECOND; now = System.nanoTime()) {
         long due = rate == 0 ? now : start + count * SECOND / rate;
         if (due > now) {
           LockSupport.parkNanos(due - now);
           continue;
         }
+        byte[] value = values[(int) (count % values.length)];
+        bytes += value.length;
         ByteBuffer.wrap(value).putLong(due);
         producer.send(new ProducerRecord<>(topic, ("key-" + count++).getBytes(), value), (metadata, error) -> {
           if (error != null) failure.set(error);
@@ -142,7 +174,7 @@ public class ClusterLoad {
       long[] latencies = new long[times.length / 2];
       Arrays.setAll(latencies, at -> times[2 * at + 1] - times[2 * at]);
       Arrays.sort(latencies);
-      return "{\"records\":" + count + ",\"mbs\":" + count * RECORD_BYTES / 1e6 / elapsed
+      return "{\"records\":" + count + ",\"mbs\":" + bytes / 1e6 / elapsed
           + ",\"p50\":" + latencies[latencies.length / 2] / 1e6 + ",\"p99\":" + latencies[(int) (latencies.length * 0.99)] / 1e6
           + ",\"longestAckMs\":" + longestAck.get() / 1e6 + "}";
     }

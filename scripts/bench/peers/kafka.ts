@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { prepareKafka, prepareKafkaCluster } from '../../../test/support/apache-kafka.ts'
+import { type KafkaOptions, prepareKafka, prepareKafkaCluster } from '../../../test/support/apache-kafka.ts'
 import { valuesOf } from '../workload.ts'
 import { type Client, type ClusterOptions, type Launch, outputOf, type Peer, ServerProcess } from './peer.ts'
 
@@ -38,11 +38,16 @@ export const kafka: Peer = {
   },
 }
 
+export type KafkaClusterOptions = ClusterOptions & Partial<Pick<KafkaOptions, 'settings' | 'formatArguments'>>
+
 /** Prepares a cluster with default settings and one node in each of `directories`. */
-export async function kafkaNodes(directories: readonly string[], { environment = [], ...options }: ClusterOptions = {}): Promise<Launch[]> {
+export async function kafkaNodes(
+  directories: readonly string[],
+  { environment = [], ...options }: KafkaClusterOptions = {},
+): Promise<Launch[]> {
   for (const directory of directories) mkdirSync(directory, { recursive: true })
-  const settings = ['log.segment.delete.delay.ms=0']
-  const nodes = await prepareKafkaCluster(libraries, directories, { java: [...JAVA, ...BROKER_HEAP], settings, ...options })
+  const settings = ['log.segment.delete.delay.ms=0', ...(options.settings ?? [])]
+  const nodes = await prepareKafkaCluster(libraries, directories, { java: [...JAVA, ...BROKER_HEAP], ...options, settings })
   return nodes.map(({ port, command }) => ({ port, start: () => new ServerProcess('env', ...environment, ...command) }))
 }
 
