@@ -7,9 +7,11 @@
  */
 import { readLastOffsetDelta } from '../protocol/records/batch-header.ts'
 import { invariant } from '../runtime/invariant.ts'
+import { type Allocation, BatchMemory } from './batch-memory.ts'
 
 /** An empty buffer that replaces a batch's buffer when the batch leaves the cache. It marks stale entries in the eviction queue. */
 const EVICTED = Buffer.alloc(0)
+const NO_ALLOCATION: Allocation = { memory: EVICTED.buffer, cachedBytes: 0, isExclusive: false }
 
 /** An array of cached batches is shrunk only once it has more than this many stale entries. */
 const SLACK_MAX = 64
@@ -28,12 +30,14 @@ const BATCH_LIMIT_MIN = 4096
 export interface CachedBatch {
   readonly owner: LogTail
   buffer: Buffer
+  allocation: Allocation
   readonly baseOffset: number
   readonly lastOffset: number
 }
 
 export class TailCache {
   readonly maxBytes: number
+  readonly memory: BatchMemory
   readonly #batchesMax: number
   #usedBytes = 0
   /** The eviction queue: written batches of all partitions, in write order. Entries before `#head` have been evicted. */
@@ -44,6 +48,7 @@ export class TailCache {
 
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes
+    this.memory = new BatchMemory(maxBytes / 2)
     this.#batchesMax = Math.max(BATCH_LIMIT_MIN, maxBytes / BYTES_PER_BATCH)
   }
 
@@ -80,7 +85,7 @@ export class TailCache {
   evict(): void {
     while (this.#head < this.#queue.length) {
       const writtenCount = this.#queue.length - this.#head - this.#deadCount
-      if (this.#usedBytes <= this.maxBytes && writtenCount <= this.#batchesMax) break
+      if (this.#usedBytes + this.memory.overheadBytes <= this.maxBytes && writtenCount <= this.#batchesMax) break
       const oldest = this.#queue[this.#head++] as CachedBatch
       if (oldest.buffer === EVICTED) this.#deadCount--
       else oldest.owner.drop(oldest)
@@ -107,8 +112,10 @@ export class LogTail {
   }
 
   /** Adds a batch that is about to be written. */
-  add(buffer: Buffer, baseOffset: number): CachedBatch {
-    const batch = { owner: this, buffer, baseOffset, lastOffset: baseOffset + readLastOffsetDelta(buffer) }
+  add(received: Buffer, baseOffset: number): CachedBatch {
+    const buffer = this.#cache.memory.admit(received)
+    const allocation = this.#cache.memory.retain(buffer)
+    const batch = { owner: this, buffer, allocation, baseOffset, lastOffset: baseOffset + readLastOffsetDelta(buffer) }
     this.#batches.push(batch)
     this.#cache.adjustUsedBytes(buffer.length + ENTRY_BYTES)
     return batch
@@ -134,8 +141,9 @@ export class LogTail {
     const found: Buffer[] = []
     let bytes = 0
     for (let at = this.#find(offset); at < this.#batches.length; at++) {
-      const { buffer, lastOffset } = this.#batches[at] as CachedBatch
+      const { buffer, allocation, lastOffset } = this.#batches[at] as CachedBatch
       if (lastOffset >= endOffset || (found.length > 0 && bytes + buffer.length > maxBytes)) break
+      allocation.isExclusive = false
       found.push(buffer)
       bytes += buffer.length
     }
@@ -170,7 +178,10 @@ export class LogTail {
   /** Drops the batches at and above `offset`. */
   truncate(offset: number): void {
     while (this.#batches.length > this.#head && (this.#batches.at(-1) as CachedBatch).baseOffset >= offset) {
-      this.#release(this.#batches.pop() as CachedBatch)
+      const batch = this.#batches.pop() as CachedBatch
+      // A write of the batch may be in progress.
+      batch.allocation.isExclusive = false
+      this.#release(batch)
     }
     const queuedCount = Math.max(0, this.#unwritten - this.#batches.length)
     this.#unwritten -= queuedCount
@@ -186,7 +197,9 @@ export class LogTail {
 
   #release(batch: CachedBatch): void {
     this.#cache.adjustUsedBytes(-batch.buffer.length - ENTRY_BYTES)
+    this.#cache.memory.release(batch.allocation, batch.buffer.length)
     batch.buffer = EVICTED
+    batch.allocation = NO_ALLOCATION
   }
 
   /** Returns the index of the first cached batch that ends at or after `offset`. */

@@ -1,6 +1,6 @@
 /**
  * Handwritten codecs for replica fetches, whose messages have an entry for every changed partition. Encoding a response passes the batches
- * as separate pieces, and decoding returns slices of the received message. A property test verifies compatibility with the generated code.
+ * as separate pieces, and decoding returns them as slices of the received message. A property test verifies compatibility with the generated code.
  */
 import type * as grpc from '@grpc/grpc-js'
 import { ErrorDetail } from '../gen/tidemark/v1/errors.ts'
@@ -187,7 +187,7 @@ function readResult(reader: FieldReader): ReplicaFetchResultMessage {
     else if (tag === varintTag(8)) result.sparseBelow = reader.uint()
     else if (tag === varintTag(9)) result.replicatedBelow = reader.uint()
     else if (tag === varintTag(10)) result.lateAppendMs = reader.uint()
-    else if (tag === bytesTag(11)) result.producers = reader.bytes()
+    else if (tag === bytesTag(11)) result.producers = Buffer.from(reader.bytes())
     else if (tag === varintTag(12)) result.expiredBelow = reader.uint()
     else reader.skip(tag)
   }

@@ -4,12 +4,13 @@
  * A stream that cannot be opened falls back to gRPC. That covers an older leader, a proxy, and a leader with other TLS or authentication
  * settings, for which the gRPC connection has the fallbacks and the diagnostics.
  */
+import { freeAfterEviction } from '../../../log/batch-memory.ts'
 import { formatAddress } from '../../../protocol/addresses.ts'
 import { DirectStream } from '../../../protocol/grpc/direct-client.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import { CHANNEL_OPTIONS, watchRulesOf } from '../../../protocol/grpc/grpc-dial.ts'
-import { replicaService } from '../../../protocol/grpc/replica-codec.ts'
+import { type ReplicaFetchResponseMessage, replicaService } from '../../../protocol/grpc/replica-codec.ts'
 import type { TlsClient } from '../../../runtime/tls-client.ts'
 import type { ReplicaStream, ReplicaStreamEvents } from './replica-fetcher.ts'
 
@@ -18,6 +19,15 @@ export interface NodeCredentials {
   /** The proof of the cluster secret, if there is one. */
   readonly proof: string | undefined
   readonly tls: TlsClient | undefined
+}
+
+/** Unlike gRPC, a direct stream keeps no reference to a message that it has delivered. */
+const CODEC = {
+  requestSerialize: replicaService.fetch.requestSerialize,
+  responseDeserialize(message: Buffer): ReplicaFetchResponseMessage {
+    freeAfterEviction(message)
+    return replicaService.fetch.responseDeserialize(message)
+  },
 }
 
 export function openDirectStream(
@@ -42,7 +52,7 @@ export function openDirectStream(
     authorization: undefined,
     nodeProof: proof,
     tls,
-    codec: replicaService.fetch,
+    codec: CODEC,
     watch: watchRulesOf(CHANNEL_OPTIONS),
     maxBytes: CHANNEL_OPTIONS['grpc.max_receive_message_length'] as number,
     events: {

@@ -75,6 +75,7 @@ export interface ReplicaStream {
 }
 
 export interface ReplicaStreamEvents {
+  /** The response's batches may be freed after the call, so they must be appended or copied synchronously. */
   received(response: ReplicaFetchResponseMessage): void
   /** The stream has failed and is unusable. Called at most once, and not after `close`. */
   broken(error: Error): void
@@ -404,7 +405,7 @@ export class ReplicaFetcher {
         this.#change(followed, this.#node.reset(partition, step.offset, result.producers, result.diverging !== undefined))
         return
       case 'start-with':
-        this.#change(followed, this.#startWith(followed, step.batch, result.lateAppendMs))
+        this.#change(followed, this.#startWith(followed, Buffer.from(step.batch), result.lateAppendMs))
         return
       case 'wait':
         this.#postpone(followed, step.error)

@@ -196,3 +196,17 @@ describe('three secured nodes in three racks', () => {
     expect(values).toEqual(numbers(6))
   })
 })
+
+it('serves intact records from a follower whose tail cache keeps evicting and freeing its fetch responses', async () => {
+  cluster = await SECURED_CLUSTER.deploy({ failover: true, racks: true, limits: { tailCacheBytes: 300_000 } })
+  await prepare('evicted')
+  const large = numbers(20).map((number) => number.padEnd(100_000, 'x'))
+  const producer = cluster.tm.producer()
+  for (const value of large) await producer.send('evicted', { value })
+  const tm = await cluster.connect({ rack })
+  await eventually(async () => {
+    const before = await followerBytes()
+    expect(new Set(await valuesIn(tm, 'evicted'))).toEqual(new Set([...numbers(3), ...large]))
+    expect(await followerBytes()).toBeGreaterThan(before + 1_000_000)
+  })
+})

@@ -13,7 +13,6 @@ import {
   readAttributes,
   readBatchSize,
 } from '../../../../protocol/records/batch-header.ts'
-import { detachSlice } from '../../../../protocol/buffers.ts'
 import { codecNumber } from '../../../../protocol/compression/compression.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
@@ -69,7 +68,7 @@ export function handleProduce(call: KafkaCall, request: Request): PendingRespons
   const firstBatches = firstBatchesOf(call)
   const partitions = request.topicData.flatMap(({ name, partitionData }) =>
     partitionData.map(({ index, records }): ProducePartition => {
-      return { topic: name, topicId: undefined, partition: index, leaderEpoch: undefined, batch: detachSlice(records ?? NO_BATCH) }
+      return { topic: name, topicId: undefined, partition: index, leaderEpoch: undefined, batch: records ?? NO_BATCH }
     }),
   )
   const response = Promise.withResolvers<Response | undefined>()

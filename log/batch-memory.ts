@@ -1,0 +1,69 @@
+/**
+ * Tracks the allocations that hold the tail cache's batches.
+ *
+ * A batch is usually a slice of a message with the batches of other partitions, and keeps that whole message in memory. Batches are copied
+ * only while too many such bytes are retained, because the batches of one message are usually evicted at about the same time.
+ *
+ * A message lives long enough that only a full garbage collection would free it. If the cache is known to have the only references, the
+ * message is freed with its last batch instead.
+ */
+import { isArrayBuffer } from 'node:util/types'
+import { detachSlice } from '../protocol/buffers.ts'
+
+export interface Allocation {
+  readonly memory: ArrayBufferLike
+  cachedBytes: number
+  /** Must be cleared when anything outside the cache may keep one of the batches, including pending I/O. */
+  isExclusive: boolean
+}
+
+const exclusiveMessages = new WeakSet<ArrayBufferLike>()
+
+/** Lets the cache free `message`. The caller must append its batches synchronously, and must copy any part that it needs later. */
+export function freeAfterEviction(message: Buffer): void {
+  // A small buffer is a slice of Node's pool.
+  if (message.length === message.buffer.byteLength) exclusiveMessages.add(message.buffer)
+}
+
+export class BatchMemory {
+  readonly #unusedBytesMax: number
+  readonly #allocations = new Map<ArrayBufferLike, Allocation>()
+  /** The bytes of the allocations that belong to no cached batch. */
+  #unusedBytes = 0
+
+  constructor(unusedBytesMax: number) {
+    this.#unusedBytesMax = unusedBytesMax
+  }
+
+  /** The unused bytes that count toward the cache's size. They are capped, because evictions cannot free what unwritten batches retain. */
+  get overheadBytes(): number {
+    return Math.min(this.#unusedBytes, this.#unusedBytesMax)
+  }
+
+  /** Returns the buffer to cache for `batch`: itself or a copy. */
+  admit(batch: Buffer): Buffer {
+    return this.#unusedBytes < this.#unusedBytesMax || this.#allocations.has(batch.buffer) ? batch : detachSlice(batch)
+  }
+
+  retain({ buffer: memory, length }: Buffer): Allocation {
+    let allocation = this.#allocations.get(memory)
+    if (allocation === undefined) {
+      allocation = { memory, cachedBytes: 0, isExclusive: exclusiveMessages.delete(memory) }
+      this.#allocations.set(memory, allocation)
+      this.#unusedBytes += memory.byteLength
+    }
+    allocation.cachedBytes += length
+    this.#unusedBytes -= length
+    return allocation
+  }
+
+  release(allocation: Allocation, bytes: number): void {
+    allocation.cachedBytes -= bytes
+    this.#unusedBytes += bytes
+    if (allocation.cachedBytes > 0) return
+    const { memory, isExclusive } = allocation
+    this.#allocations.delete(memory)
+    this.#unusedBytes -= memory.byteLength
+    if (isExclusive && isArrayBuffer(memory)) memory.transfer(0)
+  }
+}
