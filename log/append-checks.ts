@@ -129,9 +129,10 @@ export function checkReplicatedBatch(
   batch: Buffer,
   partitionName: string,
   { endOffset, latestEpoch, sparseBelow, leaderEpoch }: FollowerLogEnd,
+  checkCrc = true,
 ): { readonly baseOffset: number; readonly epoch: number } {
   // Corruption on the leader or in transit must not spread to this replica.
-  if (!isChecksumValid(batch))
+  if (checkCrc && !isChecksumValid(batch))
     throw new TidemarkError('CORRUPT_BATCH', `a batch of ${partitionName} received from the leader has a wrong checksum`)
   const baseOffset = readBaseOffset(batch)
   const epoch = readLeaderEpoch(batch)

@@ -322,11 +322,11 @@ export class PartitionLog {
    * below `sparseBelow`, where the leader has compacted its log. Throws `CORRUPT_BATCH`, `OFFSET_OUT_OF_RANGE` (the batch does not continue
    * the log), `DISK_FULL`, `BUSY` or `STORAGE_FAILED` without appending anything.
    */
-  appendAsFollower(batch: Buffer, leaderEpoch: number, sparseBelow = 0, lateAppendMs = 0): void {
+  appendAsFollower(batch: Buffer, leaderEpoch: number, sparseBelow = 0, lateAppendMs = 0, checkCrc = true): void {
     if (this.#ended !== undefined) throw this.#ended
     this.#writer.checkWritable()
     const end = { endOffset: this.#logEndOffset, latestEpoch: this.#epochs.latest, sparseBelow, leaderEpoch }
-    const { baseOffset, epoch } = checkReplicatedBatch(batch, `${this.topic}-${this.partition}`, end)
+    const { baseOffset, epoch } = checkReplicatedBatch(batch, `${this.topic}-${this.partition}`, end, checkCrc)
     if (baseOffset > this.#logEndOffset) this.#segments.allowGapsBelow(sparseBelow)
     this.#lateAppendMs = Math.max(this.#lateAppendMs, lateAppendMs)
     const producer = producerOf(batch)

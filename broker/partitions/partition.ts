@@ -327,7 +327,8 @@ export class Partition implements LogListener, ParkingPlace {
     if (this.#sealedEpoch === this.leaderEpoch) throw errors.sealed(this.name)
     const baseOffset = readBaseOffset(batch)
     patchBatch(batch, 0, baseOffset, this.leaderEpoch)
-    this.#log.appendAsFollower(batch, this.leaderEpoch, baseOffset, lateAppendMs)
+    // The mirror has verified the checksum.
+    this.#log.appendAsFollower(batch, this.leaderEpoch, baseOffset, lateAppendMs, false)
     this.#acknowledgedEnd = this.#log.logEndOffset
     this.#acks.appended(this.#log.logEndOffset, batch.length)
     if (this.#config.durability === 'none') this.advanced()

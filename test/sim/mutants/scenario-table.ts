@@ -98,7 +98,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     id: 'S13',
     what: 'a follower appends corrupt batches',
     file: 'log/append-checks.ts',
-    find: '  if (!isChecksumValid(batch))\n',
+    find: '  if (checkCrc && !isChecksumValid(batch))\n',
     replace: '  if (batch.length === 0)\n',
     tests: ['test/log/follower.test.ts'],
   },
