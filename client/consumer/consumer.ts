@@ -33,6 +33,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
   #started: Promise<void> | undefined
   readonly #closing = new AbortController()
   #watch: Timer | undefined
+  readonly #isAtEnd = (): boolean => this.#reader.partitions.every(({ isAtEnd }) => isAtEnd)
   readonly #clientClosed = (): void => {
     this.#reader.fail(new TidemarkError('CLOSED', 'the client was closed'))
     void this.close()
@@ -89,7 +90,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     if (signal.aborted) stop()
     signal.addEventListener('abort', stop, { once: true })
     try {
-      for await (const message of this) await this.#client.tracing.process(message, undefined, () => handler(message, { signal }))
+      await this.#handleAll(handler, signal)
     } catch (error) {
       // A handler may throw in response to the abort signal, which is not a failure.
       if (!signal.aborted) throw error
@@ -165,20 +166,38 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     return this.close()
   }
 
-  async *#batches(): AsyncGenerator<TakenBatch<K, V>, void, undefined> {
+  /** The loop of the iterator, without the cost of its generators. */
+  async #handleAll(handler: Handler<K, V>, signal: AbortSignal): Promise<void> {
+    const { slice, tracing } = this.#client
+    const isSpent = slice.sampler()
     try {
-      // Ignore start-up errors caused by closing the consumer.
-      await this.#start().catch((error: unknown) => {
-        if (!this.#reader.isClosed) throw error
-      })
-      for (;;) {
-        const taken = await this.#reader.next(() => this.#reader.partitions.every((candidate) => candidate.isAtEnd))
-        if (taken === undefined) return
-        yield taken
+      for (let taken = await this.#first(); taken !== undefined; taken = await this.#reader.next(this.#isAtEnd)) {
+        for (const { message } of this.#reader.messagesOf(taken)) {
+          const handleUndecodable = taken.undecodable.get(message)
+          if (handleUndecodable === undefined) await tracing.process(message, undefined, () => handler(message, { signal }))
+          else await handleUndecodable()
+          if (isSpent()) await slice.next()
+        }
       }
     } finally {
       await this.close()
     }
+  }
+
+  async *#batches(): AsyncGenerator<TakenBatch<K, V>, void, undefined> {
+    try {
+      for (let taken = await this.#first(); taken !== undefined; taken = await this.#reader.next(this.#isAtEnd)) yield taken
+    } finally {
+      await this.close()
+    }
+  }
+
+  async #first(): Promise<TakenBatch<K, V> | undefined> {
+    // Ignore start-up errors caused by closing the consumer.
+    await this.#start().catch((error: unknown) => {
+      if (!this.#reader.isClosed) throw error
+    })
+    return this.#reader.next(this.#isAtEnd)
   }
 
   #start(): Promise<void> {
@@ -191,7 +210,8 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
       planReading(this.#client, this.#refs.keys(), { ...this.#options, signal }),
     )
     for (const span of spans) this.#add(span)
-    this.#watchLoop()
+    // Add jitter, so that consumers that start together do not refresh their metadata at once.
+    this.#watchLoop(WATCH_EVERY_MS * (0.2 + 0.8 * this.#client.runtime.random.float()))
   }
 
   #add({ topic, partition, start, end }: PartitionRange): void {
@@ -200,9 +220,9 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     this.#reader.add(fetch)
   }
 
-  #watchLoop(): void {
+  #watchLoop(delayMs = WATCH_EVERY_MS): void {
     if (this.#reader.isClosed) return
-    this.#watch = this.#client.runtime.timers.after(Math.min(WATCH_EVERY_MS, this.#settings.stallTimeoutMs), () => {
+    this.#watch = this.#client.runtime.timers.after(Math.min(delayMs, this.#settings.stallTimeoutMs), () => {
       const stalled = this.#reader.stalled()
       if (stalled !== undefined) this.#reader.fail(stalled)
       void this.#refreshTopics().finally(() => this.#watchLoop())

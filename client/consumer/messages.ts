@@ -99,7 +99,7 @@ export async function decodeBatch<K, V>(
     const toMessage = (record: RecordView): Message<K, V> =>
       new StoredMessage(ref.name, partition, record, record.key as K | null, record.value as V | null)
     const { records, restOffset } = await readPart(scanner, options, toMessage)
-    return { messages: records, undecodable: new Map(), restOffset }
+    return { messages: records, undecodable: ALL_DECODED, restOffset }
   }
   const { onDecodeError, slice } = options
   const messages: Message<K, V>[] = []
@@ -201,6 +201,7 @@ export class StoredMessage<K, V> implements Message<K, V> {
 /** The fields that the admin API adds to dead letters and peeked jobs. */
 const ADMIN_DETAILS: ReadonlySet<string> = new Set(['origin', 'attempts', 'reason', 'redriven', 'state', 'worker'])
 
+const ALL_DECODED: ReadonlyMap<never, never> = new Map<never, never>()
 const NO_HEADERS: ReadonlyMap<string, Buffer | null> = new Map()
 
 /** Wraps the messages in a web stream, which reads only on demand. */

@@ -6,6 +6,7 @@
 import { readLastOffset, readLeaderEpoch } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
+import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
 import type { RecordScanner } from '../../protocol/records/record-scanner.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { BACKOFF_MAX_MS, cancelled, untilAborted } from '../../protocol/retry.ts'
@@ -18,7 +19,7 @@ import { decodeBatch, type Decoded, type MessageBatch, type UndecodableHandler, 
 import type { FetchedBatch, PartitionFetch } from './partition-fetch.ts'
 import { listOffsets, EARLIEST, LATEST, toReadOffset } from './positions.ts'
 import type { ConsumerSettings } from './settings.ts'
-import { withJson } from '../json-form.ts'
+import { emptyWithJson, withJson } from '../json-form.ts'
 
 /** A decoded batch, with the partition and the raw batch that it came from. */
 export interface TakenBatch<K, V> {
@@ -264,6 +265,7 @@ export class Reader<K, V> {
       (partition) => partition.buffered.length > 0 && !partition.isPaused && partition.schemaRetry?.isDue !== false && canAccept(partition),
     )
     if (at < 0) return undefined
+    if (at === this.#partitions.length - 1) return this.#partitions[at]
     const [partition] = this.#partitions.splice(at, 1)
     if (partition !== undefined) this.#partitions.push(partition)
     return partition
@@ -302,7 +304,11 @@ export class Reader<K, V> {
     const lastOffset = restOffset === undefined ? readLastOffset(raw.buffer) : restOffset - 1
     partition.advancePast(lastOffset)
     partition.progressMs = this.#client.runtime.clock.monotonic()
-    const batch = withJson({ topic, partition: partition.partition, messages, highWatermark: BigInt(partition.highWatermark) })
+    const batch = emptyWithJson<MessageBatch<K, V>>()
+    batch.topic = topic
+    batch.partition = partition.partition
+    batch.messages = messages
+    batch.highWatermark = offsetAsBigInt(partition.highWatermark)
     const nextOffset = Math.min(lastOffset + 1, partition.endOffset)
     return { partition, generation, batch, undecodable, nextOffset, leaderEpoch: readLeaderEpoch(raw.buffer), raw }
   }
@@ -325,7 +331,7 @@ export class Reader<K, V> {
     const { checkCrc, onDecodeError, filter } = this.#options.settings
     const ref = this.#options.refOf(partition.topic)
     let scanner = this.#scanners.get(raw.buffer)
-    this.#scanners.delete(raw.buffer)
+    if (scanner !== undefined) this.#scanners.delete(raw.buffer)
     try {
       if (scanner?.isBefore(raw.from) !== true) scanner = scannerOf(raw.buffer, checkCrc)
       const options = { from: raw.from, end: partition.endOffset, onDecodeError, filter, slice: this.#client.slice }

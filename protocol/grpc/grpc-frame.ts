@@ -9,10 +9,18 @@ const JOINED_BELOW_BYTES = 4096
 
 /** Returns the frame as a list of buffers. Large pieces are not copied, so they must not be modified until they are sent. */
 export function frameOf(message: { readonly length: number; readonly pieces: readonly Uint8Array[] }, flags = 0): Buffer[] {
-  const frame: Buffer[] = []
-  const header = Buffer.alloc(HEADER_BYTES)
+  const isSmall = message.length < JOINED_BELOW_BYTES
+  const header = Buffer.allocUnsafe(HEADER_BYTES + (isSmall ? message.length : 0))
   header.writeUInt8(flags)
-  header.writeUInt32BE(message.length, 1)
+  let at = header.writeUInt32BE(message.length, 1)
+  if (isSmall) {
+    for (const piece of message.pieces) {
+      header.set(piece, at)
+      at += piece.length
+    }
+    return [header]
+  }
+  const frame: Buffer[] = []
   let small: Uint8Array[] = [header]
   for (const piece of message.pieces) {
     if (piece.length < JOINED_BELOW_BYTES) {

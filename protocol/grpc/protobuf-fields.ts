@@ -3,7 +3,7 @@
  * allocate nothing per field, and reuse a string that repeats. Integers above 2^53 are rejected.
  */
 import { BinaryReader } from '@bufbuild/protobuf/wire'
-import { totalBytes } from '../buffers.ts'
+import { totalBytes, utf8Bytes } from '../buffers.ts'
 
 const VARINT_BYTES_MAX = 10
 /** The length of a nested message is written afterwards, as a varint that is padded to this size. */
@@ -158,7 +158,7 @@ export class FieldWriter {
 
   string(field: number, value: string): void {
     if (value === '') return
-    if (value !== this.#lastString) this.#lastStringBytes = Buffer.from(value)
+    if (value !== this.#lastString) this.#lastStringBytes = utf8Bytes(value)
     this.#lastString = value
     this.bytes(field, this.#lastStringBytes)
   }
@@ -199,7 +199,7 @@ export class FieldWriter {
 
   /** The whole message, including the buffers of `endMessageWith`. */
   pieces(): Uint8Array[] {
-    return [...this.#pieces, this.slice()]
+    return this.#position === this.#pieceStart ? this.#pieces : [...this.#pieces, this.slice()]
   }
 
   /** The bytes after the last buffer of `endMessageWith`, or the whole message if there is none. */
