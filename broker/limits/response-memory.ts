@@ -63,6 +63,11 @@ export class ResponseShare {
     return this.#node.isFull ? SMALL_RESPONSE_BYTES : Number.POSITIVE_INFINITY
   }
 
+  /** Whether all responses of this share have been sent, and the node-wide budget has room. */
+  get isDrained(): boolean {
+    return this.#usedBytes === 0 && !this.#node.isFull
+  }
+
   /** Calls `read` as soon as there is memory for another response, possibly synchronously. `read` must read only one response. */
   whenRoom(read: () => void): void {
     this.#fetches.push(read)

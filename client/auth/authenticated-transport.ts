@@ -1,6 +1,7 @@
 /** A transport wrapper that adds credentials to every call and stream. Loaded only if the client has the `auth` option. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
+import { isPushed } from '../../protocol/grpc/message-stream.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { RetryRuntime } from '../../protocol/retry.ts'
 import { Session } from './session.ts'
@@ -116,7 +117,8 @@ class AuthenticatedConnection implements Connection {
     const own: StreamEvents<In> = {
       message: (message) => {
         if (isEnded) return
-        outstandingCount--
+        if (isPushed(message)) session.renewWhenDue(this.#inner)
+        else outstandingCount--
         const expired = session.canRenew ? authenticationErrorIn(message) : undefined
         if (expired === undefined) {
           events.message(message)

@@ -19,6 +19,8 @@ const BYTES_PER_SECOND_MIN = 16 * 1024
  * request would be blocked behind the parked ones.
  */
 const REQUESTS_MAX = 500
+/** How long the node may push responses to one request. A stream can switch to a renewed token only between requests. */
+const PUSH_MS = 2000
 
 export interface FetchSettings {
   readonly prefetchBytes: number
@@ -31,14 +33,16 @@ export interface FetchSettings {
 }
 
 interface FetchRequest extends SentRequest {
+  /** A pushed response counts as a new request, so that a busy stream does not look overdue. */
+  sentMs: number
   readonly pending: readonly PendingFetch[]
   readonly deadlineMs: number
 }
 
 export interface FetchStreamEvents {
-  onResult(pending: PendingFetch, result: PartitionFetchResultMessage): void
+  onResult(pending: PendingFetch, result: PartitionFetchResultMessage, isPushed: boolean): void
   onLost(pending: PendingFetch, error: TidemarkError): void
-  /** Called for each response, before `onResult` is called for its partitions. */
+  /** Called for the last response to a request, before `onResult` is called for its partitions. */
   onTransfer(carried: TransferSample): void
   /** Called after all partitions of a response, or of lost requests, have been reported. */
   onDone(): void
@@ -96,11 +100,12 @@ export class FetchStream {
     return true
   }
 
-  /** Fetches these partitions in one request, with a response of about `maxBytes`. */
-  fetch(pending: readonly PendingFetch[], maxBytes: number): void {
+  /** Fetches these partitions in one request, with a response of about `maxBytes`, of which the node may push `pushBytes` earlier. */
+  fetch(pending: readonly PendingFetch[], maxBytes: number, pushBytes: number): void {
     const { clock, random } = this.#client.runtime
     // Add jitter, so that the long polls of many idle consumers do not expire at once.
-    const maxWaitMs = Math.round(this.#settings.maxWaitMs * (0.8 + random.float() * 0.2))
+    const jitter = 0.8 + random.float() * 0.2
+    const maxWaitMs = Math.round(this.#settings.maxWaitMs * jitter)
     const correlationId = this.#requests.nextId()
     const sentMs = clock.monotonic()
     const largestBytes = Math.max(
@@ -116,6 +121,8 @@ export class FetchStream {
         // Ignore `minBytes` if a partition has an end position, because less data than that may remain before the end.
         minBytes: pending.some(({ partition }) => Number.isFinite(partition.endOffset)) ? 1 : this.#settings.minBytes,
         maxBytes,
+        pushBytes,
+        pushMs: Math.round(PUSH_MS * jitter),
         rack: this.#client.rack,
         uncommitted: this.#settings.isUncommitted || undefined,
         partitions: pending.map(({ partition }) => {
@@ -141,17 +148,21 @@ export class FetchStream {
   }
 
   #onResponse(request: FetchRequest, response: FetchResponseMessage): void {
-    this.#events.onTransfer({
-      bytes: response.partitions.reduce((sum, { batches }) => sum + batches.reduce((bytes, { length }) => bytes + length, 0), 0),
-      requestedAtMs: request.sentMs,
-      nowMs: this.#client.runtime.clock.monotonic(),
-      mayHaveWaited: !request.pending.some(({ expectedBytes }) => expectedBytes > 0),
-    })
+    const nowMs = this.#client.runtime.clock.monotonic()
+    const isPushed = response.pushed === true
+    if (!isPushed)
+      this.#events.onTransfer({
+        bytes: response.partitions.reduce((sum, { batches }) => sum + batches.reduce((bytes, { length }) => bytes + length, 0), 0),
+        requestedAtMs: request.sentMs,
+        nowMs,
+        mayHaveWaited: !request.pending.some(({ expectedBytes }) => expectedBytes > 0),
+      })
+    request.sentMs = nowMs
     for (const [index, pending] of request.pending.entries()) {
       const result = response.partitions[index]
       if (result === undefined)
         this.#events.onLost(pending, new TidemarkError('UNAVAILABLE', 'the fetch response does not include a requested partition'))
-      else this.#events.onResult(pending, result)
+      else this.#events.onResult(pending, result, isPushed)
     }
     this.#events.onDone()
   }

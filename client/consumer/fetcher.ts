@@ -5,6 +5,7 @@
  *   application is still processing earlier records.
  * - Partitions that become fetchable in the same event loop turn share a request. A partition that becomes fetchable while other requests
  *   are parked gets a new request, so an idle partition never delays a busy one.
+ * - A request for partitions that have caught up lets the node push several responses, within a small part of the budget.
  * - The budget covers prefetched batches and the data in flight for lagging partitions. It is exceeded only if the application is waiting
  *   and cannot use any of the prefetched data.
  * - The data in flight from a node is limited to what the connection can transfer in one or two seconds.
@@ -43,6 +44,8 @@ export interface FetcherEvents {
 const PARTITIONS_PER_REQUEST = 50
 /** The minimum fetch size as a fraction of `prefetchBytes`, because many small responses are inefficient. */
 const BUDGET_FRACTION_MIN = 1 / 16
+/** Limits the data that a node pushes for one request, and so the data that still arrives after a pause. */
+const PUSH_BYTES_MAX = 64 * 1024
 
 /** The flow control state for one node. */
 interface Link {
@@ -134,10 +137,15 @@ export class Fetcher {
 
   /** Schedules requests for all fetchable partitions: in a microtask if `isUrgent`, and otherwise after the pending I/O events. */
   schedule(isUrgent = true): void {
-    if (this.#isScheduled || this.#isClosed) return
+    if (this.#isScheduled || this.#isClosed || this.#areAllPending()) return
     this.#isScheduled = true
     if (isUrgent) queueMicrotask(this.#sendScheduled)
     else this.#client.runtime.timers.nextTurn(this.#sendScheduled)
+  }
+
+  #areAllPending(): boolean {
+    for (const { pending } of this.#partitions) if (pending === undefined) return false
+    return true
   }
 
   readonly #sendScheduled = (): void => {
@@ -192,7 +200,8 @@ export class Fetcher {
       const maxBytes = Math.ceil(Math.min(shareMaxBytes, linkBytes, decodableBytes))
       const lagging = part.filter(({ partition }) => partition.isBehind)
       for (const pending of lagging) this.#expect(pending, Math.ceil(maxBytes / lagging.length))
-      this.#streamTo(address).fetch(part, maxBytes)
+      const pushBytes = Math.min(PUSH_BYTES_MAX, freeBytes, ...part.map(({ partition }) => pushableBytes(partition, shareBytes)))
+      this.#streamTo(address).fetch(part, maxBytes, Math.max(0, Math.floor(pushBytes)))
     }
   }
 
@@ -212,6 +221,7 @@ export class Fetcher {
   /** Sets the bytes expected from this fetch and updates the totals. */
   #expect(pending: PendingFetch, bytes: number): void {
     const deltaBytes = bytes - pending.expectedBytes
+    if (deltaBytes === 0) return
     pending.expectedBytes = bytes
     this.#expectedBytes += deltaBytes
     this.#linkTo(pending.address).expectedBytes += deltaBytes
@@ -228,7 +238,7 @@ export class Fetcher {
     if (existing !== undefined) return existing
     this.#closeIdle()
     const stream = new FetchStream(this.#client, address, this.#settings, {
-      onResult: (pending, result) => this.#onResult(pending, result),
+      onResult: (pending, result, isPushed) => this.#onResult(pending, result, isPushed),
       onLost: (pending, error) => {
         this.#expect(pending, 0)
         this.#onFetchError(pending, error)
@@ -237,7 +247,7 @@ export class Fetcher {
       onDone: () => {
         this.#events.arrived()
         // A consumer that has caught up lets the process deliver its records, and those of other consumers, before it polls again.
-        this.schedule(this.#partitions.values().some(({ isBehind }) => isBehind))
+        if (!this.#areAllPending()) this.schedule(this.#partitions.values().some(({ isBehind }) => isBehind))
       },
     })
     this.#streams.set(address, [...(this.#streams.get(address) ?? []), stream])
@@ -258,7 +268,7 @@ export class Fetcher {
     }
   }
 
-  #onResult(pending: PendingFetch, result: PartitionFetchResultMessage): void {
+  #onResult(pending: PendingFetch, result: PartitionFetchResultMessage, isPushed: boolean): void {
     const { partition } = pending
     this.#expect(pending, 0)
     if (partition.pending !== pending) return
@@ -271,9 +281,11 @@ export class Fetcher {
     partition.highWatermark = result.highWatermark
     if (result.preferredReplica !== undefined) partition.follower = this.#client.addressOf(result.preferredReplica)
     // Nodes fill a response in request order. Move a partition that received batches to the end, for fairness.
-    if (result.batches.length > 0 && this.#partitions.delete(partition)) this.#partitions.add(partition)
+    if (!isPushed && result.batches.length > 0 && this.#partitions.delete(partition)) this.#partitions.add(partition)
     try {
       for (const joined of result.batches) for (const buffer of splitBatches(joined)) this.#bufferBatch(partition, buffer)
+      // The next response continues at the high watermark. From any other offset, that would skip records.
+      if (isPushed && partition.fetchOffset === result.highWatermark) partition.pending = pending
     } catch (error) {
       this.#fail(partition, TidemarkError.from(error))
     }
@@ -362,4 +374,9 @@ export class Fetcher {
     if (this.#events.isRetriable(error)) this.#retryLater(partition, error)
     else this.#fail(partition, error)
   }
+}
+
+/** The unused part of the partition's share of the budget, or 0 unless it follows the end of the log. */
+function pushableBytes({ isBehind, endOffset, bufferedBytes }: PartitionFetch, shareBytes: number): number {
+  return isBehind || Number.isFinite(endOffset) ? 0 : shareBytes - bufferedBytes
 }

@@ -6,6 +6,7 @@
  * runs the timer.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isPushed } from '../../protocol/grpc/message-stream.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient, RequestTarget } from '../cluster-client.ts'
 import type { WatchedRequests } from '../leader-watch.ts'
@@ -119,7 +120,7 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
   #receive(response: Response): void {
     const request = this.#pendingRequests.get(response.correlationId)
     if (request === undefined) return
-    this.#pendingRequests.delete(response.correlationId)
+    if (!isPushed(response)) this.#pendingRequests.delete(response.correlationId)
     if (this.#pendingRequests.size === 0) this.#client.watch.delete(this.#watched)
     this.#owner.onResponse(request, response)
   }

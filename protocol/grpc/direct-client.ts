@@ -13,7 +13,7 @@ import { TidemarkError } from '../errors.ts'
 import { OpenStream } from '../gen/tidemark/v1/log.ts'
 import { writeFrame } from './grpc-frame.ts'
 import { MessageReader } from './message-reader.ts'
-import type { MessageStream, StreamEvents } from './message-stream.ts'
+import { isPushed, type MessageStream, type StreamEvents } from './message-stream.ts'
 import { readMemory } from '../read-memory.ts'
 import { type ClientSocket, connectSocket } from '../../runtime/client-socket.ts'
 import type { TlsClient } from '../../runtime/tls-client.ts'
@@ -124,8 +124,9 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
       this.#unsent = undefined
       for (const message of unsent) this.#send(message)
     } else if (bytes.length > 0) {
-      this.#pendingCount--
-      this.#options.events.message(this.#options.codec.responseDeserialize(bytes))
+      const response = this.#options.codec.responseDeserialize(bytes)
+      if (!isPushed(response)) this.#pendingCount--
+      this.#options.events.message(response)
     }
   }
 

@@ -22,7 +22,7 @@ import {
   LogService,
   ProduceResponse,
 } from '../gen/tidemark/v1/log.ts'
-import { FieldWriter } from './protobuf-fields.ts'
+import { bytesTag, FieldReader, FieldWriter, varintTag } from './protobuf-fields.ts'
 import { FIELDS_MAX } from './request-bounds.ts'
 import { scatter } from './scatter-message.ts'
 
@@ -57,6 +57,7 @@ export interface PartitionFetchResultMessage {
 export interface FetchResponseMessage {
   readonly correlationId: number
   readonly partitions: readonly PartitionFetchResultMessage[]
+  readonly pushed?: boolean | undefined
 }
 
 export type ProduceResponseMessage = ProduceResponse
@@ -148,12 +149,15 @@ export function encodeFetchRequest(message: FetchRequest): Buffer {
   }
   if (message.uncommitted !== undefined) writer.optionalUint(6, Number(message.uncommitted))
   if (message.rack !== undefined) writer.bytes(7, Buffer.from(message.rack))
+  writer.optionalUint(8, message.pushBytes)
+  writer.optionalUint(9, message.pushMs)
   return writer.slice()
 }
 
 export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
   const writer = new FieldWriter(ENTRY_BYTES * (1 + message.partitions.length))
   writer.uint(1, message.correlationId)
+  if (message.pushed !== undefined) writer.optionalUint(3, Number(message.pushed))
   for (const result of message.partitions) {
     const start = writer.beginMessage(2)
     writer.string(1, result.topic)
@@ -169,20 +173,20 @@ export function encodeFetchResponse(message: FetchResponseMessage): Buffer {
 
 export function decodeFetchResponse(bytes: Buffer): FetchResponseMessage {
   return decoding('FetchResponse', () => {
-    const reader = new BinaryReader(bytes)
-    const message = { correlationId: 0, partitions: [] as PartitionFetchResultMessage[] }
-    while (reader.pos < bytes.length) {
-      const [field, wire] = reader.tag()
-      if (field === 1 && wire === WIRE.varint) message.correlationId = uint53(reader)
-      else if (field === 2 && wire === WIRE.bytes) pushBounded(message.partitions, decodePartitionFetchResult(slice(reader, bytes)))
-      else reader.skip(wire, field)
+    const reader = new FieldReader(bytes)
+    const message = { correlationId: 0, partitions: [] as PartitionFetchResultMessage[], pushed: undefined as boolean | undefined }
+    while (reader.hasMore) {
+      const tag = reader.uint()
+      if (tag === varintTag(1)) message.correlationId = reader.uint()
+      else if (tag === bytesTag(2)) pushBounded(message.partitions, reader.message(decodePartitionFetchResult))
+      else if (tag === varintTag(3)) message.pushed = reader.uint() !== 0
+      else reader.skip(tag)
     }
     return message
   })
 }
 
-function decodePartitionFetchResult(bytes: Buffer): PartitionFetchResultMessage {
-  const reader = new BinaryReader(bytes)
+function decodePartitionFetchResult(reader: FieldReader): PartitionFetchResultMessage {
   const result = {
     topic: '',
     partition: 0,
@@ -192,16 +196,16 @@ function decodePartitionFetchResult(bytes: Buffer): PartitionFetchResultMessage 
     batches: [] as Buffer[],
     preferredReplica: undefined as number | undefined,
   }
-  while (reader.pos < bytes.length) {
-    const [field, wire] = reader.tag()
-    if (field === 1 && wire === WIRE.bytes) result.topic = reader.string()
-    else if (field === 2 && wire === WIRE.varint) result.partition = reader.int32()
-    else if (field === 3 && wire === WIRE.bytes) result.error = ErrorDetail.decode(slice(reader, bytes))
-    else if (field === 4 && wire === WIRE.varint) result.highWatermark = uint53(reader)
-    else if (field === 5 && wire === WIRE.varint) result.logStartOffset = uint53(reader)
-    else if (field === 6 && wire === WIRE.bytes) result.batches = [slice(reader, bytes)]
-    else if (field === 7 && wire === WIRE.varint) result.preferredReplica = reader.uint32()
-    else reader.skip(wire, field)
+  while (reader.hasMore) {
+    const tag = reader.uint()
+    if (tag === bytesTag(1)) result.topic = reader.string()
+    else if (tag === varintTag(2)) result.partition = reader.int32()
+    else if (tag === bytesTag(3)) result.error = ErrorDetail.decode(reader.bytes())
+    else if (tag === varintTag(4)) result.highWatermark = reader.uint()
+    else if (tag === varintTag(5)) result.logStartOffset = reader.uint()
+    else if (tag === bytesTag(6)) result.batches = [reader.bytes()]
+    else if (tag === varintTag(7)) result.preferredReplica = reader.uint32()
+    else reader.skip(tag)
   }
   return result
 }

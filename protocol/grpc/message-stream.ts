@@ -14,3 +14,8 @@ export interface StreamEvents<In> {
   /** The node or the network ended the stream. Called once. */
   closed(error: TidemarkError): void
 }
+
+/** Whether the request stays pending after this response. Only fetch streams have such responses. */
+export function isPushed(response: unknown): boolean {
+  return (response as { readonly pushed?: boolean }).pushed === true
+}

@@ -33,6 +33,8 @@ const fetchRequest = fc.record({
   minBytes: fc.nat(),
   maxBytes: fc.nat(),
   rack: fc.option(fc.string(), { nil: undefined }),
+  pushBytes: fc.option(fc.nat(), { nil: undefined }),
+  pushMs: fc.option(fc.nat(), { nil: undefined }),
   uncommitted: fc.option(fc.boolean(), { nil: undefined }),
   partitions: fc.array(
     fc.record({
@@ -50,6 +52,7 @@ const fetchRequest = fc.record({
 })
 
 const fetchResponse = fc.record({
+  pushed: fc.option(fc.boolean(), { nil: undefined }),
   correlationId: uint53,
   partitions: fc.array(
     fc.record({
@@ -98,7 +101,8 @@ describe('the codec for hot-path messages', () => {
         const joined = { ...message, partitions: message.partitions.map((one) => ({ ...one, batches: Buffer.concat(one.batches) })) }
         expect(FetchResponse.decode(framed(encodeFetchResponse(message)))).toEqual(joined)
         const decoded = decodeFetchResponse(Buffer.from(FetchResponse.encode(joined).finish()))
-        expect(decoded.partitions.map((one) => Buffer.concat(one.batches))).toEqual(joined.partitions.map((one) => one.batches))
+        const partitions = decoded.partitions.map((one) => ({ ...one, batches: Buffer.concat(one.batches) }))
+        expect({ ...decoded, partitions }).toEqual(joined)
       }),
     )
   })

@@ -4,6 +4,9 @@
  * A fetch completes immediately if `minBytes` are available, if the size limits are reached, if a partition has an error, or if `maxWaitMs`
  * is 0. Otherwise it is parked until a commit satisfies it, and then reads again.
  *
+ * A parked fetch with a `PushCredit` sends new records without completing, which saves the consumer a request per batch. Everything else,
+ * such as an error, a disk read or an exhausted limit, wakes the fetch as usual.
+ *
  * Batches are never split. The first batch is returned even if it exceeds the limits, so that a large record cannot block a consumer.
  *
  * A fetch does not wait for the object store while it has other records to return. It starts the downloads that it needs and is parked
@@ -21,7 +24,7 @@ import {
   type TransactionalLog,
   withoutAborted,
 } from '../../../log/transactions/committed-reads.ts'
-import { readBatchSize, readLastOffset } from '../../../protocol/records/batch-header.ts'
+import { readBatchSize, readLastOffset, readLeaderEpoch } from '../../../protocol/records/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { gapAt } from '../../../protocol/offset-gaps.ts'
@@ -92,6 +95,16 @@ export interface FetchRequest {
   readonly partitions: readonly FetchPartition[]
   /** The fetch session. If set, it selects the partitions for each read, and `partitions` is ignored. */
   readonly session?: FetchSelection | undefined
+  /** Ignored with `minBytes` above 1, and for rack-aware fetches. `maxWaitMs` and `maxBytes` apply to all responses together. */
+  readonly push?: PushCredit | undefined
+}
+
+/** Allows responses before the one that completes a fetch. */
+export interface PushCredit {
+  /** The remaining size of their batches. The caller can set it to 0 at any time. */
+  bytes: number
+  /** The monotonic time at which the credit expires. */
+  readonly untilMs: number
 }
 
 /** Selects the partitions of a fetch session that may have something to return, and notifies parked fetches of changes to all of them. */
@@ -126,6 +139,8 @@ export interface FetchResponse {
   readonly results: FetchResult[]
   /** Total size of the batches, charged to the caller's `ResponseShare` until the caller releases it. */
   readonly bytes: number
+  /** If true, another response follows, which continues each partition at its `highWatermark`. */
+  readonly isPushed?: boolean
 }
 
 /** A fetch in progress. */
@@ -135,8 +150,8 @@ export interface PendingFetch {
 }
 
 /**
- * Starts a fetch and calls `done` once, possibly synchronously. Throws if the node is not serving. The response bytes are charged to
- * `memory`, and the caller must release them after sending the response.
+ * Starts a fetch and calls `done` once after any pushed responses, possibly synchronously. Throws if the node is not serving. The response
+ * bytes are charged to `memory`, and the caller must release them after sending the response.
  */
 export function fetch(
   context: RequestContext,
@@ -158,7 +173,7 @@ class FetchOperation implements PendingFetch {
   readonly #request: FetchRequest
   readonly #done: (response: FetchResponse) => void
   readonly #deadlineMs: number
-  readonly #maxBytes: number
+  #maxBytes: number
   readonly #minBytes: number
   /** Undefined unless both the consumer and this node have a rack. */
   readonly #rack: RackFetch | undefined
@@ -444,15 +459,43 @@ class FetchOperation implements PendingFetch {
       if (places.length > 1 || this.#request.session !== undefined) queueMicrotask(() => this.#readWhenMemoryAvailable())
       else this.#readWhenMemoryAvailable()
     })
+    const { push } = this.#request
+    if (push !== undefined && this.#minBytes === 1 && this.#rack === undefined) this.#parked.push = () => this.#push(push)
   }
 
-  #respond(results: FetchResult[], bytes: number): void {
-    this.#isDone = true
+  /** Sends all new records if they are cached and within every limit. Otherwise changes nothing, and returns false. */
+  #push(credit: PushCredit): boolean {
+    const { runtime, quotas } = this.#broker
+    // A consumer that does not keep up returns to polling, so that small responses cannot accumulate.
+    if (!this.#memory.isDrained || runtime.clock.monotonic() >= credit.untilMs) return false
+    const maxBytes = Math.min(credit.bytes, this.#maxBytes - 1, quotas.readableBytes(this.#context))
+    const results: FetchResult[] = []
+    const next: FetchPartition[] = []
+    let bytes = 0
+    for (const entry of this.#partitions) {
+      const result = this.#readCached(entry, Math.min(maxBytes - bytes, entry.maxBytes || maxBytes), false)
+      if (result === undefined || result.error !== undefined) return false
+      const advanced = entryAfter(entry, result)
+      if (advanced.offset !== result.highWatermark) return false
+      results.push(result)
+      next.push(advanced)
+      bytes += totalBytes(result.batches)
+    }
+    if (bytes === 0) return false
+    this.#partitions = next
+    this.#maxBytes -= bytes
+    credit.bytes -= bytes
+    this.#respond(results, bytes, true)
+    return true
+  }
+
+  #respond(results: FetchResult[], bytes: number, isPushed = false): void {
+    this.#isDone = !isPushed
     this.#memory.take(bytes)
     this.#broker.counters.fetchedBytes += bytes
     this.#broker.quotas.count('consumer_byte_rate', this.#context, bytes)
     if (this.#rack !== undefined) this.#settleFollowerReads(this.#rack, results)
-    this.#done({ results, bytes })
+    this.#done({ results, bytes, isPushed })
   }
 
   /** Counts the bytes that this node serves as a follower, and replaces a follower's errors. */
@@ -508,9 +551,22 @@ function withinBudget(batches: Buffer[], budgetBytes: number, isFirst: boolean):
 function isCutShort({ batches, highWatermark }: FetchResult, { offset }: FetchPartition): boolean {
   const last = batches.at(-1)
   if (last === undefined) return offset < highWatermark
+  return readLastOffset(last, lastBatchStart(last)) + 1 < highWatermark
+}
+
+/** The entry with which a consumer would continue after this result. */
+function entryAfter(entry: FetchPartition, { batches }: FetchResult): FetchPartition {
+  const last = batches.at(-1)
+  if (last === undefined) return entry
+  const at = lastBatchStart(last)
+  return { ...entry, offset: readLastOffset(last, at) + 1, lastEpoch: readLeaderEpoch(last, at) }
+}
+
+/** The position of the last batch in a buffer of whole batches. */
+function lastBatchStart(batches: Buffer): number {
   let at = 0
-  while (at + readBatchSize(last, at) < last.length) at += readBatchSize(last, at)
-  return readLastOffset(last, at) + 1 < highWatermark
+  while (at + readBatchSize(batches, at) < batches.length) at += readBatchSize(batches, at)
+  return at
 }
 
 function reachesEnd(result: FetchResult, entry: FetchPartition): boolean {

@@ -5,6 +5,7 @@
  * only while the stream's memory budget for unsent responses is not exhausted. When the stream ends or fails, all its memory is released.
  */
 import type { TidemarkError } from '../../../protocol/errors.ts'
+import { isPushed } from '../../../protocol/grpc/message-stream.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { ReadLease } from '../../limits/read-memory.ts'
@@ -28,8 +29,8 @@ export interface Responder<Response> {
 }
 
 /**
- * Starts handling a request, and calls `responder` exactly once, possibly before returning. Returns undefined if the request has already
- * failed.
+ * Starts handling a request, and calls `responder` exactly once after any pushed responses, possibly before returning. Returns undefined if
+ * the request has already failed.
  */
 export type RequestHandler<Request, Response> = (
   context: RequestContext,
@@ -85,7 +86,7 @@ export class LongPollStream<Request, Response> {
     }
     state.pending = this.#handle(this.#call.context, this.#broker, this.#memory, request, {
       respond: (response, bytes, decodedBytes = 0) => {
-        complete()
+        if (!isPushed(response)) complete()
         this.#send(response, bytes, decodedBytes)
       },
       fail: (error) => {

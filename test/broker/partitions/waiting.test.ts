@@ -174,6 +174,22 @@ describe('parked fetches', () => {
     expect(completed).toBe(1)
   })
 
+  it('stay parked while they push, and combine the further commits of an event loop turn', () => {
+    const time = new VirtualTime()
+    const purgatory = new Purgatory(time, time, 10)
+    const events: string[] = []
+    const fetch = purgatory.park([place()], 1, 1000, () => events.push('complete'))
+    fetch.push = () => events.push('push') > 0
+    for (let count = 0; count < 5; count++) fetch.bytesCommitted(1)
+    expect(events).toEqual(['push'])
+    time.advanceTo(1)
+    expect(events.splice(0)).toEqual(['push', 'push'])
+    for (let count = 0; count < 5; count++) fetch.bytesCommitted(1)
+    fetch.wake()
+    time.advanceTo(2)
+    expect(events).toEqual(['push', 'complete'])
+  })
+
   it('complete at their deadline, unless they were removed', () => {
     const time = new VirtualTime()
     const purgatory = new Purgatory(time, time, 10)

@@ -4,28 +4,36 @@ import type { FetchRequestMessage, FetchResponseMessage } from '../../../../prot
 import type { RequestContext } from '../../../access/request-context.ts'
 import type { Broker } from '../../../broker.ts'
 import { ResponseShare } from '../../../limits/response-memory.ts'
-import { fetch, type PendingFetch } from '../../../records/operations/fetch.ts'
+import { fetch, type PendingFetch, type PushCredit } from '../../../records/operations/fetch.ts'
 import type { StreamCall } from '../../stream-call.ts'
 import { decodeFetchRequest, encodeFetchResults } from './log-codec.ts'
 import { LongPollStream, type Responder } from '../long-poll-stream.ts'
 
 export class FetchStream extends LongPollStream<FetchRequestMessage, FetchResponseMessage> {
   constructor(broker: Broker, call: StreamCall<FetchRequestMessage, FetchResponseMessage>) {
-    super(broker, call, handleFetch)
+    let credit: PushCredit | undefined
+    super(broker, call, (context, _broker, memory, message, responder) => {
+      // A consumer cannot cancel a request that a seek or rebalance has made obsolete, so its next request withdraws the credit.
+      if (credit !== undefined) credit.bytes = 0
+      const { pushBytes = 0, pushMs = 0 } = message
+      credit = pushBytes === 0 ? undefined : { bytes: pushBytes, untilMs: broker.runtime.clock.monotonic() + pushMs }
+      return handleFetch(context, broker, memory, message, responder, credit)
+    })
   }
 }
 
-export function handleFetch(
+function handleFetch(
   context: RequestContext,
   broker: Broker,
   memory: ResponseShare,
   message: FetchRequestMessage,
   { respond, fail }: Responder<FetchResponseMessage>,
+  push?: PushCredit,
 ): PendingFetch | undefined {
   const { correlationId } = message // so that a parked fetch does not retain the whole message
   try {
-    return fetch(context, broker, memory, decodeFetchRequest(message), ({ results, bytes }) =>
-      respond(encodeFetchResults(correlationId, results), bytes),
+    return fetch(context, broker, memory, decodeFetchRequest(message, push), ({ results, bytes, isPushed }) =>
+      respond(encodeFetchResults(correlationId, results, isPushed), bytes),
     )
   } catch (error) {
     fail(TidemarkError.from(error))

@@ -18,7 +18,7 @@ import type {
   ProduceRequestMessage,
   ProduceResponseMessage,
 } from '../../../../protocol/grpc/log-codec.ts'
-import type { FetchRequest, FetchResult } from '../../../records/operations/fetch.ts'
+import type { FetchRequest, FetchResult, PushCredit } from '../../../records/operations/fetch.ts'
 import type {
   DeleteRecordsPartition,
   DeleteRecordsResult,
@@ -91,10 +91,11 @@ export function encodeProduceRequest({ timeoutMs, partitions }: ProduceRequest):
   return { correlationId: 0, acks: Acks.ALL, timeoutMs, partitions: entries }
 }
 
-export function decodeFetchRequest(message: FetchRequestMessage): FetchRequest {
+export function decodeFetchRequest(message: FetchRequestMessage, push?: PushCredit): FetchRequest {
   return {
     ...(message.uncommitted === true && { isolation: 'uncommitted' }),
     rack: message.rack,
+    push,
     maxWaitMs: message.maxWaitMs,
     minBytes: message.minBytes,
     maxBytes: message.maxBytes,
@@ -125,8 +126,9 @@ export function encodeFetchRequest({ partitions, isolation, ...limits }: FetchRe
   return { correlationId: 0, ...limits, ...(isolation === 'uncommitted' && { uncommitted: true }), partitions: entries }
 }
 
-export function encodeFetchResults(correlationId: number, results: readonly FetchResult[]): FetchResponseMessage {
-  return { correlationId, partitions: results.map((result) => ({ ...result, error: toPartitionErrorDetail(result.error) })) }
+export function encodeFetchResults(correlationId: number, results: readonly FetchResult[], isPushed = false): FetchResponseMessage {
+  const partitions = results.map((result) => ({ ...result, error: toPartitionErrorDetail(result.error) }))
+  return { correlationId, partitions, pushed: isPushed || undefined }
 }
 
 export function decodeListOffsetsRequest({ partitions }: ListOffsetsRequest): ListOffsetsPartition[] {

@@ -174,7 +174,18 @@ export interface FetchRequest {
     | boolean
     | undefined;
   /** The client's rack. If set, the leader may respond with a `preferred_replica`, and a follower in this rack may serve the fetch. */
-  rack?: string | undefined;
+  rack?:
+    | string
+    | undefined;
+  /**
+   * On a stream, allows `pushed` responses with at most this many bytes of batches in total. `max_wait_ms` and `max_bytes` then apply to
+   * all responses together. Only the latest request of a stream gets pushed responses.
+   */
+  pushBytes?:
+    | number
+    | undefined;
+  /** How long after the request responses may be pushed, in milliseconds. Required with `push_bytes`. */
+  pushMs?: number | undefined;
 }
 
 /** The fetch position in one partition. */
@@ -203,6 +214,8 @@ export interface FetchResponse {
   correlationId: number;
   /** In the order of the request. */
   partitions: PartitionFetchResult[];
+  /** If true, another response to this request follows, which continues each partition at its `high_watermark`. */
+  pushed?: boolean | undefined;
 }
 
 /** The batches or the error for one partition. */
@@ -1055,6 +1068,8 @@ function createBaseFetchRequest(): FetchRequest {
     partitions: [],
     uncommitted: undefined,
     rack: undefined,
+    pushBytes: undefined,
+    pushMs: undefined,
   };
 }
 
@@ -1080,6 +1095,12 @@ export const FetchRequest: MessageFns<FetchRequest> = {
     }
     if (message.rack !== undefined) {
       writer.uint32(58).string(message.rack);
+    }
+    if (message.pushBytes !== undefined) {
+      writer.uint32(64).uint32(message.pushBytes);
+    }
+    if (message.pushMs !== undefined) {
+      writer.uint32(72).uint32(message.pushMs);
     }
     return writer;
   },
@@ -1151,6 +1172,22 @@ export const FetchRequest: MessageFns<FetchRequest> = {
             }
 
             message.rack = reader.string();
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.pushBytes = reader.uint32();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.pushMs = reader.uint32();
             continue;
           }
         }
@@ -1299,7 +1336,7 @@ export const FetchPartition: MessageFns<FetchPartition> = {
 };
 
 function createBaseFetchResponse(): FetchResponse {
-  return { correlationId: 0, partitions: [] };
+  return { correlationId: 0, partitions: [], pushed: undefined };
 }
 
 export const FetchResponse: MessageFns<FetchResponse> = {
@@ -1309,6 +1346,9 @@ export const FetchResponse: MessageFns<FetchResponse> = {
     }
     for (const v of message.partitions) {
       PartitionFetchResult.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.pushed !== undefined) {
+      writer.uint32(24).bool(message.pushed);
     }
     return writer;
   },
@@ -1340,6 +1380,14 @@ export const FetchResponse: MessageFns<FetchResponse> = {
             }
 
             message.partitions.push(PartitionFetchResult.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.pushed = reader.bool();
             continue;
           }
         }
