@@ -42,6 +42,7 @@ import { NodeReplication } from '../partitions/replication/node-replication.ts'
 import { RetentionLoop } from '../partitions/retention-loop.ts'
 import { ScrubLoop } from '../partitions/scrub-loop.ts'
 import { failoverMsOf } from '../records/router.ts'
+import { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
 import { remoteNode } from '../transport/grpc/remote-node.ts'
 import type { ConsoleFiles, Listening, NodeNetwork, ServedNode } from '../transport/node-network.ts'
 import { tcpNetwork } from '../transport/tcp-network.ts'
@@ -159,6 +160,10 @@ class Node implements RunningNode {
   #audit: NodeAudit | undefined
   /** Background tasks such as retention, compaction and scrubbing. */
   #backgroundTasks: readonly { close(): Promise<void> }[] = []
+  readonly #callStreams = new LazyCoordinator(async () => {
+    const { NodeCallStreams } = await import('../transport/grpc/node-call-streams.ts')
+    return new NodeCallStreams(this.#runtime, () => ({ proof: this.#secret?.proof, tls: this.#tls?.client }))
+  })
   #replication: NodeReplication | undefined
   #traffic: Traffic | undefined
   /** The lag history for the console. It is created when the first group or queue is used. */
@@ -402,7 +407,7 @@ class Node implements RunningNode {
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
       openSource: this.#options.openSource ?? openKafkaSource,
-      connect: (hop) => remoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),
+      connect: (hop) => remoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels(), this.#network.dial === undefined ? this.#callStreams : undefined),
       createGroups: async (partitions) => {
         await this.#startLagHistory()
         const { createCoordinator } = await import('../groups/coordinator.ts')
@@ -549,6 +554,7 @@ class Node implements RunningNode {
     await this.#replication?.close()
     this.#broker?.partitions.retireAll(new TidemarkError('SHUTTING_DOWN'))
     this.#broker?.close()
+    this.#callStreams.close(new TidemarkError('SHUTTING_DOWN'))
     try {
       await this.#cluster?.close()
     } finally {

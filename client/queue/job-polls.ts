@@ -8,7 +8,7 @@ import { SharedPolls } from '../../protocol/shared-polls.ts'
 import { formatDuration } from '../../protocol/units.ts'
 import { isError } from '../../runtime/identity.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { STREAMED_WAIT_MS_MAX } from '../transport/call-stream.ts'
+import { STREAMED_WAIT_MS_MAX } from '../../protocol/grpc/call-stream.ts'
 import type { QueueName } from './types.ts'
 
 const MAX_WAIT_MS = 20_000

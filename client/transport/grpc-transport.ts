@@ -23,7 +23,7 @@ import {
 import type { ServiceEntry } from '../../protocol/grpc/service-table.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'
 import type { TlsClient } from '../../runtime/tls-client.ts'
-import { CALL_STREAM_CODEC, CallStream, STREAMED_WAIT_MS_MAX } from './call-stream.ts'
+import { CALL_STREAM_CODEC, CallStream, STREAMED_WAIT_MS_MAX } from '../../protocol/grpc/call-stream.ts'
 import { type DirectCodec, DirectStream } from '../../protocol/grpc/direct-client.ts'
 import { securityOf, tlsClientOf } from '../auth/tls.ts'
 import type { TlsOptions } from '../types.ts'

@@ -18,7 +18,7 @@ export function errorFrame(error: TidemarkError): readonly Buffer[] {
 /** An empty frame, used as the response to `OpenStream` and as a keepalive. */
 export const EMPTY_MESSAGE: readonly Buffer[] = frameOf(new ScatterMessage([]))
 
-export type DirectMethod = 'ProduceStream' | 'FetchStream' | 'WorkStream' | 'CallStream' | 'ReplicaStream'
+export type DirectMethod = 'ProduceStream' | 'FetchStream' | 'WorkStream' | 'CallStream' | 'NodeCallStream' | 'ReplicaStream'
 
 /** Frames a message as a list of buffers. Large parts are not copied, so they must not be modified until they are sent. */
 export function messageFrame<Message>(serialize: (message: Message) => Uint8Array, message: Message): readonly Buffer[] {

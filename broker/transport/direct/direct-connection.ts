@@ -37,7 +37,7 @@ type Method<Request, Response> = Pick<grpc.MethodDefinition<Request, Response>, 
 type Serve = (broker: Broker, connection: DirectConnection) => void
 
 /** The streams that clients may open, except `WorkStream`, whose code is loaded on demand. */
-const OPEN: Readonly<Record<Exclude<DirectMethod, 'ReplicaStream' | 'WorkStream'>, Serve>> = {
+const OPEN: Readonly<Record<Exclude<DirectMethod, 'NodeCallStream' | 'ReplicaStream' | 'WorkStream'>, Serve>> = {
   ProduceStream: (broker, connection) => new ProduceStream(broker, connection.callOf(logService.produceStream)).start(),
   FetchStream: (broker, connection) => new FetchStream(broker, connection.callOf(logService.fetchStream)).start(),
   CallStream: (broker, connection) => serveCalls(broker, connection.callOf(CALL_STREAM)),
@@ -129,6 +129,12 @@ export class DirectConnection {
     const opening = decodeRequest({ path: 'OpenStream', requestDeserialize: (encoded) => OpenStream.decode(encoded) }, bytes)
     if (opening.method === 'ReplicaStream') {
       this.#beginLater(opening, this.#admitFollower(opening))
+      return
+    }
+    if (opening.method === 'NodeCallStream') {
+      // The proof is required even if ACLs are not enforced, as it is for the caller header of a gRPC call.
+      if (this.#broker.guard?.isNode(opening.nodeProof) === false) throw notFromNode(opening.method)
+      this.#begin(opening, NODE_ACCESS, (broker) => serveCalls(broker, this.callOf(CALL_STREAM), true))
       return
     }
     if (opening.method === 'WorkStream') {

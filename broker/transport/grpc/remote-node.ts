@@ -23,11 +23,14 @@ import type { RemoteSchedules } from '../../schedules/schedules.ts'
 import type { RemoteTransactionAdmin } from '../../transactions/operations/admin.ts'
 import type { RemoteTransactions } from '../../transactions/remote-transactions.ts'
 import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './services/log-codec.ts'
+import type { NodeCallStreams } from './node-call-streams.ts'
 import { type NodeCall, SERVICES } from './service-table.ts'
 
 type Send = <Request, Response>(method: MethodDefinition<Request, Response>, request: Request) => Promise<Response>
 
-export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels: () => Promise<PeerChannels>): RemoteBroker {
+const STREAMED_METHODS: ReadonlySet<string> = new Set(['decide', 'describeJobs'])
+
+export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels: () => Promise<PeerChannels>, streams?: { load(): Promise<NodeCallStreams> }): RemoteBroker {
   const { nodeId, ...options } = hop
   const send: Send = async (method, request) => {
     if (address === undefined) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no known address`, { outcome: 'failed' })
@@ -35,7 +38,9 @@ export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels:
   }
   const call: NodeCall = async (service, name, request) => {
     const definition: ServiceDefinition = await SERVICES[service].load()
-    return send(definition[name] as ServiceDefinition[string], request)
+    const method = definition[name] as ServiceDefinition[string]
+    const isStreamable = streams !== undefined && address !== undefined && STREAMED_METHODS.has(name)
+    return (isStreamable ? (await streams.load()).call(address, method, request, hop) : undefined) ?? send(method, request)
   }
   return {
     commitRoutePositions: async (request) => void (await call('RouteCoordinator', 'commitRoutePositions', request)),

@@ -1,7 +1,7 @@
 /** `EndTransaction` on a direct stream. */
 import type * as grpc from '@grpc/grpc-js'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { CallStream } from '../../../client/transport/call-stream.ts'
+import { CallStream } from '../../../protocol/grpc/call-stream.ts'
 import { createGrpcTransport } from '../../../client/transport/grpc-transport.ts'
 import type { StreamEvents } from '../../../client/transport/transport.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'

@@ -56,7 +56,7 @@ export namespace OffsetPosition {
 export interface OpenStream {
   /**
    * ProduceStream, FetchStream, WorkStream, or CallStream, which carries StreamedCall and StreamedResult messages. Nodes also open
-   * ReplicaStream, which carries the messages of Replica.Fetch.
+   * ReplicaStream, which carries the messages of Replica.Fetch, and NodeCallStream, a CallStream for forwarded calls.
    */
   method: string;
   /** The application name, for logs. */
@@ -65,7 +65,7 @@ export interface OpenStream {
   address: string;
   /** The value that a gRPC call would send in its `authorization` header. Empty if there is none. */
   authorization: string;
-  /** For ReplicaStream only: the proof of the cluster secret that a node's gRPC calls carry in a header. */
+  /** For the streams of nodes only: the proof of the cluster secret that a node's gRPC calls carry in a header. */
   nodeProof: string;
 }
 
@@ -80,6 +80,8 @@ export interface StreamedCall {
   path: string;
   /** The encoded request message. */
   request: Buffer;
+  /** On a NodeCallStream, which carries DescribeJobs and QueueCoordinator.Decide: the identity of the original caller. */
+  caller?: string | undefined;
 }
 
 /** The result of a StreamedCall. */
@@ -89,7 +91,11 @@ export interface StreamedResult {
   /** The encoded response message, if the call succeeded. */
   response: Buffer;
   /** Set if the call failed. */
-  error: ErrorDetail | undefined;
+  error:
+    | ErrorDetail
+    | undefined;
+  /** On a NodeCallStream: the outcome of a failed call, `failed` or `indeterminate`, if it is known. */
+  outcome?: string | undefined;
 }
 
 /** Batches for any number of partitions that this node leads. */
@@ -523,7 +529,7 @@ export const OpenStream: MessageFns<OpenStream> = {
 };
 
 function createBaseStreamedCall(): StreamedCall {
-  return { correlationId: 0, path: "", request: Buffer.alloc(0) };
+  return { correlationId: 0, path: "", request: Buffer.alloc(0), caller: undefined };
 }
 
 export const StreamedCall: MessageFns<StreamedCall> = {
@@ -536,6 +542,9 @@ export const StreamedCall: MessageFns<StreamedCall> = {
     }
     if (message.request.length !== 0) {
       writer.uint32(26).bytes(message.request);
+    }
+    if (message.caller !== undefined) {
+      writer.uint32(34).string(message.caller);
     }
     return writer;
   },
@@ -577,6 +586,14 @@ export const StreamedCall: MessageFns<StreamedCall> = {
             message.request = Buffer.from(reader.bytes());
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.caller = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -591,7 +608,7 @@ export const StreamedCall: MessageFns<StreamedCall> = {
 };
 
 function createBaseStreamedResult(): StreamedResult {
-  return { correlationId: 0, response: Buffer.alloc(0), error: undefined };
+  return { correlationId: 0, response: Buffer.alloc(0), error: undefined, outcome: undefined };
 }
 
 export const StreamedResult: MessageFns<StreamedResult> = {
@@ -604,6 +621,9 @@ export const StreamedResult: MessageFns<StreamedResult> = {
     }
     if (message.error !== undefined) {
       ErrorDetail.encode(message.error, writer.uint32(26).fork()).join();
+    }
+    if (message.outcome !== undefined) {
+      writer.uint32(34).string(message.outcome);
     }
     return writer;
   },
@@ -643,6 +663,14 @@ export const StreamedResult: MessageFns<StreamedResult> = {
             }
 
             message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.outcome = reader.string();
             continue;
           }
         }

@@ -17,7 +17,7 @@ import {
   RedrivenJobs,
   RetryRefusals,
 } from "./job_retries.ts";
-import { QueueHold, QueueTotals, RankedQueue } from "./queue_records.ts";
+import { QueueAdvanceLease, QueueHold, QueueTotals, RankedQueue } from "./queue_records.ts";
 import { JobOrder, QueueFilter, QueueWarning, Retirement, Settlement } from "./queues.ts";
 
 export const protobufPackage = "tidemark.v1";
@@ -89,7 +89,30 @@ export interface DecideJobsRequest {
   /** For each record in `offsets`; see QueueBlockLatest. */
   redriveDistances: number[];
   /** The last stable offset of the partition. */
-  endOffset?: number | undefined;
+  endOffset?:
+    | number
+    | undefined;
+  /** Absent if the caller runs an earlier version. */
+  advance?: AdvanceLeaseCall | undefined;
+}
+
+/** The partition leader's part of a round that concerns advance leases. */
+export interface AdvanceLeaseCall {
+  /** Ends the previous advance lease. */
+  report?:
+    | AdvanceLeaseReport
+    | undefined;
+  /** The lease to grant if the round leaves the queue empty. */
+  wanted?: QueueAdvanceLease | undefined;
+}
+
+/** Whether an advance lease was used. */
+export interface AdvanceLeaseReport {
+  id: number;
+  /** True if the caller has held the lease, and will not deliver its job. */
+  isUnused: boolean;
+  /** Present if the job may have been delivered: its token, or empty if it has none. */
+  token?: string | undefined;
 }
 
 /** The job options in the headers of a record. */
@@ -254,7 +277,15 @@ export interface DecideJobsResponse {
     | boolean
     | undefined;
   /** True if the next available job was moved behind records that have not been scanned yet. */
-  needsScan?: boolean | undefined;
+  needsScan?:
+    | boolean
+    | undefined;
+  /** The id of the advance lease on `next_offset`, if there is one. */
+  advanceLeaseId?:
+    | number
+    | undefined;
+  /** True if the round was not applied, because the caller must first report on the advance lease. */
+  isDeferred?: boolean | undefined;
 }
 
 /** The result for one worker. */
@@ -587,6 +618,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     isDedupeFull: undefined,
     redriveDistances: [],
     endOffset: undefined,
+    advance: undefined,
   };
 }
 
@@ -685,6 +717,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.endOffset !== undefined) {
       writer.uint32(264).uint64(message.endOffset);
+    }
+    if (message.advance !== undefined) {
+      AdvanceLeaseCall.encode(message.advance, writer.uint32(274).fork()).join();
     }
     return writer;
   },
@@ -948,6 +983,139 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             }
 
             message.endOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 34: {
+            if (tag !== 274) {
+              break;
+            }
+
+            message.advance = AdvanceLeaseCall.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAdvanceLeaseCall(): AdvanceLeaseCall {
+  return { report: undefined, wanted: undefined };
+}
+
+export const AdvanceLeaseCall: MessageFns<AdvanceLeaseCall> = {
+  encode(message: AdvanceLeaseCall, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.report !== undefined) {
+      AdvanceLeaseReport.encode(message.report, writer.uint32(10).fork()).join();
+    }
+    if (message.wanted !== undefined) {
+      QueueAdvanceLease.encode(message.wanted, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AdvanceLeaseCall {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAdvanceLeaseCall();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.report = AdvanceLeaseReport.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.wanted = QueueAdvanceLease.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAdvanceLeaseReport(): AdvanceLeaseReport {
+  return { id: 0, isUnused: false, token: undefined };
+}
+
+export const AdvanceLeaseReport: MessageFns<AdvanceLeaseReport> = {
+  encode(message: AdvanceLeaseReport, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== 0) {
+      writer.uint32(8).uint64(message.id);
+    }
+    if (message.isUnused !== false) {
+      writer.uint32(16).bool(message.isUnused);
+    }
+    if (message.token !== undefined) {
+      writer.uint32(26).string(message.token);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AdvanceLeaseReport {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAdvanceLeaseReport();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.id = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.isUnused = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.token = reader.string();
             continue;
           }
         }
@@ -2038,6 +2206,8 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     permitWaitMs: undefined,
     hasSkippedJobs: undefined,
     needsScan: undefined,
+    advanceLeaseId: undefined,
+    isDeferred: undefined,
   };
 }
 
@@ -2081,6 +2251,12 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.needsScan !== undefined) {
       writer.uint32(104).bool(message.needsScan);
+    }
+    if (message.advanceLeaseId !== undefined) {
+      writer.uint32(112).uint64(message.advanceLeaseId);
+    }
+    if (message.isDeferred !== undefined) {
+      writer.uint32(120).bool(message.isDeferred);
     }
     return writer;
   },
@@ -2200,6 +2376,22 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             }
 
             message.needsScan = reader.bool();
+            continue;
+          }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.advanceLeaseId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.isDeferred = reader.bool();
             continue;
           }
         }

@@ -165,7 +165,23 @@ export interface QueueProgressValue {
     | QueueReview
     | undefined;
   /** Present from before a batch of dead letters is written until its jobs are finished. Earlier versions ignore it. */
-  pendingLetters?: QueuePendingLetters | undefined;
+  pendingLetters?:
+    | QueuePendingLetters
+    | undefined;
+  /** Present until the partition leader has reported whether it has used the lease. Earlier versions ignore it. */
+  advanceLease?: QueueAdvanceLease | undefined;
+}
+
+/** A lease on the next record of an empty queue, granted to a waiting worker before that record exists. */
+export interface QueueAdvanceLease {
+  /** The id of the round that granted it. */
+  id: number;
+  offset: number;
+  worker: string;
+  leaseMs: number;
+  attemptsMax: number;
+  /** True if a later leader's log had no record at the offset. The worker may be running a record that was lost. */
+  isVoid: boolean;
 }
 
 /** A batch that may be in a partition of the dead-letter topic. */
@@ -695,6 +711,7 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     retryCount: undefined,
     review: undefined,
     pendingLetters: undefined,
+    advanceLease: undefined,
   };
 }
 
@@ -756,6 +773,9 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.pendingLetters !== undefined) {
       QueuePendingLetters.encode(message.pendingLetters, writer.uint32(258).fork()).join();
+    }
+    if (message.advanceLease !== undefined) {
+      QueueAdvanceLease.encode(message.advanceLease, writer.uint32(266).fork()).join();
     }
     return writer;
   },
@@ -923,6 +943,115 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             }
 
             message.pendingLetters = QueuePendingLetters.decode(reader, reader.uint32());
+            continue;
+          }
+          case 33: {
+            if (tag !== 266) {
+              break;
+            }
+
+            message.advanceLease = QueueAdvanceLease.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseQueueAdvanceLease(): QueueAdvanceLease {
+  return { id: 0, offset: 0, worker: "", leaseMs: 0, attemptsMax: 0, isVoid: false };
+}
+
+export const QueueAdvanceLease: MessageFns<QueueAdvanceLease> = {
+  encode(message: QueueAdvanceLease, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== 0) {
+      writer.uint32(8).uint64(message.id);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(16).uint64(message.offset);
+    }
+    if (message.worker !== "") {
+      writer.uint32(26).string(message.worker);
+    }
+    if (message.leaseMs !== 0) {
+      writer.uint32(32).uint32(message.leaseMs);
+    }
+    if (message.attemptsMax !== 0) {
+      writer.uint32(40).uint32(message.attemptsMax);
+    }
+    if (message.isVoid !== false) {
+      writer.uint32(48).bool(message.isVoid);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueAdvanceLease {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueAdvanceLease();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.id = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.worker = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.leaseMs = reader.uint32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.attemptsMax = reader.uint32();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.isVoid = reader.bool();
             continue;
           }
         }

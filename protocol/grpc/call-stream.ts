@@ -5,12 +5,12 @@
  * connect or authenticate. A call that fails with the stream may have been executed.
  */
 import type * as grpc from '@grpc/grpc-js'
-import { fromErrorDetail } from '../../protocol/grpc/error-wire.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
-import { StreamedCall, StreamedResult } from '../../protocol/gen/tidemark/v1/log.ts'
+import { fromErrorDetail } from './error-wire.ts'
+import { type Outcome, TidemarkError } from '../errors.ts'
+import { StreamedCall, StreamedResult } from '../gen/tidemark/v1/log.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
-import type { DirectCodec } from '../../protocol/grpc/direct-client.ts'
-import type { MessageStream, StreamEvents } from './transport.ts'
+import type { DirectCodec } from './direct-client.ts'
+import type { MessageStream, StreamEvents } from './message-stream.ts'
 
 export const CALL_STREAM_CODEC: DirectCodec<StreamedCall, StreamedResult> = {
   requestSerialize: (call) => Buffer.from(StreamedCall.encode(call).finish()),
@@ -71,9 +71,9 @@ export class CallStream {
   }
 
   /** Requires `isReady`. After a timeout the stream takes no further calls, because its connection may be dead. */
-  async call<Request, Response>(method: grpc.MethodDefinition<Request, Response>, request: Request, timeoutMs: number): Promise<Response> {
+  async call<Request, Response>(method: grpc.MethodDefinition<Request, Response>, request: Request, timeoutMs: number, caller?: string): Promise<Response> {
     const correlationId = ++this.#lastId
-    const message = { correlationId, path: method.path, request: method.requestSerialize(request) }
+    const message = { correlationId, path: method.path, request: method.requestSerialize(request), caller }
     const result = await new Promise<StreamedResult | TidemarkError>((settle) => {
       const timer = this.#timers.after(timeoutMs, () => {
         this.#settle(correlationId, new TidemarkError('REQUEST_TIMED_OUT', `${this.#address} did not respond within ${timeoutMs} ms`))
@@ -84,7 +84,7 @@ export class CallStream {
     })
     if (TidemarkError.is(result)) throw result
     if (result.error === undefined) return method.responseDeserialize(result.response)
-    const error = fromErrorDetail(result.error)
+    const error = fromErrorDetail(result.error, result.outcome as Outcome | undefined)
     if (error.code === 'UNSUPPORTED') this.#unsupported.add(method.path)
     throw error
   }
