@@ -407,7 +407,13 @@ class Node implements RunningNode {
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
       openSource: this.#options.openSource ?? openKafkaSource,
-      connect: (hop) => remoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels(), this.#network.dial === undefined ? this.#callStreams : undefined),
+      connect: (hop) =>
+        remoteNode(
+          hop,
+          cluster.registeredAddress(hop.nodeId),
+          () => cluster.loadChannels(),
+          this.#network.dial === undefined ? this.#callStreams : undefined,
+        ),
       createGroups: async (partitions) => {
         await this.#startLagHistory()
         const { createCoordinator } = await import('../groups/coordinator.ts')

@@ -55,7 +55,7 @@ async function listOnce(
       kind: 'read',
       partitions: led,
       timeoutMs: TIMEOUT_MS,
-      local: () => coordinator.list(filter),
+      local: () => coordinator.listCurrent(filter),
       remote: (node) => node.listQueues(filter),
     })
     // Check that the node listed exactly the shards that it leads. Right after a failover, two nodes may list the same shard.

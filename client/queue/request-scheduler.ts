@@ -330,7 +330,9 @@ export class RequestScheduler {
       (request === partition.left || request.settlements.length > 0 || this.#events.capacity() <= 0)
     if (request.maxJobs > 0) {
       partition.wasEmpty = response.jobs.length === 0
-      partition.hasMore = !partition.wasEmpty || isCutShort
+      // While jobs arrive one at a time, the next long poll starts at once, so that the node can lease its job in advance.
+      const isDrained = response.jobs.length === 1 && request.isParked && request.maxJobs > 1 && this.#settings.hasPriority !== true
+      partition.hasMore = (!partition.wasEmpty && !(isDrained && this.#ordering.policy === undefined)) || isCutShort
     }
     if (response.jobs.length > 0) this.#partitions = [...this.#partitions.filter((one) => one !== partition), partition]
   }

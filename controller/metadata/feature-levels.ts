@@ -58,6 +58,7 @@ const FEATURES = {
   'hold-release': { level: 8, title: 'the release of results that a deleted queue has held' },
   'degraded-nodes': { level: 8, title: 'the demotion of degraded nodes' },
   'shared-limits': { level: 8, title: 'sharedLimits in queues' },
+  'advance-leases': { level: 8, title: 'advance leases in queues' },
   'move-tasks': { level: 8, title: 'the message move tasks of SQS' },
   'point-handover': { level: 8, title: 'restore points that outlast new topics and leaders' },
   'job-retries': { level: 8, title: 'retrying a job, running it now or freeing its deduplication value' },

@@ -71,7 +71,12 @@ export class CallStream {
   }
 
   /** Requires `isReady`. After a timeout the stream takes no further calls, because its connection may be dead. */
-  async call<Request, Response>(method: grpc.MethodDefinition<Request, Response>, request: Request, timeoutMs: number, caller?: string): Promise<Response> {
+  async call<Request, Response>(
+    method: grpc.MethodDefinition<Request, Response>,
+    request: Request,
+    timeoutMs: number,
+    caller?: string,
+  ): Promise<Response> {
     const correlationId = ++this.#lastId
     const message = { correlationId, path: method.path, request: method.requestSerialize(request), caller }
     const result = await new Promise<StreamedResult | TidemarkError>((settle) => {

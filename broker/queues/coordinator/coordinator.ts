@@ -28,10 +28,11 @@ import type { PartitionRegistry } from '../../partitions/partition-registry.ts'
 import type { Marker } from '../../transactions/markers.ts'
 import { DEFAULT_LEASE_RULES } from '../state/attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts, type StateChange } from '../dead-letters/mover.ts'
-import { applyTimeouts, decideRound, refusedSettlements } from '../state/decide-round.ts'
+import { applyTimeouts, decideRound, refusedSettlements, type WorkerResult } from '../state/decide-round.ts'
 import { deleteState, expireJobs, expireOldJobs, type PurgedRange, purge, restart } from '../state/finish-jobs.ts'
 import type { ScannedRange } from '../state/intake.ts'
 import type { JobCutoff } from '../leader/job-retention.ts'
+import { AdvanceRecall } from './advance-recall.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { activeTaskOf, isMovingBatch } from '../move-tasks/task-state.ts'
 import { HeldPermits, type PermitParts } from '../limits/concurrency/partition-permits.ts'
@@ -44,7 +45,7 @@ import { JOB } from '../state/queue-memory.ts'
 import { queueKey } from '../state/queue-records.ts'
 import { BLOCK_OFFSETS, isUnfinished, type QueueId, type QueueRecord, type QueueState } from '../state/queue-state.ts'
 import { Archiver, type ArchiverParts, isArchiveBehind } from '../results/archiver.ts'
-import { type RoundRequest, type RoundResponse, resultBytesOf, type WorkerCall } from '../state/round.ts'
+import { type RoundRequest, type RoundResponse, resultBytesOf, type WorkerCall, type WorkerResponse } from '../state/round.ts'
 import { MEMORY_FULL_WARNING_MS, MIXED_ORDERING_WINDOW_MS, warningsOf } from '../warnings.ts'
 
 /** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
@@ -128,6 +129,7 @@ export interface CoordinatorParts
 
 export class QueueCoordinator {
   readonly topic: InternalTopic
+  readonly advanceLeases: AdvanceRecall
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveQueue, QueueRecord>
   readonly #transactions: QueueTransactions
@@ -146,6 +148,7 @@ export class QueueCoordinator {
     this.topic = parts.topic
     this.#transactions = new QueueTransactions({ ...parts, nowMs: (shard) => this.#nowMs(shard) })
     this.#archiver = new Archiver({ ...parts, shards: () => this.shards() })
+    this.advanceLeases = new AdvanceRecall(parts)
     this.#permits = new HeldPermits(parts)
     this.#deadLetters = new DeadLetterMover(parts)
     this.#shards = new Shards({
@@ -213,7 +216,7 @@ export class QueueCoordinator {
     const calls = graceMs === 0 ? request.calls : request.calls.map(withLeaseGrace)
     const resultBytes = calls.reduce((sum, call) => sum + resultBytesOf(call), 0)
     if (resultBytes > 0) this.#archiver.admit(shard, resultBytes)
-    const { live, results, hasSkippedJobs } = await this.#change(shard, key, (queue, nowMs) => {
+    const { live, results, hasSkippedJobs, isDeferred } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkQueueLimit(topic, queueId)
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
       if (request.isDedupeFull === true) queue.dedupeFullUntilMs = nowMs + DEDUPE_FULL_WARNING_MS
@@ -226,36 +229,40 @@ export class QueueCoordinator {
       const { jobCutoff } = queue
       const cutoffOffset =
         jobCutoff && jobCutoff.leaderEpoch === request.leader?.epoch && this.#isCurrent(queueId, jobCutoff) ? jobCutoff.offset : 0
-      const result = decideRound(queue.state, { ...request, calls, policy }, { ...limits, leasesMax, partitionCount, nowMs, cutoffOffset })
+      const advance = this.#allowedAdvance(queue, request)
+      const result = decideRound(
+        queue.state,
+        { ...request, calls, policy, advance },
+        { ...limits, leasesMax, partitionCount, nowMs, cutoffOffset },
+      )
       const respond = () => {
-        queue.watch.report(calls, result.results)
-        return { live: queue, results: result.results, hasSkippedJobs: result.hasSkippedJobs }
+        if (result.isDeferred !== true) queue.watch.report(calls, result.results)
+        return { live: queue, results: result.results, hasSkippedJobs: result.hasSkippedJobs, isDeferred: result.isDeferred }
       }
       return { records: result.records, respond }
     })
-    const permits = this.#permits.ofRound(shard, key, queueId, request)
+    const permits = isDeferred === true ? undefined : this.#permits.ofRound(shard, key, queueId, request)
     const permitWaitMs = permits && (await permits.afterRound(live.state, request, results))
     const nowMs = this.#nowMs(shard)
     const isShortOfMemory = limits.unfinishedMax < settings.unfinished && live.state.trackedCount >= limits.unfinishedMax
     if (isShortOfMemory && (live.state.progress?.nextOffset ?? 0) < request.scanned.upTo)
       live.memoryFullUntilMs = nowMs + MEMORY_FULL_WARNING_MS
     if (live.state.options.unwatched.size > 0) this.#parts.serveOptions(live)
-    if (live.state.pendingAcks !== undefined) this.#transactions.expediteBlockers(live.state, calls, results)
+    if (live.state.pendingAcks !== undefined && isDeferred !== true) this.#transactions.expediteBlockers(live.state, calls, results)
     return {
       ...queueStatus(live, nowMs, { leases: settings.leases, unfinished: limits.unfinishedMax, isShortOfMemory }),
       permitWaitMs,
       hasSkippedJobs,
-      answers: results.map((result) => ({
-        ...refusedSettlements(result),
-        leased: result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
-          offset,
-          attempt,
-          isLast,
-          leaseMs: Math.max(0, untilMs - graceMs - nowMs),
-          isSuspect,
-        })),
-      })),
+      isDeferred,
+      answers: results.map((result) => answerOf(result, nowMs + graceMs)),
     }
+  }
+
+  #allowedAdvance(queue: LiveQueue, { advance }: RoundRequest): RoundRequest['advance'] {
+    if (advance?.wanted === undefined) return advance
+    const { report, wanted } = advance
+    if (this.advanceLeases.isRecalling(queue) || !allNodesSupport(this.#parts.view.image, 'advance-leases')) return { report }
+    return { report, wanted: { ...wanted, leaseMs: wanted.leaseMs + LEASE_GRACE_MS } }
   }
 
   /** Returns the unused permits of a holding that an earlier coordinator or a failed request has left in the pool. */
@@ -269,20 +276,25 @@ export class QueueCoordinator {
     await this.#transactions.applyMarker(await this.#shards.shardOf(key), key, marker)
   }
 
+  /** Like `list`, but also counts the jobs that are running under advance leases. */
+  async listCurrent(filter: QueueFilter): Promise<QueueListing> {
+    const queues = this.shards().flatMap((shard) => [...queuesOf(shard, filter)])
+    await Promise.all(queues.flatMap((queue) => this.advanceLeases.recall(queue) ?? []))
+    return this.list(filter)
+  }
+
   /** Lists the queues in the shards that this node has loaded. */
-  list({ group, topicId, topicIds }: QueueFilter = {}): QueueListing {
+  list(filter: QueueFilter = {}): QueueListing {
     const { view, settings } = this.#parts
     // Check leadership first, because a partition whose log was opened after the last metadata change has no shard yet.
     this.#shards.review()
     const shards = this.shards()
     const filters: ListedFilter[] = []
     const queues: QueueSummary[] = []
-    const wantedIds = topicId === undefined ? topicIds : [topicId]
     for (const shard of shards) {
-      for (const queue of wantedIds?.values().flatMap((id) => shard.entitiesOf(id)) ?? shard.entities.values()) {
+      for (const queue of queuesOf(shard, filter)) {
         const { queueId, progress } = queue.state
-        if ((group ?? queueId.group) !== queueId.group || progress === undefined || view.image.restorableTopics.has(queueId.topicId))
-          continue
+        if (progress === undefined || view.image.restorableTopics.has(queueId.topicId)) continue
         const nowMs = this.#nowMs(shard)
         const untilMs = progress.shared?.pause?.untilMs ?? 0
         if (progress.shared === undefined)
@@ -294,7 +306,8 @@ export class QueueCoordinator {
   }
 
   /** Returns up to `max` of the queue's oldest unfinished jobs, without leasing them. */
-  peek(queueId: QueueId, max: number, filter: PeekFilter = {}): Promise<PeekResult> {
+  async peek(queueId: QueueId, max: number, filter: PeekFilter = {}): Promise<PeekResult> {
+    if (max > 0) await this.advanceLeases.recall(await this.inspect(queueId, (queue) => queue))
     return this.inspect(queueId, ({ state }) => {
       const { nextOffset, initialPartitionCount, isProvisional, retryCount } = state.progress ?? {}
       const jobs = oldestOf(state, max, filter)
@@ -321,7 +334,7 @@ export class QueueCoordinator {
     const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, queueId)
-    return this.#change(shard, key, (queue, nowMs) => {
+    return this.#changeAfterRecall(shard, key, (queue, nowMs) => {
       const decision = decide(queue.state, nowMs)
       if (queue.isGone && decision.records.length > 0) this.#checkQueueLimit(topic, queueId)
       return decision
@@ -348,7 +361,7 @@ export class QueueCoordinator {
     const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, queueId)
-    await shard.changeInPieces(key, ({ state }) => {
+    const decide = ({ state }: LiveQueue): readonly QueueRecord[] => {
       const count = state.counts.leased + state.counts.dead
       if (count > 0) {
         const message = `group ${queueId.group} has ${count} jobs of ${topic}-${queueId.partition} in progress; stop its workers or pause it`
@@ -357,7 +370,8 @@ export class QueueCoordinator {
       if (offset === undefined) return deleteState(state)
       if (state.isGone) this.#checkQueueLimit(topic, queueId)
       return restart(state, offset, this.#partitionCount(topic))
-    })
+    }
+    await this.advanceLeases.after(shard.entities.get(key), () => shard.changeInPieces(key, decide))
   }
 
   async reportRetention(
@@ -365,7 +379,7 @@ export class QueueCoordinator {
     { logStartOffset, atRiskOffset, validMs, createAtOffset, jobCutoff }: RetentionReport,
   ): Promise<void> {
     const key = queueKey(queueId)
-    await this.#change(await this.#shards.shardOf(key), key, (queue, nowMs) => {
+    await this.#changeAfterRecall(await this.#shards.shardOf(key), key, (queue, nowMs) => {
       if (jobCutoff !== undefined) {
         queue.jobCutoff = jobCutoff
         const records = this.#isCurrent(queueId, jobCutoff)
@@ -403,6 +417,14 @@ export class QueueCoordinator {
       }
       return { records, respond: logged, isProgress: true }
     })
+  }
+
+  #changeAfterRecall<Result>(
+    shard: QueueShard,
+    key: string,
+    decide: (queue: LiveQueue, nowMs: number) => Decision<QueueRecord, Result>,
+  ): Promise<Result> {
+    return this.advanceLeases.after(shard.entities.get(key), () => this.#change(shard, key, decide))
   }
 
   #gapsOf({ topicId, partition }: QueueId): Gaps {
@@ -540,6 +562,25 @@ export class QueueCoordinator {
     queue.retryAtMs = clock.monotonic() + RETRY_MS
     log.debug('queue.unwritten', { ...queue.state.queueId, error: TidemarkError.from(error).message })
   }
+}
+
+function queuesOf(shard: QueueShard, { group, topicId, topicIds }: QueueFilter): Iterable<LiveQueue> {
+  const wantedIds = topicId === undefined ? topicIds : [topicId]
+  const queues = wantedIds?.values().flatMap((id) => shard.entitiesOf(id)) ?? shard.entities.values()
+  return group === undefined ? queues : queues.filter(({ state }) => state.queueId.group === group)
+}
+
+/** The lease durations count from `fromMs`. */
+function answerOf(result: WorkerResult, fromMs: number): WorkerResponse {
+  const leased = result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
+    offset,
+    attempt,
+    isLast,
+    leaseMs: Math.max(0, untilMs - fromMs),
+    isSuspect,
+  }))
+  const { lost, blocked, cancelled } = refusedSettlements(result)
+  return { lost, blocked, cancelled, leased }
 }
 
 function oldestOf(queue: QueueState, max: number, { fromOffset = 0, state: wanted }: PeekFilter): TrackedJob[] {

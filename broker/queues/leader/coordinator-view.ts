@@ -89,6 +89,17 @@ export class CoordinatorView {
     this.#isOutdated = true
   }
 
+  /** Moves past a job that was delivered under an advance lease. */
+  skipJob(): void {
+    this.#status &&= { ...this.#status, nextOffset: this.#status.nextOffset + 1 }
+  }
+
+  /** Records the response to a deferred round, which must be repeated. */
+  deferred(status: QueueStatus): void {
+    this.#status = status
+    this.markOutdated()
+  }
+
   beginRound(): void {
     this.#isOutdated = false
   }
@@ -101,6 +112,8 @@ export class CoordinatorView {
   /** `stalledUntilMs` is set if the leader has cut the scan short, and must not scan further until then. */
   update(status: QueueStatus, scanned: ScannedRange, stalledUntilMs?: number, isRescanBlocked = false): void {
     this.#isRescanBlocked = isRescanBlocked
+    // A coordinator of an earlier version ignores the report on an advance lease, so the skipped job must be scanned again.
+    if (this.#status?.advanceLeaseId !== undefined && status.nextOffset < this.#status.nextOffset) this.markOutdated()
     // Infer the limit on unfinished jobs only if the coordinator had already accepted this leader. Before that, a lack of progress may only
     // mean that the scan started at too high an offset.
     this.#isAtLimit = this.isLeaderAccepted && scanned.jobs.length > 0 && status.nextOffset <= scanned.from

@@ -120,6 +120,15 @@ export class JobReader {
     return range
   }
 
+  /** Scans the record at `offset`, if it is committed and retained. */
+  async scanOne(offset: number): Promise<Scan> {
+    const { name, records, stableOffset } = this.#partition
+    if (offset < records.logStartOffset || offset >= stableOffset) return { from: offset, upTo: offset, jobs: [] }
+    const range = await this.#scanRecords(this.#records, offset, 1, undefined, withoutKey)
+    if (range.upTo > offset) return range
+    throw new TidemarkError('BUSY', `cannot read job ${offset} of ${name}: limits.read_memory is exhausted`, { retryAfterMs: 100 })
+  }
+
   async #scanRecords(
     reader: RecordReader,
     from: number,

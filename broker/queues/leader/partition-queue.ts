@@ -15,6 +15,7 @@ import type { ReadMemory } from '../../limits/read-memory.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { ParkedFetch, Purgatory } from '../../partitions/purgatory.ts'
 import type { DecodingFilter } from '../../records/decoding-filter.ts'
+import { AdvanceDelivery, reportOn } from './advance-delivery.ts'
 import { CoordinatorView } from './coordinator-view.ts'
 import type { ScannedRange } from '../state/intake.ts'
 import { JobReader, type LeasedRecords, type Scan } from './job-reader.ts'
@@ -32,6 +33,7 @@ import {
   type RoundResponse,
   resultBytesOf,
   type Settlement,
+  type WorkerCall,
   type WorkerResponse,
 } from '../state/round.ts'
 
@@ -78,6 +80,8 @@ const BLOCKED_BACKOFF_MS = 1000
 
 const EMPTY_RESPONSE: JobResponse = { jobs: [], bytes: 0, lost: [], waitedMs: 0 }
 const NO_JOBS: LeaseRequest = { max: 0, leaseMs: 0, attemptsMax: 0 }
+/** Causes a round. It retires an id that no worker has, which changes nothing and does not create the queue. */
+const EMPTY_CALL: WorkerCall = { worker: '', settlements: [], wanted: NO_JOBS, retirement: { received: [] } }
 
 export interface PartitionQueueParts {
   readonly partition: Partition
@@ -110,6 +114,7 @@ export class PartitionQueue {
   readonly #ordering: OrderingMonitor
   readonly #policies: LeaderPolicies
   readonly #options: LeaderOptions
+  readonly #advance: AdvanceDelivery
   /** The pending worker requests, in order of arrival. */
   #calls: PendingCall[] = []
   /** The average size of the records in the last response that had any. */
@@ -131,6 +136,7 @@ export class PartitionQueue {
     this.#policies = new LeaderPolicies(parts.shared, parts.clock, parts.createFilter)
     this.#options = new LeaderOptions(parts.options, parts.clock, parts.log)
     this.#ordering = new OrderingMonitor(parts.clock)
+    this.#advance = new AdvanceDelivery(parts, () => this.#submitOwn(EMPTY_CALL))
     this.usedMs = parts.clock.monotonic()
   }
 
@@ -210,17 +216,19 @@ export class PartitionQueue {
   /** Discards the cached position of the queue, so that it is fetched from the coordinator again. */
   refresh(): void {
     this.#view.invalidate()
+    this.#advance.end()
     void this.#runRounds()
   }
 
   /** Serves the waiting requests after a transaction has ended, which may have unblocked a key or resumed a lease. */
   wake(): void {
     this.#view.markOutdated()
+    this.#advance.end()
     void this.#runRounds()
   }
 
   get isBusy(): boolean {
-    return this.#isRunning
+    return this.#isRunning || this.#advance.isOpen
   }
 
   /** When the rate limit or a pause next allows a job to start (monotonic). Undefined unless the queue is waiting for that. */
@@ -236,6 +244,7 @@ export class PartitionQueue {
 
   close(reason: TidemarkError): void {
     this.#isClosed = true
+    this.#advance.drop()
     this.#failAll(reason)
     this.#reader.stopWaiting()
     this.dropRecords()
@@ -263,12 +272,20 @@ export class PartitionQueue {
   }
 
   #settle(worker: string, settlements: readonly Settlement[]): void {
-    const call = { worker, settlements, wanted: NO_JOBS }
+    this.#submitOwn({ worker, settlements, wanted: NO_JOBS })
+  }
+
+  #submitOwn(call: WorkerCall): void {
     this.submit({ ...call, maxBytes: 0, deadlineMs: 0, isOrdered: false, fromEnd: false, check: () => {} }, (response) => {
       if (!TidemarkError.is(response)) return
       // The settlement failed, typically because leadership has moved. The new leader does not know about these jobs, so settle them
       // directly with the coordinator.
-      const request = { calls: [call], scanned: { from: 0, upTo: 0, jobs: [] }, logStartOffset: 0 }
+      const request = {
+        calls: [call],
+        scanned: { from: 0, upTo: 0, jobs: [] },
+        logStartOffset: 0,
+        advance: { report: this.#advance.report },
+      }
       // If the coordinator request fails too, the jobs are redelivered when their leases expire.
       this.#parts.decide(request).catch(() => {})
     })
@@ -291,6 +308,7 @@ export class PartitionQueue {
     }
     this.#calls = this.#calls.filter(({ isDone }) => !isDone)
     if (this.#calls.length === 0 && !this.#isRunning) this.#unpark()
+    this.#advance.review()
   }
 
   #needsRound(): boolean {
@@ -321,13 +339,7 @@ export class PartitionQueue {
 
   async #runRound(): Promise<void> {
     const { partition, random } = this.#parts
-    if (!this.#view.isCurrentEpoch) {
-      this.#view.beginEpoch()
-      this.#policies.reset()
-      this.#options.reset()
-      // Drop the cached records, because the log may have been truncated while another node was the leader.
-      this.#reader.clear()
-    }
+    if (!this.#view.isCurrentEpoch) this.#beginEpoch()
     let calls = this.#selectCalls()
     if (calls.length === 0) return
     this.#view.beginRound()
@@ -336,9 +348,11 @@ export class PartitionQueue {
       partition.checkLeadership(leader.epoch)
       partition.checkWatermarkKnown()
       if (this.#policies.concerns(calls)) calls = await this.#policies.accept(calls)
-      if (calls.length === 0) return this.#sweep()
+      if (calls.length === 0) return
       const requests = calls.map(({ request }) => request)
       const { isLeaderAccepted, status } = this.#view
+      if (status?.advanceLeaseId !== undefined && status.advanceLeaseId !== this.#advance.report?.id)
+        await this.#inheritAdvanceLease(status.advanceLeaseId, status.nextOffset, requests)
       let policy = this.#policies.policyOf(requests, this.#ordering.isMixed, partition.stableOffset)
       const rescanned = await this.#rescan(requests, policy)
       let scanned = await this.#scan(requests, policy)
@@ -352,6 +366,9 @@ export class PartitionQueue {
         policy = { ...policy, startsMax: await this.#policies.allowedStarts(status, requests) }
       // Check leadership again, because the leader epoch may have changed while the records were being read.
       partition.checkLeadership(leader.epoch)
+      const delivery = this.#deliverInAdvance(calls, scanned, policy)
+      if (delivery !== undefined) return await delivery
+      const round = Math.floor(random.float() * ROUND_IDS)
       const { response, sentMs } = await this.#callCoordinator(calls, {
         calls: requests.map((request) => ({ ...request, wanted: this.#withRestOfBatch(request, calls.length, scanned) })),
         scanned,
@@ -365,8 +382,11 @@ export class PartitionQueue {
         logStartOffset: partition.records.logStartOffset,
         endOffset: partition.stableOffset,
         leader,
-        round: Math.floor(random.float() * ROUND_IDS),
+        round,
+        advance: this.#advance.beginRound(round, partition.stableOffset, calls, this.#allowsAdvanceLease ? this.#calls : []),
       })
+      if (!this.#isClosed) this.#advance.endRound(response)
+      if (response.isDeferred === true) return this.#view.deferred(response)
       // A first round that only retires ids may have found no queue, in which case the response has no valid position.
       if (status !== undefined || !onlyRetires(requests))
         this.#view.update(response, scanned, stalledUntilMs, rescanned?.blocked !== undefined)
@@ -380,9 +400,39 @@ export class PartitionQueue {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       for (const call of calls) call.complete(error)
+    } finally {
+      this.#releaseMemory()
+      this.#sweep()
     }
-    this.#releaseMemory()
-    this.#sweep()
+  }
+
+  #beginEpoch(): void {
+    this.#view.beginEpoch()
+    this.#advance.end()
+    this.#policies.reset()
+    this.#options.reset()
+    // Drop the cached records, because the log may have been truncated while another node was the leader.
+    this.#reader.clear()
+  }
+
+  get #allowsAdvanceLease(): boolean {
+    const { filter, concurrency, hasRate } = this.#policies
+    return filter === undefined && concurrency === undefined && !hasRate && !this.#leasesNothing
+  }
+
+  /** Delivers the scanned job without calling the coordinator. Returns undefined unless an advance lease allows that. */
+  #deliverInAdvance(calls: readonly PendingCall[], scanned: Scan, policy: RoundPolicy | undefined): Promise<void> | undefined {
+    const isAllowed = policy?.ordering === 'none' && policy.perKey === 0 && this.#allowsAdvanceLease
+    const taken = isAllowed ? this.#advance.take(scanned, calls) : undefined
+    if (taken === undefined) return undefined
+    this.#view.skipJob()
+    return this.#deliver([taken.poll], [{ lost: [], leased: [taken.leased] }], taken.sentMs, undefined)
+  }
+
+  /** An earlier leader's lease counts as used if its record exists. If the worker has not received the job, its retirement releases it. */
+  async #inheritAdvanceLease(id: number, offset: number, requests: readonly JobRequest[]): Promise<void> {
+    const { jobs } = await this.#options.authorize(await this.#reader.scanOne(offset), requests)
+    this.#advance.report = reportOn(id, offset, jobs[0])
   }
 
   /** Reports whether a scan is blocked. If it is, returns when to scan again (monotonic). */
@@ -589,7 +639,7 @@ export class PartitionQueue {
   }
 
   #park(): void {
-    if (this.#calls.length === 0) return
+    if (this.#calls.length === 0 || this.#isRunning) return
     const { partition, purgatory, clock, timers } = this.#parts
     try {
       // Check leadership before parking. The queue was not parked while it processed requests, so it would have missed a topic deletion or

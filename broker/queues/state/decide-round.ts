@@ -4,6 +4,7 @@
  */
 import { type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
 import { gapAt, type Gaps } from '../../../protocol/offset-gaps.ts'
+import { endAdvanceLease, grantAdvanceLease, voidAdvanceLease } from './advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill } from './intake.ts'
@@ -33,7 +34,7 @@ export interface WorkerResult {
   readonly leased: readonly GrantedLease[]
 }
 
-export interface RoundResult extends Pick<RoundResponse, 'hasSkippedJobs'> {
+export interface RoundResult extends Pick<RoundResponse, 'hasSkippedJobs' | 'isDeferred'> {
   readonly records: readonly QueueRecord[]
   /** One result for each worker request in the round, in order. */
   readonly results: readonly WorkerResult[]
@@ -56,6 +57,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   )
   draft.nowMs = context.nowMs
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context.gaps)
+  if (!endAdvanceLease(draft, request, isLogContinuous)) return { records: [], results: [], isDeferred: true }
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
   if (!draft.progress.hasWorkers && request.calls.some(({ worker, wanted }) => wanted.max > 0 && !isWebhookWorker(worker)))
     draft.progress.hasWorkers = true
@@ -79,6 +81,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   const { leasesMax } = late ?? context
   const leasing = { nowMs, rules, leasesMax, endOffset: request.endOffset }
   const leased = mayLease ? leaseJobs(state, draft, request.calls, leasing, request.policy?.startsMax) : []
+  if (mayLease && leasesMax > 0 && request.advance?.wanted !== undefined) grantAdvanceLease(state, draft, request.advance.wanted, rules)
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
   draft.progress.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
   const records = draft.records()
@@ -173,6 +176,7 @@ function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo, gaps: Gaps
   // A queue that was restored from a later moment than its topic has scanned records that are lost.
   const gap = gapAt(gaps, draft.nextOffset)
   const upTo = Math.min(inherited.upTo, gap?.startOffset ?? inherited.upTo)
+  voidAdvanceLease(draft, upTo)
   if (upTo < draft.nextOffset) restoreSuperseded(draft, upTo)
   draft.truncate(upTo, epoch)
   if (gap !== undefined) for (const [offset] of draft.jobs(gap.startOffset, gap.endOffset)) draft.set(offset, undefined)

@@ -1,5 +1,6 @@
 /** Leases the available jobs of a queue to a batch of worker requests. Pure. */
 import type { LeaseRules } from '../../../protocol/jobs/queue-rules.ts'
+import { firstFreeAttempt } from './advance-lease.ts'
 import { afterReject, isLastAttempt, UNLIMITED_ATTEMPTS } from './attempts.ts'
 import type { Draft } from './draft.ts'
 import { expiryOf } from './option-state.ts'
@@ -72,7 +73,7 @@ export function leaseJobs(
         leaseMs,
         reason: '',
         isolation: rules.countsEveryExpiry ? 'shared' : isolationOf(job, wanted),
-        attempts: Math.min(job.attempts + 1, UNLIMITED_ATTEMPTS - 1),
+        attempts: job.attempts === 0 ? firstFreeAttempt(draft, offset, worker) : Math.min(job.attempts + 1, UNLIMITED_ATTEMPTS - 1),
         key: job.key,
         attemptsMax,
         excusedCount: job.excusedCount,

@@ -28,6 +28,7 @@ export function copyProgress(from: QueueProgress): Mutable<QueueProgress> {
     review: from.review,
     retryCount: from.retryCount,
     pendingLetters: from.pendingLetters,
+    advanceLease: from.advanceLease,
   } satisfies Record<Exclude<Field, 'shared'>, unknown>
 }
 

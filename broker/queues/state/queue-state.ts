@@ -10,7 +10,7 @@
  * Offsets are grouped into blocks. Each block is one record of the state log, and is rewritten whenever one of its jobs changes. A block
  * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
-import type { QueuePendingLetters, RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
+import type { QueueAdvanceLease, QueuePendingLetters, RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { ProducerEpoch } from '../../transactions/markers.ts'
 import { stackBytesOf } from './job-stacks.ts'
 import { expiryOf, isBlocked, isOptionRecord, type OptionRecord, OptionState, type StoredOptions } from './option-state.ts'
@@ -257,6 +257,8 @@ export interface QueueProgress {
   readonly retryCount?: number | undefined
   /** See `../dead-letters/writer.ts`. It is removed as soon as one of its jobs is no longer dead. */
   readonly pendingLetters?: QueuePendingLetters | undefined
+  /** See `advance-lease.ts`. */
+  readonly advanceLease?: QueueAdvanceLease | undefined
   /** Set only in `SHARED_PARTITION`. */
   readonly shared?: SharedState | undefined
 }

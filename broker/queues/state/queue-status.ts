@@ -1,5 +1,6 @@
 /** What the coordinator tells a partition leader about a queue after each round. Pure. */
 import type { QueueSettings } from '../../config/node-config.ts'
+import { openAdvanceLease } from './advance-lease.ts'
 import { rescanOffset } from './intake.ts'
 import type { LiveQueue } from '../coordinator/live-queue.ts'
 import { isMovingBatch } from '../move-tasks/task-state.ts'
@@ -42,5 +43,6 @@ export function queueStatus(
     hasBacklogs: (progress?.backlogs.length ?? 0) > 0,
     rescanOffset: rescanOffset(state, unfinished),
     isRechecking: progress?.recheck && true,
+    advanceLeaseId: openAdvanceLease(progress)?.id,
   }
 }

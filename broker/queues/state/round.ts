@@ -1,4 +1,5 @@
 /** The messages of a round: the worker requests that a partition leader sends to the coordinator together, and the coordinator's response. */
+import type { AdvanceLeaseCall } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { RankedQueue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import type { Retirement } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import type { Ordering } from '../../../protocol/jobs/queue-policy.ts'
@@ -105,6 +106,8 @@ export interface RoundRequest {
   readonly logStartOffset: number
   /** The last stable offset of the partition. Undefined if the sender runs an earlier version. */
   readonly endOffset?: number | undefined
+  /** See `advance-lease.ts`. Undefined if the sender runs an earlier version. */
+  readonly advance?: AdvanceLeaseCall | undefined
   /** Idempotency key: a retry with the same id gets the same response. Omitted if the sender never retries. */
   readonly round?: number | undefined
 }
@@ -161,6 +164,8 @@ export interface QueueStatus {
   readonly isRechecking?: boolean | undefined
   /** Set if jobs are waiting for `limits.concurrency`: the time until the leader should try again, unless it is woken earlier. */
   readonly permitWaitMs?: number | undefined
+  /** The id of the advance lease on `nextOffset`, if there is one. */
+  readonly advanceLeaseId?: number | undefined
 }
 
 export interface RoundResponse extends QueueStatus {
@@ -168,6 +173,8 @@ export interface RoundResponse extends QueueStatus {
   readonly answers: readonly WorkerResponse[]
   /** True if ready jobs were settled late or dead-lettered instead of being leased, so that another round may find others. */
   readonly hasSkippedJobs?: boolean | undefined
+  /** True if the round was not applied and has no answers, because the leader must first report on the advance lease. */
+  readonly isDeferred?: boolean | undefined
 }
 
 /** The size of the results and stack traces in a worker's settlements. */

@@ -11,6 +11,7 @@ import { batchAt } from '../batch-at.ts'
 import type { QueueCoordinator } from '../coordinator/coordinator.ts'
 import { hashOf } from '../leader/job-reader.ts'
 import type { LiveQueue } from '../coordinator/live-queue.ts'
+import { openAdvanceLease } from '../state/advance-lease.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import { type CauseStatus, type FailureCause } from '../retries/failure-causes.ts'
 import {
@@ -58,6 +59,7 @@ interface Snapshot {
   readonly queue: LiveQueue
   readonly location: ResultsLocation | undefined
   readonly jobs: readonly JobLookup[]
+  readonly advanceOffset: number | undefined
   /** By the offsets of the jobs that dependencies have failed. */
   readonly causes: ReadonlyMap<number, FailureCause>
 }
@@ -86,10 +88,17 @@ export class JobRequests {
     const keys = new Map<number, number>()
     const leaderEpoch = query.source.partitions[query.queueId.partition]?.leaderEpoch ?? 0
     let [startOffset, endOffset] = [0, 0]
+    let hasAwaitedReport = false
     for (;;) {
       wait.check()
       const snapshot = await this.#lookUp(query, keys)
       const { queue, jobs } = snapshot
+      const reported = hasAwaitedReport ? undefined : this.#advanceReport(query, snapshot, keys, wait)
+      if (reported !== undefined) {
+        hasAwaitedReport = true
+        await reported
+        continue
+      }
       const { knownEnd } = queue.watch
       endOffset = Math.max(endOffset, knownEnd.leaderEpoch === leaderEpoch ? knownEnd.offset : 0, queue.state.progress?.nextOffset ?? 0)
       if (jobs.some(({ offset, state }) => state === 'waiting' && offset >= endOffset)) {
@@ -110,6 +119,23 @@ export class JobRequests {
       if (isOver || known.some(hasEnded)) return this.#resolve(query, { ...snapshot, jobs: known }, explained)
       await (explained === undefined ? this.#waitForChange(query, queue, keys, wait) : sleep(POLL_MS, this.#broker.runtime.timers))
     }
+  }
+
+  /**
+   * If one of the jobs may be running under an advance lease, waits until its state is known. A long poll waits briefly for its outcome
+   * instead, which also saves asking the leader whether the record exists.
+   */
+  #advanceReport(
+    query: JobQuery,
+    { queue, jobs, advanceOffset }: Snapshot,
+    keys: Map<number, number>,
+    wait: WaitOptions,
+  ): Promise<void> | undefined {
+    if (advanceOffset === undefined || !query.offsets.includes(advanceOffset)) return undefined
+    const untilMs = this.#broker.runtime.clock.monotonic() + POLL_MS
+    if (untilMs < wait.untilMs) return jobs.some(hasEnded) ? undefined : this.#waitForChange(query, queue, keys, { ...wait, untilMs })
+    // A round can be waiting for a lookup without causes, which only needs to know whether the jobs have finished.
+    return query.omitsCauses === true ? undefined : Promise.resolve(this.#coordinator.advanceLeases.recall(queue))
   }
 
   /** The states of the jobs at these offsets themselves, without following duplicates or causes. */
@@ -158,6 +184,7 @@ export class JobRequests {
       const snapshot = await this.#coordinator.inspect(query.queueId, (queue) => ({
         queue,
         location: queue.state.results.location,
+        advanceOffset: openAdvanceLease(queue.state.progress)?.offset,
         causes: queue.state.options.causes.of(query.omitsCauses === true ? [] : query.offsets),
         jobs: query.offsets.map((offset) => {
           const job = isLost(query, offset) ? lostStatus(offset) : lookUpJob(queue.state, offset, keys)

@@ -56,9 +56,9 @@ export function serveCalls(broker: Broker, stream: StreamCall<StreamedCall, Stre
     invoke(context, call).then(
       (response) => respond({ correlationId, response, error: undefined }, 0),
       (caught: unknown) => {
-const error = TidemarkError.from(caught)
-respond({ correlationId, response: EMPTY, error: toErrorDetail(error), outcome: isFromNode ? error.outcome : undefined }, 0)
-},
+        const error = TidemarkError.from(caught)
+        respond({ correlationId, response: EMPTY, error: toErrorDetail(error), outcome: isFromNode ? error.outcome : undefined }, 0)
+      },
     )
     // A call runs to its end even if the stream closes.
     return { cancel: () => {} }

@@ -30,7 +30,12 @@ type Send = <Request, Response>(method: MethodDefinition<Request, Response>, req
 
 const STREAMED_METHODS: ReadonlySet<string> = new Set(['decide', 'describeJobs'])
 
-export function remoteNode(hop: Hop, address: PeerAddress | undefined, channels: () => Promise<PeerChannels>, streams?: { load(): Promise<NodeCallStreams> }): RemoteBroker {
+export function remoteNode(
+  hop: Hop,
+  address: PeerAddress | undefined,
+  channels: () => Promise<PeerChannels>,
+  streams?: { load(): Promise<NodeCallStreams> },
+): RemoteBroker {
   const { nodeId, ...options } = hop
   const send: Send = async (method, request) => {
     if (address === undefined) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no known address`, { outcome: 'failed' })

@@ -3,12 +3,18 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Quotas } from '../../../broker/access/quotas.ts'
+import { AdvanceDelivery } from '../../../broker/queues/leader/advance-delivery.ts'
 import { json, type Tidemark } from '../../../client/index.ts'
-import { CallStream, STREAMED_WAIT_MS_MAX } from '../../../protocol/grpc/call-stream.ts'
+import { CALL_STREAM_CODEC, CallStream, STREAMED_WAIT_MS_MAX } from '../../../protocol/grpc/call-stream.ts'
 import { DirectStream } from '../../../protocol/grpc/direct-client.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { CHANNEL_OPTIONS, watchRulesOf } from '../../../protocol/grpc/grpc-dial.ts'
+import { TlsClient } from '../../../runtime/tls-client.ts'
 import { startTidemark } from '../../../testing/index.ts'
 import { usePlace } from '../../faults/support.ts'
 import { extractVersion } from '../../compatibility/history.ts'
+import { authority } from '../tls-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 
 /** Starts workers whose result is the job's number, after they have awaited `before`. */
@@ -28,6 +34,9 @@ function startWorkers(tm: Tidemark, count: number, before: () => unknown = () =>
   return { working, run: async (number: number) => queue.result(await producer.send('jobs', { value: String(number) })) }
 }
 
+/** A node's calls name the original caller. */
+const isFromClient = (call: readonly unknown[]): boolean => call[3] === undefined
+
 function spyOnStreams() {
   const [sends, calls] = [vi.spyOn(DirectStream.prototype, 'send'), vi.spyOn(CallStream.prototype, 'call')]
   onTestFinished(() => void vi.restoreAllMocks())
@@ -44,10 +53,44 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const { calls, streamsWith } = spyOnStreams()
     const { run } = startWorkers(cluster.tm, 12)
     await expect.poll(() => streamsWith('settlements')).toBe(4)
-    for (let number = 0; calls.mock.calls.length < 3; number++) expect(await run(number)).toBe(number)
+    for (let number = 0; calls.mock.calls.filter(isFromClient).length < 3; number++) expect(await run(number)).toBe(number)
     const numbers = Array.from({ length: 200 }, (_, at) => at)
     expect(await Promise.all(numbers.map(run))).toEqual(numbers)
     expect([streamsWith('settlements'), streamsWith('acks')]).toEqual([4, 1])
+  })
+
+  it('delivers consecutive jobs under advance leases, and forwards waits on a stream with the quota of their caller', async () => {
+    const cluster = await deploy()
+    await cluster.createTopic('jobs', { partitions: 1 })
+    const { calls } = spyOnStreams()
+    const takes = vi.spyOn(AdvanceDelivery.prototype, 'take')
+    const { run } = startWorkers(cluster.tm, 1)
+    for (let number = 0; !takes.mock.results.some(({ value }) => value !== undefined); number++) expect(await run(number)).toBe(number)
+    if (!cluster.isSecured) return
+    const counts = vi.spyOn(Quotas.prototype, 'count')
+    while (!calls.mock.calls.some((call) => !isFromClient(call) && call[0].path.endsWith('DescribeJobs'))) await run(0)
+    await run(0)
+    expect(new Set(counts.mock.calls.flatMap(([kind, { access }]) => (kind === 'consumer_byte_rate' ? access.principal : [])))).toEqual(
+      new Set(['User:app']),
+    )
+
+    const refusal = await new Promise((resolve) => {
+      const stream = new DirectStream({
+        method: 'NodeCallStream',
+        address: cluster.entry.address,
+        clientId: '',
+        authorization: cluster.user?.headers.authorization,
+        tls: new TlsClient({ ca: authority.cert }),
+        codec: CALL_STREAM_CODEC,
+        watch: watchRulesOf(CHANNEL_OPTIONS),
+        maxBytes: 1024,
+        events: { message: resolve, closed: resolve },
+        onUnsupported: resolve,
+        unreachable: (details) => new TidemarkError('UNAVAILABLE', details),
+      })
+      stream.send({ correlationId: 1, path: '', request: Buffer.alloc(0) })
+    })
+    expect(refusal).toMatchObject({ code: 'CLUSTER_AUTHORIZATION_FAILED' })
   })
 
   it('returns the result of a job that outlasts the streamed poll, and stops a worker whose token is revoked', async () => {
@@ -55,17 +98,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await cluster.createTopic('jobs', { partitions: 1 })
     const { calls } = spyOnStreams()
     let isSlow = false
+    const first = () => calls.mock.calls.findIndex(isFromClient)
     const { run, working } = startWorkers(
       cluster.tm,
       1,
-      () => isSlow && vi.waitUntil(() => calls.mock.settledResults[0]?.type === 'fulfilled', 30_000),
+      () => isSlow && vi.waitUntil(() => calls.mock.settledResults[first()]?.type === 'fulfilled', 30_000),
     )
-    while (calls.mock.calls.length === 0) await run(0)
+    while (!calls.mock.calls.some(isFromClient)) await run(0)
     calls.mockClear()
     isSlow = true
     expect(await run(7)).toBe(7)
-    expect(calls.mock.calls[0]?.[1]).toMatchObject({ maxWaitMs: STREAMED_WAIT_MS_MAX })
-    expect(calls.mock.settledResults[0]?.value).toEqual({ jobs: [] })
+    expect(calls.mock.calls[first()]?.[1]).toMatchObject({ maxWaitMs: STREAMED_WAIT_MS_MAX })
+    expect(calls.mock.settledResults[first()]?.value).toEqual({ jobs: [] })
     if (!cluster.isSecured) return
     await cluster.admin.admin.users.deleteToken('app', 'test')
     expect(await working).toMatchObject([{ reason: { code: 'UNAUTHENTICATED' } }])

@@ -54,6 +54,7 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
     endOffset: request.endOffset,
     concurrency: request.concurrency,
     pool: request.pool,
+    advance: request.advance,
     rescanned: rescanned && {
       from: rescanned.from,
       upTo: rescanned.upTo,
@@ -100,6 +101,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
       endOffset: message.endOffset,
       concurrency: message.concurrency,
       pool: message.pool,
+      advance: message.advance,
       logStartOffset,
       leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },
       round,

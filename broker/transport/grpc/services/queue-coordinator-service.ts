@@ -30,7 +30,7 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     list: handle(
       same,
       async (_, { queues }, { group, topicId, topicIds }: ListQueueStatesRequest) =>
-        queues.coordinator.list({
+        queues.coordinator.listCurrent({
           group: group || undefined,
           topicId: topicId || undefined,
           topicIds: topicIds.length > 0 ? topicIds : undefined,

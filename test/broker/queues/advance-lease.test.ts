@@ -1,0 +1,55 @@
+import { describe, expect, it } from 'vitest'
+import { cancelJob } from '../../../broker/queues/status/job-status.ts'
+import { Played } from './played.ts'
+
+const LEASE = { id: 7, offset: 1, worker: 'a', leaseMs: 30, attemptsMax: 3, isVoid: false }
+const USED = { report: { id: LEASE.id, isUnused: false, token: '' } }
+const leader = { epoch: 1 }
+
+const done = (offset: number) => [{ offset, attempt: 1, outcome: { kind: 'done' } }] as const
+
+/** Returns a queue whose only job was acknowledged in a round that requested `LEASE`, and that has since got a second record. */
+function requested(prepare?: (queue: Played) => unknown): Played {
+  const queue = new Played(1)
+  queue.work('a', 1, [], { leader })
+  prepare?.(queue)
+  queue.work('a', 0, done(0), { leader, advance: { wanted: LEASE } })
+  queue.count = 2
+  return queue
+}
+
+describe('an advance lease', () => {
+  it('defers rounds until it is reported, and then accepts the settlement of its job', () => {
+    const queue = requested()
+    expect(queue.work('b', 1, [], { leader, advance: { report: { id: 6, isUnused: true } } })).toBeUndefined()
+    expect(queue.work('a', 0, done(1), { leader: { epoch: 2 }, advance: USED })).toBeUndefined()
+    expect(queue.work('a', 0, done(1), { leader, advance: USED }).errors).toEqual([undefined])
+    expect(queue.totals.completed).toBe(2)
+  })
+
+  it('is not granted again by a delayed copy of its round', () => {
+    const queue = requested()
+    queue.work('a', 0, [], { leader, advance: { report: { id: LEASE.id, isUnused: true } } })
+    queue.work('a', 0, done(0), { leader, advance: { wanted: LEASE } })
+    expect(queue.work('b', 1, [], { leader, advance: {} }).leased).toMatchObject([{ offset: 1, attempt: 1 }])
+  })
+
+  it('is not granted on a cancelled job', () => {
+    const context = { nowMs: 0, logStartOffset: 0, keys: new Map<number, number>(), unfinishedMax: 10 }
+    expect(requested((queue) => queue.write(cancelJob(queue.state, 1, context))).state.progress?.advanceLease).toBeUndefined()
+  })
+
+  it.each([
+    { worker: 'a', attempt: 2 },
+    { worker: 'b', attempt: 1 },
+  ])('on a lost record cannot settle the new record that worker $worker has', ({ worker, attempt }) => {
+    const queue = requested()
+    const round = { leader: { epoch: 2, inherited: { epoch: 1, upTo: 1 } }, advance: USED }
+    expect(queue.work(worker, 1, [], round).leased).toMatchObject([{ offset: 1, attempt }])
+    expect(queue.work('a', 0, done(1), round).errors).toMatchObject([{ code: 'INVALID_RECORD_STATE' }])
+  })
+
+  it('does not block a leader of an earlier version', () => {
+    expect(requested().work('b', 1, [], { leader }).leased).toMatchObject([{ offset: 1 }])
+  })
+})
