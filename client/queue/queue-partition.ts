@@ -35,7 +35,7 @@ export class QueuePartition {
   parked: InFlightRequest | undefined
   /** The last response had jobs, so there may be more. */
   hasMore: boolean
-  /** The last request for jobs returned none. */
+  /** The last request for jobs returned none, or the only job of a partition that was empty before. */
   wasEmpty = false
   /** No requests are sent, because of a leader lookup or a backoff. */
   isSuspended = false

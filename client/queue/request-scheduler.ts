@@ -319,9 +319,8 @@ export class RequestScheduler {
   #recordSuccess(request: InFlightRequest, response: WorkResponse): void {
     const { partition } = request
     partition.failingSinceMs = undefined
-    const isTooSoon =
-      request.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - request.sentMs < MIN_POLL_MS
-    if (isTooSoon && request !== partition.left) this.#backOff(partition)
+    const isQuick = request.isParked && this.#client.runtime.clock.monotonic() - request.sentMs < MIN_POLL_MS
+    if (isQuick && response.jobs.length === 0 && request !== partition.left) this.#backOff(partition)
     else partition.failureCount = 0
     // Under a concurrency limit, a partition whose poll was cut short takes its turn, or else faster partitions would starve it. The same
     // applies to a request that has not waited for a permit: one with settlements, or one that a busy worker cannot follow with a poll.
@@ -329,10 +328,11 @@ export class RequestScheduler {
       this.#settings.limits.concurrency > 0 &&
       (request === partition.left || request.settlements.length > 0 || this.#events.capacity() <= 0)
     if (request.maxJobs > 0) {
-      partition.wasEmpty = response.jobs.length === 0
-      // While jobs arrive one at a time, the next long poll starts at once, so that the node can lease its job in advance.
-      const isDrained = response.jobs.length === 1 && request.isParked && request.maxJobs > 1 && this.#settings.hasPriority !== true
-      partition.hasMore = (!partition.wasEmpty && !(isDrained && this.#ordering.policy === undefined)) || isCutShort
+      // While single jobs arrive in quick succession, the next long poll starts at once, so that the node can lease its job in advance.
+      const isSingle = isQuick && partition.wasEmpty && response.jobs.length === 1 && request.maxJobs > 1
+      const isPlain = this.#settings.ordering === 'none' && this.#ordering.policy === undefined && this.#settings.hasPriority !== true
+      partition.wasEmpty = response.jobs.length === 0 || (isSingle && isPlain)
+      partition.hasMore = !partition.wasEmpty || isCutShort
     }
     if (response.jobs.length > 0) this.#partitions = [...this.#partitions.filter((one) => one !== partition), partition]
   }
