@@ -67,6 +67,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'routes',
   'webhooks',
   'mirrors',
+  'exchanges',
   'archive',
   'monitoring',
   'broker.ts',
