@@ -27,6 +27,8 @@ import type { RemoteBacklogs } from './backlogs/operations/describe-backlog.ts'
 import type { ConfigSourceEntry } from './config/config.ts'
 import type { NodeConfig } from './config/node-config.ts'
 import { LazyCoordinator } from './coordinator/lazy-coordinator.ts'
+import type { Exchanges } from './exchanges/exchanges.ts'
+import type { RemoteExchanges } from './exchanges/services.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
 import type { RemoteGroups } from './groups/operations/groups.ts'
 import { ByteBudget } from './limits/backpressure.ts'
@@ -99,6 +101,7 @@ export type RemoteBroker = RemoteNode &
   RemoteMoveTasks &
   RemoteRoutes &
   RemoteMirrors &
+  RemoteExchanges &
   RemoteBacklogs &
   RemoteArchive &
   RemotePoints &
@@ -132,6 +135,7 @@ export interface BrokerParts {
   readonly failingTasks: FailingTasks
   readonly damage: () => DamageView | undefined
   readonly servesAsFollower: (partition: Partition) => boolean
+  readonly hasMetadataLease: () => boolean
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
   readonly controllerId: () => number
@@ -160,6 +164,7 @@ export class Broker implements PartitionServices {
   readonly failingTasks: FailingTasks
   readonly damage: () => DamageView | undefined
   readonly servesAsFollower: (partition: Partition) => boolean
+  readonly hasMetadataLease: () => boolean
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
   readonly catchUp: MetadataCatchUp
@@ -185,6 +190,10 @@ export class Broker implements PartitionServices {
   readonly lazyMirrors: LazyCoordinator<Mirrors> = new LazyCoordinator(async () => {
     const [{ Mirrors }] = await Promise.all([import('./mirrors/mirrors.ts'), this.lazyGroups.load()])
     return new Mirrors(this)
+  })
+  readonly lazyExchanges: LazyCoordinator<Exchanges> = new LazyCoordinator(async () => {
+    const [{ Exchanges }] = await Promise.all([import('./exchanges/exchanges.ts'), this.lazyQueues.load()])
+    return new Exchanges(this)
   })
   readonly lazyBacklogs: LazyCoordinator<Backlogs> = new LazyCoordinator(async () => {
     const { Backlogs } = await import('./backlogs/backlogs.ts')
@@ -241,6 +250,7 @@ export class Broker implements PartitionServices {
     this.failingTasks = parts.failingTasks
     this.damage = parts.damage
     this.servesAsFollower = parts.servesAsFollower
+    this.hasMetadataLease = parts.hasMetadataLease
     this.view = parts.view
     this.controller = parts.controller
     this.catchUp = new MetadataCatchUp(parts.controller, parts.view, runtime.timers)
@@ -301,6 +311,7 @@ export class Broker implements PartitionServices {
       nodeId: this.config.nodeId,
       view: this.view,
       replicaCount: () => this.partitions.count,
+      messageBytes: () => this.lazyExchanges.present?.memoryBytes ?? 0,
       coordinators: {
         groups: () => (this.lazyGroups.present?.memoryBytes ?? 0) + (this.lazyShares.present?.memoryBytes ?? 0),
         queues: () => this.lazyQueues.present?.coordinator.memoryBytes ?? 0,
@@ -368,7 +379,7 @@ export class Broker implements PartitionServices {
     }
     let hasBacklogLimit = false
     const loadCoordinators = (changedTopics: Iterable<TopicMetadata>): void => {
-      const { topics, pushes, routes, mirrors, featureLevel } = this.view.image
+      const { topics, pushes, routes, mirrors, topology, featureLevel } = this.view.image
       // Coordinators must run even without requests: sessions, leases and offsets expire, and `/metrics` reports lag.
       load(topics.has(CONSUMER_OFFSETS_TOPIC), 'groups.not-loaded', this.lazyGroups)
       load(topics.has(QUEUE_STATE_TOPIC), 'queues.not-loaded', this.lazyQueues)
@@ -381,6 +392,7 @@ export class Broker implements PartitionServices {
       load(pushes.size > 0, 'push.not-loaded', this.lazyWebhooks)
       load(routes.size > 0, 'routes.not-loaded', this.lazyRoutes)
       load(mirrors.size > 0, 'mirrors.not-loaded', this.lazyMirrors)
+      load(topology.queues.size > 0, 'exchanges.not-loaded', this.lazyExchanges)
       load(this.config.archive.url !== '' || featureLevel >= levelOf('archive'), 'archive.not-loaded', this.lazyArchive)
     }
     this.view.subscribe((_, { changedTopics }) => loadCoordinators(changedTopics))
@@ -404,6 +416,7 @@ export class Broker implements PartitionServices {
     this.lazyWebhooks.close(reason)
     this.lazyRoutes.close(reason)
     this.lazyMirrors.close(reason)
+    this.lazyExchanges.close(reason)
     this.lazyBacklogs.close(reason)
     this.lazyShares.close(reason)
     for (const drain of [...this.#drains]) drain()

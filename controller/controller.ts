@@ -204,6 +204,11 @@ export class Controller implements requests.ControllerCalls {
     return this.#decideForClient((image) => alterMirror(image, request, context), signal)
   }
 
+  async alterTopology(request: requests.RequestOf<'alterTopology'>, signal?: AbortSignal): Promise<requests.ResponseOf<'alterTopology'>> {
+    const { alterTopology } = await import('./metadata/alter-topology.ts')
+    return this.#decideForClient((image) => alterTopology(image, request), signal)
+  }
+
   async commitArchives(request: requests.CommitArchivesRequest, signal?: AbortSignal): Promise<requests.CommitArchivesResponse> {
     const nodeCount = this.image.nodes.size
     if (nodeCount >= LINGER_NODES_MIN) {

@@ -67,6 +67,7 @@ const WITH_ERROR_FIELD = { ...PASS_THROUGH, encodeResponse: withoutError, decode
 export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
   alterMirror: PASS_THROUGH,
   alterRoute: PASS_THROUGH,
+  alterTopology: PASS_THROUGH,
   describeQuorum: PASS_THROUGH,
   listReassignments: PASS_THROUGH,
   raiseFeatureLevel: PASS_THROUGH,

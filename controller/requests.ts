@@ -6,7 +6,14 @@
  */
 import type { TidemarkError } from '../protocol/errors.ts'
 import type { FinalUploads, SettingsOwner } from '../protocol/gen/tidemark/v1/cluster.ts'
-import type { AlterMirrorRequest, ArchiveCommit, LogReport, RestoreMetadataRequest } from '../protocol/gen/tidemark/v1/controller.ts'
+import type {
+  AlterMirrorRequest,
+  AlterTopologyRequest,
+  AlterTopologyResponse,
+  ArchiveCommit,
+  LogReport,
+  RestoreMetadataRequest,
+} from '../protocol/gen/tidemark/v1/controller.ts'
 import type { AccessRecord, PartitionRecord, StoredRoute, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
 
 export type { LogReport }
@@ -37,6 +44,8 @@ export interface ControllerCalls {
   alterRoute(request: AlterRouteRequest, signal?: AbortSignal): Promise<Empty>
   /** Changes a mirror or its topics. */
   alterMirror(request: AlterMirrorRequest, signal?: AbortSignal): Promise<Empty>
+  /** Changes an exchange, or a queue, binding or consumer of the exchanges. */
+  alterTopology(request: AlterTopologyRequest, signal?: AbortSignal): Promise<AlterTopologyResponse>
   /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */
   restoreMetadata(request: RestoreMetadataRequest, signal?: AbortSignal): Promise<Empty>
   /** Raises the feature level of the cluster, if every registered node supports the level. */

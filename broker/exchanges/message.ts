@@ -1,5 +1,8 @@
 /** Messages and their typed tables. Every protocol uses the data model of AMQP 0-9-1, so that its messages survive byte for byte. */
 
+/** The maximum size of a body, which is RabbitMQ's default. */
+export const MESSAGE_BYTES_MAX: number = 16 * 1024 * 1024
+
 /** `type` is the type letter of an AMQP field. Strings (`S`), byte arrays (`x`) and decimals (`D`) keep their bytes. */
 export type FieldValue =
   | { readonly type: 't'; readonly value: boolean }

@@ -11,6 +11,8 @@ const TASKS = [
   'job-resumption',
   'queue-dependencies',
   'message-move',
+  'exchange-queues',
+  'exchange-dead-letters',
   'deduplication',
   'schema-validation',
   'audit',

@@ -24,7 +24,7 @@ const ACCESS_ENTRY_BYTES = 512
 const MIB = 1024 * 1024
 
 export type CoordinatorKind = 'groups' | 'queues' | 'transactions' | 'delayed_records' | 'schemas'
-export type StateKind = CoordinatorKind | 'partitions' | 'access'
+export type StateKind = CoordinatorKind | 'partitions' | 'access' | 'exchanges'
 
 export interface ItemKind {
   readonly bytes: number
@@ -39,6 +39,8 @@ export interface StateMemoryParts {
   readonly nodeId: number
   readonly view: { readonly image: MetadataImage }
   readonly replicaCount: () => number
+  /** The messages that the exchanges keep in this node's memory. No other node takes them over. */
+  readonly messageBytes?: () => number
   /** The memory that each coordinator of this node holds now. These are called for every batch of worker requests. */
   readonly coordinators: Readonly<Record<CoordinatorKind, () => number>>
 }
@@ -59,7 +61,7 @@ export class StateMemory {
 
   get usedBytes(): number {
     const coordinatorBytes = this.#coordinators.reduce((sum, bytes) => sum + bytes(), 0)
-    return Math.round(this.#partitionBytes + this.#accessBytes + coordinatorBytes * this.#factor)
+    return Math.round(this.#partitionBytes + this.#accessBytes + this.#exchangeBytes + coordinatorBytes * this.#factor)
   }
 
   /** The parts of `usedBytes`, largest first. */
@@ -71,6 +73,7 @@ export class StateMemory {
     const others = [
       { kind: 'partitions', bytes: this.#partitionBytes },
       { kind: 'access', bytes: this.#accessBytes },
+      { kind: 'exchanges', bytes: this.#exchangeBytes },
     ] as const
     return [...coordinators, ...others].sort((a, b) => b.bytes - a.bytes)
   }
@@ -133,6 +136,10 @@ export class StateMemory {
 
   get #accessBytes(): number {
     return this.#parts.view.image.access.size * ACCESS_ENTRY_BYTES
+  }
+
+  get #exchangeBytes(): number {
+    return this.#parts.view.image.topology.bytes + (this.#parts.messageBytes?.() ?? 0)
   }
 
   get #factor(): number {

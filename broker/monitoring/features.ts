@@ -2,6 +2,7 @@
 import type { Access } from '../access/access.ts'
 import type { ArchiveMonitoringDeps } from '../archive/monitoring.ts'
 import type { BacklogMonitoringDeps } from '../backlogs/monitoring.ts'
+import type { ExchangeMonitoringDeps } from '../exchanges/monitoring.ts'
 import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
 import type { MirrorMonitoringDeps } from '../mirrors/monitoring.ts'
 import type { PartitionServices } from '../partitions/services.ts'
@@ -23,6 +24,7 @@ import * as protocols from './protocol-metrics.ts'
 export type MonitoringDeps = PartitionServices &
   ArchiveMonitoringDeps &
   BacklogMonitoringDeps &
+  ExchangeMonitoringDeps &
   GroupLagDeps &
   MirrorMonitoringDeps &
   QueueMonitoringDeps &
@@ -62,6 +64,7 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
   routes: { isInUse: ({ lazyRoutes }) => lazyRoutes.present !== undefined, load: () => import('../routes/monitoring.ts') },
   webhooks: { isInUse: ({ lazyWebhooks }) => lazyWebhooks.present !== undefined, load: () => import('../webhooks/monitoring.ts') },
   mirrors: { isInUse: ({ lazyMirrors }) => lazyMirrors.present !== undefined, load: () => import('../mirrors/monitoring.ts') },
+  exchanges: { isInUse: ({ lazyExchanges }) => lazyExchanges.present !== undefined, load: () => import('../exchanges/monitoring.ts') },
   schedules: always(schedules),
   records: always(records),
   archive: { isInUse: ({ lazyArchive }) => lazyArchive.present !== undefined, load: () => import('../archive/monitoring.ts') },

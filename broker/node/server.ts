@@ -399,6 +399,7 @@ class Node implements RunningNode {
       failingTasks: this.#failingTasks,
       damage: () => this.#replication?.damage,
       servesAsFollower: (partition) => cluster.isUpToDate && this.#replication?.admitConsumer(partition) === true,
+      hasMetadataLease: () => cluster.isUpToDate,
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
       openSource: this.#options.openSource ?? openKafkaSource,

@@ -10,6 +10,7 @@ import { markOwners } from './owners.ts'
 import { routeRecord } from './routes.ts'
 import { webhookRecord } from './webhooks.ts'
 import { mirrorRecord } from './mirror-state.ts'
+import { topologyRecord } from './topology.ts'
 
 export { AccessRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export type { AccessToken, Acl, Quota, ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -50,18 +51,19 @@ export function alterAccess(image: MetadataImage, { records, removedUsers }: Alt
   if (grownBy > 0 && image.access.size + grownBy > ACCESS_ENTRIES_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `the cluster stores at most ${ACCESS_ENTRIES_MAX} credentials, ACLs and quotas`)
   const hasOwners =
-    image.pushes.size + image.routes.size + image.mirrors.size > 0 ||
+    image.pushes.size + image.routes.size + image.mirrors.size + image.topology.queues.size > 0 ||
     image.topics.values().some(({ deadLetters }) => deadLetters !== undefined)
   const marks = hasOwners ? ownerMarks(image, deletedUsers(image, changes, deleted)) : []
   return { records: [...changes.map((value): MetadataRecord => ({ record: { $case: 'access', value } })), ...marks], response: {} }
 }
 
-/** Returns the records that mark the owners of webhooks, routes, mirrors and dead-letter targets as deleted, or remove the mark. */
+/** Returns the records that mark the owners of webhooks, routes, mirrors, queues and dead-letter targets as deleted, or remove the mark. */
 function ownerMarks(image: MetadataImage, isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
   return [
     ...markOwners(image.pushes.values(), isDeleted).map((webhook) => webhookRecord(webhook.name, webhook)),
     ...markOwners(image.routes.values(), isDeleted).map((route) => routeRecord(route.name, route)),
     ...markOwners(image.mirrors.values(), isDeleted).map((mirror) => mirrorRecord(mirror.name, mirror)),
+    ...markOwners(image.topology.queues.values(), isDeleted).map((value) => topologyRecord({ $case: 'queue', value })),
     ...targetOwnerMarks(image, isDeleted),
   ]
 }

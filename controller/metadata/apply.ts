@@ -34,6 +34,7 @@ import { type AccessEntry, accessKey } from './access.ts'
 import type { MetadataDelta, MetadataImage, NodeMetadata, TopicMetadata } from './image.ts'
 import { setRestorable, withRemoved } from './removed-topics.ts'
 import { TopicDraft } from './topic-draft.ts'
+import { applyTopology } from './topology.ts'
 
 export interface Applied {
   readonly image: MetadataImage
@@ -88,6 +89,7 @@ class ImageDraft {
   #clusterConfigs: MetadataImage['clusterConfigs']
   #clusterConfigsVersion: number
   #nodeConfigs: MetadataImage['nodeConfigs']
+  #topology: MetadataImage['topology']
   #hasNewDefaults = false
 
   constructor(base: MetadataImage) {
@@ -99,6 +101,7 @@ class ImageDraft {
     this.#clusterConfigs = base.clusterConfigs
     this.#clusterConfigsVersion = base.clusterConfigsVersion
     this.#nodeConfigs = base.nodeConfigs
+    this.#topology = base.topology
   }
 
   /** Applies one record to the draft. `version` is the image version after the record's batch. */
@@ -147,6 +150,9 @@ class ImageDraft {
         return this.#setMirror(record.value)
       case 'topicMirror':
         return this.#topicOfId(record.value.topicId).setMirror(record.value.state)
+      case 'topology':
+        this.#topology = applyTopology(this.#topology, record.value)
+        return
       case 'archive':
         return this.#topicOfId(record.value.topicId).setArchive(record.value)
       default:
@@ -193,6 +199,7 @@ class ImageDraft {
       pushes: this.#pushes ?? this.#base.pushes,
       routes: this.#routes ?? this.#base.routes,
       mirrors: this.#mirrors ?? this.#base.mirrors,
+      topology: this.#topology,
     }
     const changedPartitions = changed.flatMap(({ draft, topic }) => [...draft.changedPartitions].map((partition) => ({ topic, partition })))
     const changedNodes = [...this.#changedNodes].flatMap((nodeId) => nodes.get(nodeId) ?? [])

@@ -63,6 +63,7 @@ const FEATURES = {
   'job-retries': { level: 8, title: 'retrying a job, running it now or freeing its deduplication value' },
   'required-schemas': { level: 8, title: 'schema.required' },
   mirrors: { level: 8, title: 'mirrors' },
+  exchanges: { level: 8, title: 'AMQP and its exchanges' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

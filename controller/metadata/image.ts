@@ -18,6 +18,7 @@ import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { NOTHING_REMOVED, type RemovedTopics, type RestorableTopics } from './removed-topics.ts'
 import { SharedMap } from './shared-map.ts'
+import { EMPTY_TOPOLOGY, type Topology } from './topology.ts'
 
 export interface NodeMetadata {
   readonly nodeId: number
@@ -153,6 +154,7 @@ export interface MetadataImage {
   readonly routes: ReadonlyMap<string, StoredRoute>
   /** Mirrors, keyed by name. */
   readonly mirrors: ReadonlyMap<string, StoredMirror>
+  readonly topology: Topology
 }
 
 export interface PartitionChange {
@@ -205,6 +207,7 @@ export const EMPTY_IMAGE: MetadataImage = Object.freeze({
   pushes: new Map(),
   routes: new Map(),
   mirrors: new Map(),
+  topology: EMPTY_TOPOLOGY,
 })
 
 /** A partition's state in a record. `changedVersion` is implied by the record's position in the log, so only snapshots store it. */

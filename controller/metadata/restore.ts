@@ -13,6 +13,7 @@ import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { createTopics } from './topics.ts'
 import { mirrorRecord, topicMirrorRecord } from './mirror-state.ts'
+import { findEntry } from './topology.ts'
 
 export function restoreMetadata(image: MetadataImage, request: RestoreMetadataRequest): Decision<Record<string, never>> {
   const topics = request.topics.filter(({ topicId }) => !image.topicNamesById.has(topicId))
@@ -64,6 +65,8 @@ function missingRecords(image: MetadataImage, restored: MetadataRecord): Metadat
       const { name, mirror } = record.value
       return mirror === undefined || image.mirrors.has(name) ? [] : [mirrorRecord(name, { ...mirror, paused: true })]
     }
+    case 'topology':
+      return record.value.entry === undefined || findEntry(image.topology, record.value.entry) !== undefined ? [] : [restored]
     case 'push':
     case 'route': {
       const { name: group } = record.value

@@ -11,6 +11,7 @@ import { routeRecords } from './routes.ts'
 import { webhookRecords } from './webhooks.ts'
 import { mirrorRecord, topicMirrorRecord } from './mirror-state.ts'
 import { sortedByName } from './named-resources.ts'
+import { topologyRecords } from './topology.ts'
 
 /** A snapshot whose records are created while they are read. They can be read once, at any later time. */
 export type LazySnapshot = Omit<MetadataSnapshot, 'records'> & { readonly records: Iterable<MetadataRecord> }
@@ -47,6 +48,7 @@ function* recordsOf(image: MetadataImage): Generator<MetadataRecord> {
       yield { record: { $case: 'groupConfig', value: { group, key, value } } }
   yield* [...webhookRecords(image.pushes), ...routeRecords(image.routes), ...nodeConfigRecords(image)]
   for (const [name, mirror] of sortedByName(image.mirrors)) yield mirrorRecord(name, mirror)
+  yield* topologyRecords(image.topology)
 }
 
 export function imageFromSnapshot({

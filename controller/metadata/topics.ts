@@ -254,6 +254,8 @@ function createTopic(
 
 function growTopic(image: MetadataImage, plan: Plan, topic: TopicMetadata, requested: GrowTopic): void {
   if (isMirrored(topic)) throw mirroredError(topic.name, 'add partitions to')
+  if (image.topology.queues.get(topic.name)?.id === topic.topicId)
+    throw new TidemarkError('INVALID_PARTITIONS', `cannot add partitions to ${topic.name}: an AMQP queue has one partition`)
   const currentCount = topic.partitions.length
   const added = requested.partitions - currentCount
   if (added <= 0)

@@ -1,6 +1,7 @@
 /** The services that only nodes may call. Made by scripts/gen-proto.ts. */
 import type { ArchiveReportsService } from './tidemark/v1/archive_reports.ts'
 import type { ControllerService } from './tidemark/v1/controller.ts'
+import type { ExchangeNodesService } from './tidemark/v1/exchange_nodes.ts'
 import type { MirrorNodesService } from './tidemark/v1/mirror_nodes.ts'
 import type { QueueCoordinatorService } from './tidemark/v1/queue_coordinator.ts'
 import type { QuorumService } from './tidemark/v1/quorum.ts'
@@ -16,9 +17,14 @@ export const NODE_SERVICES = {
     load: async (): Promise<typeof ArchiveReportsService> => (await import('./tidemark/v1/archive_reports.ts')).ArchiveReportsService,
   },
   Controller: {
-    calls: ['registerNode', 'heartbeat', 'alterPartitions', 'distrustReplicas', 'allocateProducerIds', 'readMetadataVersion', 'alterAccess', 'alterPush', 'alterRoute', 'alterMirror', 'commitArchives', 'restoreMetadata', 'raiseFeatureLevel', 'allocateSchemaId', 'fetchMetadata', 'probeNode'],
+    calls: ['registerNode', 'heartbeat', 'alterPartitions', 'distrustReplicas', 'allocateProducerIds', 'readMetadataVersion', 'alterAccess', 'alterPush', 'alterRoute', 'alterMirror', 'alterTopology', 'commitArchives', 'restoreMetadata', 'raiseFeatureLevel', 'allocateSchemaId', 'fetchMetadata', 'probeNode'],
     streams: [],
     load: async (): Promise<typeof ControllerService> => (await import('./tidemark/v1/controller.ts')).ControllerService,
+  },
+  ExchangeNodes: {
+    calls: ['awaitMetadata', 'callQueueHome', 'deliverReplies'],
+    streams: [],
+    load: async (): Promise<typeof ExchangeNodesService> => (await import('./tidemark/v1/exchange_nodes.ts')).ExchangeNodesService,
   },
   MirrorNodes: {
     calls: ['reportMirror', 'readMirrorEnds', 'syncMirrorGroups', 'compareMirrorPage'],

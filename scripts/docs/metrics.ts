@@ -64,6 +64,9 @@ uses 24 to 35 bytes of memory per record.`,
   webhooks: `## Webhooks
 
 The label \`subscription\` is the name of the webhook.`,
+  exchanges: `## Exchanges
+
+Each node reports its own AMQP clients and temporary queues.`,
   mirrors: `## Mirrors
 
 Each node reports the mirrored partitions that it leads.`,

@@ -28,6 +28,7 @@ import type { Chance } from '../support/random.ts'
 import { contract, fieldsOf, noteFields, sampleMessage, sampleMessages, type Vocabulary } from './messages.ts'
 import { must } from './target.ts'
 import { MirrorNodesService } from '../../protocol/gen/tidemark/v1/mirror_nodes.ts'
+import { ExchangeNodesService } from '../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import { MirrorsService } from '../../protocol/gen/tidemark/v1/mirrors.ts'
 
 /** Every method of the gRPC API. */
@@ -72,6 +73,7 @@ const CODECS = new Map(
     ArchiveReportsService,
     MirrorsService,
     MirrorNodesService,
+    ExchangeNodesService,
     QuotasService,
     AccessService,
     replicaService,

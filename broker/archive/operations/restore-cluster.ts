@@ -5,7 +5,7 @@
  * 1. cluster settings, which the topics inherit;
  * 2. the topics, with their original ids, by which groups and queues refer to them;
  * 3. the internal topics, adjusted to where the other topics end;
- * 4. users, ACLs, group settings, webhooks, routes and mirrors.
+ * 4. users, ACLs, group settings, webhooks, routes, mirrors and exchanges.
  */
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { machineCount } from '../../../controller/machines.ts'
@@ -32,6 +32,7 @@ import type { ArchiveServices } from '../services.ts'
 import { STORE_CONCURRENCY } from '../store/object-store.ts'
 import { type ArchiveOperationDeps, type ArchiveSource, beginOperation, findSource, openCatalog } from './source.ts'
 import { isMirrored } from '../../../controller/metadata/mirror-state.ts'
+import { isRestorable } from '../../../controller/metadata/topology.ts'
 
 /** One call restores whole topics until it has reached this many partitions. */
 const STEP_PARTITIONS = 256
@@ -98,6 +99,7 @@ export async function restoreCluster(
   checkTarget(restore, image, topics)
   await enableFeature(broker, 'archive', context.signal)
   if (archived.mirrors.size > 0) await enableFeature(broker, 'mirrors', context.signal)
+  if (archived.topology.bytes > 0) await enableFeature(broker, 'exchanges', context.signal)
   // Older nodes would drop the salts of access keys.
   if (archived.access.values().some(({ $case, value }) => $case === 'token' && value.keySalt !== undefined))
     await enableFeature(broker, 'sqs', context.signal)
@@ -243,6 +245,7 @@ async function restoreEntries(restore: Restore, snapshot: readonly MetadataRecor
   const records = snapshot.flatMap(({ record }): MetadataRecord[] => {
     if (record?.$case === 'access' || record?.$case === 'groupConfig' || record?.$case === 'push' || record?.$case === 'mirror')
       return [{ record }]
+    if (record?.$case === 'topology') return isRestorable(restore.archived.topology, record.value) ? [{ record }] : []
     if (record?.$case !== 'route' || record.value.route === undefined) return []
     const { name, route } = record.value
     const startOffsets = route.startOffsets.map((offset, partition) => Math.min(offset, restoredEnd(image, route.sourceId, partition)))

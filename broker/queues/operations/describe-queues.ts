@@ -152,9 +152,9 @@ export async function peekJobs(
   const { access } = context
   access.check('describe', 'group', group)
   access.check('read', 'topic', topic)
-  const includesUnread = state === undefined || state === 'any' || state === 'unread'
+  const includesUnread = state === undefined || ['any', 'ready', 'unread'].includes(state)
   if (!includesUnread && !['blocked', 'delayed', 'leased'].includes(state))
-    throw invalidRequest('state must be any, blocked, delayed, leased or unread')
+    throw invalidRequest('state must be any, blocked, delayed, leased, ready or unread')
   const partition = broker.partitions.find(topic, request.partition, undefined)
   partition.checkLeadership(undefined)
   partition.checkWatermarkKnown()

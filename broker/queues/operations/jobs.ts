@@ -259,8 +259,13 @@ export async function releaseJobs(broker: JobsDeps, worker: Worker, partition: n
 }
 
 /** Sends one request to the leader of its partition, and retries it during a failover. */
-export function routeWork(caller: Caller, broker: JobsDeps, request: PartitionWorkRequest): Promise<JobResponse> {
-  return route(caller, broker, request, () => request, { retryMs: broker.router.failoverMs })
+export function routeWork(
+  caller: Caller,
+  broker: JobsDeps,
+  request: PartitionWorkRequest,
+  retryMs: number = broker.router.failoverMs,
+): Promise<JobResponse> {
+  return route(caller, broker, request, () => request, { retryMs })
 }
 
 /**

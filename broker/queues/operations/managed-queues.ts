@@ -18,7 +18,7 @@ import { ensureQueue } from './ensure-queue.ts'
 import type { JobsDeps } from './jobs.ts'
 import type { QueueName } from './reset-queues.ts'
 
-type ManagedQueueDeps = ConfigsDeps &
+export type ManagedQueueDeps = ConfigsDeps &
   DeletionDeps &
   DescribeQueuesDeps &
   JobsDeps &

@@ -23,6 +23,7 @@ const UNARY_HANDLERS: Readonly<Record<LazyServiceName, Loader<LoadedService['imp
   Backlogs: async (broker) => (await import('./services/backlogs-service.ts')).createBacklogsService(broker),
   DeadLetters: async (broker) =>
     (await loadWith(broker.lazyQueues, import('./services/dead-letters-service.ts'))).createDeadLettersService(broker),
+  ExchangeNodes: async (broker) => (await import('./services/exchange-nodes-service.ts')).createExchangeNodesService(broker),
   Groups: async (broker) => (await loadWith(broker.lazyGroups, import('./services/groups-service.ts'))).createGroupsService(broker),
   Jobs: async (broker) => (await loadWith(broker.lazyQueues, import('./services/jobs-service.ts'))).createJobsService(broker),
   MirrorNodes: async (broker) => (await import('./services/mirror-services.ts')).createMirrorNodesService(broker),

@@ -39,6 +39,7 @@ const FOR_NODES = [
   'ArchiveReports',
   'Controller',
   'MirrorNodes',
+  'ExchangeNodes',
   'Quorum',
   'QueueCoordinator',
   'Redrive',

@@ -52,6 +52,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       'Controller/RestoreMetadata',
       'ArchiveReports/ReportArchive',
       'MirrorNodes/SyncMirrorGroups',
+      'ExchangeNodes/CallQueueHome',
       'Quorum/Send',
       'Replica/Fetch',
       'QueueCoordinator/List',

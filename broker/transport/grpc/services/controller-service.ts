@@ -35,6 +35,7 @@ export function createControllerService({ controllerNode, probeNode }: ClusterMe
     alterPush: handle('alterPush', version),
     alterRoute: handle('alterRoute', version),
     alterMirror: handle('alterMirror', version),
+    alterTopology: handle('alterTopology', version),
     commitArchives: handle('commitArchives', version),
     restoreMetadata: handle('restoreMetadata', version),
     raiseFeatureLevel: handle('raiseFeatureLevel', version),

@@ -20,6 +20,7 @@ import {
   TopicMirror,
 } from "./metadata.ts";
 import { PromotedPartition } from "./mirror_types.ts";
+import { TopologyRecord } from "./topology.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -547,6 +548,22 @@ export interface MirrorPromotion {
 /** Reverts a pause and MirrorStop. */
 export interface MirrorResumption {
   skipMissing: boolean;
+}
+
+/** Adds an entry unless it exists, or removes it together with the entries that depend on it. */
+export interface AlterTopologyRequest {
+  change:
+    | TopologyRecord
+    | undefined;
+  /** Refuses to remove a queue with consumers or an exchange with bindings. */
+  ifUnused: boolean;
+}
+
+/** The result of AlterTopology. */
+export interface AlterTopologyResponse {
+  /** The name of an AMQP reply code, or empty if the change was applied. */
+  refusal: string;
+  reason: string;
 }
 
 function createBaseProbeNodeRequest(): ProbeNodeRequest {
@@ -4498,6 +4515,120 @@ export const MirrorResumption: MessageFns<MirrorResumption> = {
   },
 };
 
+function createBaseAlterTopologyRequest(): AlterTopologyRequest {
+  return { change: undefined, ifUnused: false };
+}
+
+export const AlterTopologyRequest: MessageFns<AlterTopologyRequest> = {
+  encode(message: AlterTopologyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.change !== undefined) {
+      TopologyRecord.encode(message.change, writer.uint32(10).fork()).join();
+    }
+    if (message.ifUnused !== false) {
+      writer.uint32(16).bool(message.ifUnused);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterTopologyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterTopologyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.change = TopologyRecord.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.ifUnused = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAlterTopologyResponse(): AlterTopologyResponse {
+  return { refusal: "", reason: "" };
+}
+
+export const AlterTopologyResponse: MessageFns<AlterTopologyResponse> = {
+  encode(message: AlterTopologyResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.refusal !== "") {
+      writer.uint32(10).string(message.refusal);
+    }
+    if (message.reason !== "") {
+      writer.uint32(18).string(message.reason);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterTopologyResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterTopologyResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.refusal = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 /**
  * The controller's API for nodes; clients do not use it. Any node serves FetchMetadata and ProbeNode. Only the active controller serves the
  * other calls. Other nodes reject them with NOT_CONTROLLER, and include the active controller's id if it is known.
@@ -4614,6 +4745,17 @@ export const ControllerService = {
     responseSerialize: (value: AlterMirrorResponse): Buffer => Buffer.from(AlterMirrorResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterMirrorResponse => AlterMirrorResponse.decode(value),
   },
+  /** Changes an exchange, or a queue, binding or consumer of the exchanges. */
+  alterTopology: {
+    path: "/tidemark.v1.Controller/AlterTopology" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: AlterTopologyRequest): Buffer => Buffer.from(AlterTopologyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): AlterTopologyRequest => AlterTopologyRequest.decode(value),
+    responseSerialize: (value: AlterTopologyResponse): Buffer =>
+      Buffer.from(AlterTopologyResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): AlterTopologyResponse => AlterTopologyResponse.decode(value),
+  },
   /** Changes the archive states of partitions, at their leader's request. */
   commitArchives: {
     path: "/tidemark.v1.Controller/CommitArchives" as const,
@@ -4709,6 +4851,8 @@ export interface ControllerServer extends UntypedServiceImplementation {
   alterRoute: handleUnaryCall<AlterRouteRequest, AlterRouteResponse>;
   /** Changes a mirror or its topics. */
   alterMirror: handleUnaryCall<AlterMirrorRequest, AlterMirrorResponse>;
+  /** Changes an exchange, or a queue, binding or consumer of the exchanges. */
+  alterTopology: handleUnaryCall<AlterTopologyRequest, AlterTopologyResponse>;
   /** Changes the archive states of partitions, at their leader's request. */
   commitArchives: handleUnaryCall<CommitArchivesRequest, CommitArchivesResponse>;
   /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */

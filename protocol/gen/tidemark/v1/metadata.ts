@@ -5,6 +5,7 @@
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { OffsetGaps } from "./log.ts";
 import { MirrorSettings, PromotedPartition } from "./mirror_types.ts";
+import { TopologyRecord } from "./topology.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -35,6 +36,7 @@ export interface MetadataRecord {
     | { $case: "schemaId"; value: SchemaIdRecord }
     | { $case: "mirror"; value: MirrorRecord }
     | { $case: "topicMirror"; value: TopicMirrorRecord }
+    | { $case: "topology"; value: TopologyRecord }
     | undefined;
 }
 
@@ -606,6 +608,9 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       case "topicMirror":
         TopicMirrorRecord.encode(message.record.value, writer.uint32(154).fork()).join();
         break;
+      case "topology":
+        TopologyRecord.encode(message.record.value, writer.uint32(162).fork()).join();
+        break;
     }
     return writer;
   },
@@ -773,6 +778,14 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
             }
 
             message.record = { $case: "topicMirror", value: TopicMirrorRecord.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.record = { $case: "topology", value: TopologyRecord.decode(reader, reader.uint32()) };
             continue;
           }
         }

@@ -1,0 +1,122 @@
+/** Validates and compares the arguments of declarations. An unknown argument is refused if it starts with `x-`, and else ignored. Pure. */
+import { DELAY_MAX_MS } from '../../protocol/delays.ts'
+import { integerOf, isSameField, scalarText, textOf } from './fields.ts'
+import type { FieldTable, FieldValue } from './message.ts'
+import { ExchangeError } from './operations/exchange-error.ts'
+import { SHORT_STRING_BYTES_MAX } from './operations/field-codec.ts'
+
+export const EXCHANGE_TYPES: readonly string[] = ['direct', 'fanout', 'topic', 'headers']
+export const DELAYED_TYPE = 'x-delayed-message'
+
+interface Rule {
+  readonly expected: string
+  readonly accepts: (field: FieldValue) => boolean
+}
+
+type Rules = ReadonlyMap<string, Rule>
+
+const NAME: Rule = { expected: 'a name', accepts: ({ type, value }) => type === 'S' && value.length <= SHORT_STRING_BYTES_MAX }
+/** Tunes RabbitMQ's storage or replication, and does not affect clients. */
+const HINT: Rule = { expected: '', accepts: () => true }
+
+export const QUEUE_RULES: Rules = new Map([
+  ['x-message-ttl', integer(0, DELAY_MAX_MS)],
+  ['x-expires', integer(1, DELAY_MAX_MS)],
+  ['x-dead-letter-exchange', NAME],
+  ['x-dead-letter-routing-key', NAME],
+  ['x-dead-letter-strategy', oneOf('at-most-once', 'at-least-once')],
+  ['x-max-length', integer(0, Number.MAX_SAFE_INTEGER)],
+  ['x-overflow', oneOf('drop-head', 'reject-publish')],
+  ['x-delivery-limit', integer(-1, Number.MAX_SAFE_INTEGER)],
+  ['x-single-active-consumer', { expected: 'a boolean', accepts: ({ type }) => type === 't' }],
+  ['x-queue-type', oneOf('classic', 'quorum')],
+  ['x-queue-mode', HINT],
+  ['x-queue-version', HINT],
+  ['x-queue-leader-locator', HINT],
+  ['x-queue-master-locator', HINT],
+  ['x-quorum-initial-group-size', HINT],
+  ['x-ha-policy', HINT],
+])
+
+export const EXCHANGE_RULES: Rules = new Map([
+  ['alternate-exchange', NAME],
+  ['x-delayed-type', oneOf(...EXCHANGE_TYPES)],
+])
+
+export const CONSUMER_RULES: Rules = new Map([
+  ['x-priority', { expected: '0, because consumer priorities are not supported', accepts: (field) => integerOf(field) === 0 }],
+  ['x-cancel-on-ha-failover', HINT],
+])
+
+export const MATCH_RULE: Rule = oneOf('all', 'any', 'all-with-x', 'any-with-x')
+
+/** A limit that is not set is infinite. */
+export interface QueueOptions {
+  readonly ttlMs: number
+  readonly expiresMs: number
+  readonly lengthMax: number
+  readonly redeliveriesMax: number
+  readonly rejectsPublish: boolean
+  readonly deadLetterExchange: string | undefined
+  readonly deadLetterKey: string | undefined
+  /** A dead letter stays in the queue while a target is full or missing. */
+  readonly keepsDeadLetters: boolean
+  readonly hasSingleConsumer: boolean
+  readonly isQuorum: boolean
+}
+
+export function queueOptionsOf(table: FieldTable): QueueOptions {
+  const limit = (name: string): number => {
+    const value = integerOf(table.get(name)) ?? -1
+    return value < 0 ? Number.POSITIVE_INFINITY : value
+  }
+  return {
+    ttlMs: limit('x-message-ttl'),
+    expiresMs: limit('x-expires'),
+    lengthMax: limit('x-max-length'),
+    redeliveriesMax: limit('x-delivery-limit'),
+    rejectsPublish: table.has('x-max-length') && textOf(table.get('x-overflow')) === 'reject-publish',
+    deadLetterExchange: textOf(table.get('x-dead-letter-exchange')),
+    deadLetterKey: textOf(table.get('x-dead-letter-routing-key')),
+    keepsDeadLetters: textOf(table.get('x-dead-letter-strategy')) === 'at-least-once',
+    hasSingleConsumer: table.get('x-single-active-consumer')?.value === true,
+    isQuorum: textOf(table.get('x-queue-type')) === 'quorum',
+  }
+}
+
+export function checkArguments(title: string, rules: Rules, table: FieldTable): void {
+  for (const [name, field] of table) {
+    const rule = rules.get(name)
+    if (rule === undefined && name.startsWith('x-')) throw invalidArgument(title, name, 'tidemark does not support it')
+    if (rule?.accepts(field) === false) throw invalidArgument(title, name, `expected ${rule.expected}`)
+  }
+}
+
+export function invalidArgument(title: string, name: string, problem: string): ExchangeError {
+  return new ExchangeError('PRECONDITION_FAILED', `invalid arg '${name}' for ${title}: ${problem}`)
+}
+
+export function checkSameArguments(title: string, rules: Rules, received: FieldTable, current: FieldTable): void {
+  for (const [name, rule] of rules) {
+    if (rule === HINT || isSameField(received.get(name), current.get(name))) continue
+    const absent = name === 'x-queue-type' ? 'classic' : 'none'
+    checkSame(title, name, scalarText(received.get(name)) ?? absent, scalarText(current.get(name)) ?? absent)
+  }
+}
+
+export function checkSame(title: string, name: string, received: string | boolean, current: string | boolean): void {
+  if (received === current) return
+  throw new ExchangeError(
+    'PRECONDITION_FAILED',
+    `inequivalent arg '${name}' for ${title}: received '${received}' but current is '${current}'`,
+  )
+}
+
+function integer(min: number, max: number): Rule {
+  const isInRange = (value: number | undefined): boolean => value !== undefined && value >= min && value <= max
+  return { expected: `an integer from ${min} to ${max}`, accepts: (field) => isInRange(integerOf(field)) }
+}
+
+function oneOf(...values: readonly string[]): Rule {
+  return { expected: `one of ${values.join(', ')}`, accepts: (field) => values.includes(textOf(field) ?? '') }
+}

@@ -1,0 +1,126 @@
+/** The state of the exchanges on one node. It is loaded by the first session, or when the metadata has a queue. */
+import type { MetadataDelta, MetadataImage } from '../../controller/metadata/image.ts'
+import { responsibleNode } from '../../controller/metadata/lookup.ts'
+import type { Topology, TopologyEntry } from '../../controller/metadata/topology.ts'
+import { findQueue, isRunning } from '../../controller/metadata/topology-lookup.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
+import type { Timer } from '../../runtime/runtime.ts'
+import { homeOf, LiveQueue, type QueueHost } from './queue/live-queue.ts'
+import { Replies } from './replies.ts'
+import { type ExchangeDeps, Usage } from './services.ts'
+import { TopologyClient } from './topology-client.ts'
+
+const TICK_MS = 1000
+const REMOVALS_PER_TICK = 500
+
+export interface OpenSession {
+  /** Checks the permissions of its consumers again. */
+  authorize(): void
+  fail(error: unknown): void
+}
+
+export class Exchanges implements QueueHost {
+  readonly broker: ExchangeDeps
+  readonly usage: Usage = new Usage()
+  readonly topology: TopologyClient
+  readonly replies: Replies
+  /** By id, as are the queues. */
+  readonly sessions: Map<string, OpenSession> = new Map()
+  readonly queues: Map<string, LiveQueue> = new Map()
+  /** The consumers of this node's sessions, including those that are being added. */
+  readonly consumerIds: Set<string> = new Set()
+  readonly #timer: Timer
+  readonly #unsubscribe: () => void
+  #applied: Topology
+  #isCleaning = false
+  #closed: TidemarkError | undefined
+
+  constructor(broker: ExchangeDeps) {
+    this.broker = broker
+    this.topology = new TopologyClient(broker)
+    this.replies = new Replies(broker)
+    this.#applied = broker.view.image.topology
+    this.#timer = broker.runtime.timers.every(TICK_MS, () => this.#tick())
+    this.#unsubscribe = broker.view.subscribe((image, delta) => this.#apply(image, delta))
+  }
+
+  get memoryBytes(): number {
+    return this.usage.temporaryBytes + this.usage.retainedBytes
+  }
+
+  /** `stored` must be from the current metadata. */
+  queueOf(stored: StoredQueue): LiveQueue {
+    if (this.#closed !== undefined) throw this.#closed
+    let queue = this.queues.get(stored.id)
+    if (queue === undefined) {
+      queue = new LiveQueue(this, stored)
+      this.queues.set(stored.id, queue)
+    }
+    return queue
+  }
+
+  close(reason: TidemarkError): void {
+    this.#closed = reason
+    this.#timer.cancel()
+    this.#unsubscribe()
+    for (const session of this.sessions.values()) session.fail(reason)
+    for (const queue of this.queues.values()) queue.close(reason)
+  }
+
+  #apply(image: MetadataImage, { changedNodes, removedTopics, changedAccess }: MetadataDelta): void {
+    // The other nodes now remove this node's consumers and temporary queues, and requeue its messages.
+    if (changedNodes.some(({ nodeId, fenced }) => fenced && nodeId === this.broker.config.nodeId))
+      for (const session of this.sessions.values()) session.fail(new TidemarkError('UNAVAILABLE', 'the node has left its cluster'))
+    if (changedAccess.length > 0) for (const session of this.sessions.values()) session.authorize()
+    const { queues, consumers } = this.#applied
+    this.#applied = image.topology
+    if (queues === image.topology.queues && consumers === image.topology.consumers && changedNodes.length + removedTopics.length === 0)
+      return
+    for (const [id, queue] of this.queues) {
+      const { resource } = queue.stored
+      if (findQueue(image, resource)?.id !== id) {
+        this.queues.delete(id)
+        queue.close()
+      } else if (consumers.get(resource) !== image.topology.consumers.get(resource)) {
+        queue.upkeep?.touch()
+        queue.dispatcher.applyConsumers()
+      }
+    }
+  }
+
+  #tick(): void {
+    const { view, config, runtime } = this.broker
+    for (const stored of view.image.topology.queues.values())
+      if (homeOf(this.broker, stored) === config.nodeId && findQueue(view.image, stored.resource) !== undefined) this.queueOf(stored)
+    for (const queue of this.queues.values()) queue.tick(runtime.clock.monotonic())
+    if (!this.#isCleaning && this.broker.hasMetadataLease()) void this.#clean()
+  }
+
+  /** The next tick repeats a removal that has failed. */
+  async #clean(): Promise<void> {
+    this.#isCleaning = true
+    await Promise.allSettled(
+      this.#obsolete()
+        .take(REMOVALS_PER_TICK)
+        .map(([entry, ifUnused]) => this.topology.remove(entry, ifUnused)),
+    )
+    this.#isCleaning = false
+  }
+
+  /** The expired queues, and the entries whose session, node or topic is gone. */
+  *#obsolete(): Generator<[entry: TopologyEntry, ifUnused: boolean]> {
+    const { image } = this.broker.view
+    const { nodeId } = this.broker.config
+    const isResponsible = responsibleNode(image) === nodeId
+    for (const value of image.topology.queues.values()) {
+      const hasLostSession = value.node?.nodeId === nodeId && value.session !== '' && !this.sessions.has(value.session)
+      if (hasLostSession || (isResponsible && findQueue(image, value.resource) === undefined)) yield [{ $case: 'queue', value }, false]
+      else if (this.queues.get(value.id)?.upkeep?.isExpired === true) yield [{ $case: 'queue', value }, true]
+    }
+    for (const consumers of image.topology.consumers.values())
+      for (const value of consumers.values())
+        if (value.node?.nodeId === nodeId ? !this.consumerIds.has(value.id) : isResponsible && !isRunning(image, value.node))
+          yield [{ $case: 'consumer', value }, false]
+  }
+}

@@ -1,0 +1,53 @@
+/** The metrics and health warnings of the exchanges. A durable queue also has those of the queue engine. */
+import type { Access } from '../access/access.ts'
+import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import { type Metrics, unlabelled } from '../telemetry/metrics.ts'
+import { type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
+import type { Exchanges } from './exchanges.ts'
+import type { LiveQueue } from './queue/live-queue.ts'
+import type { Usage } from './services.ts'
+import { MemoryStore } from './stores/memory-store.ts'
+
+export interface ExchangeMonitoringDeps {
+  readonly lazyExchanges: LazyCoordinator<Exchanges>
+}
+
+export const METRICS: Metrics<ExchangeMonitoringDeps> = [
+  unlabelled([
+    counter('tidemark_exchange_published_total', 'published', 'Messages that clients have published'),
+    counter('tidemark_exchange_unroutable_total', 'unroutable', 'Published messages that reached no queue'),
+    counter('tidemark_exchange_refused_total', 'refused', 'Published messages that a full or unavailable queue did not store'),
+    counter('tidemark_exchange_delivered_total', 'delivered', 'Deliveries, including redeliveries'),
+    counter('tidemark_exchange_dead_lettered_total', 'deadLettered', 'Messages that moved through a dead-letter exchange'),
+    counter('tidemark_exchange_discarded_total', 'discarded', 'Rejected, expired or excess messages without a dead-letter queue'),
+    {
+      name: 'tidemark_exchange_consumers',
+      help: 'Consumers that are connected to the node',
+      read: ({ lazyExchanges }) => lazyExchanges.loaded.consumerIds.size,
+    },
+    {
+      name: 'tidemark_exchange_temporary_bytes',
+      help: 'Memory of the messages in temporary queues',
+      read: ({ lazyExchanges }) => lazyExchanges.loaded.usage.temporaryBytes,
+    },
+  ]),
+]
+
+function counter(name: string, field: keyof Usage, help: string) {
+  return { name, help, type: 'counter', read: ({ lazyExchanges }: ExchangeMonitoringDeps) => lazyExchanges.loaded.usage[field] } as const
+}
+
+const QUEUES: ResourceType<LiveQueue> = {
+  plural: 'queues',
+  subjectOf: ({ subject }) => subject.name,
+  mayDescribe: (access, { stored }) => access.allows('describe', 'topic', stored.resource),
+}
+
+export function healthWarnings(access: Access, { lazyExchanges }: ExchangeMonitoringDeps): HealthReason[] {
+  return resourceWarnings(access, QUEUES, [...lazyExchanges.loaded.queues.values()], {
+    TEMPORARY_QUEUE_FULL: ({ store }) =>
+      store instanceof MemoryStore && store.wasRecentlyFull
+        ? 'is refusing messages for lack of memory; consume faster, make it durable, or raise limits.state_memory'
+        : undefined,
+  })
+}

@@ -1,0 +1,35 @@
+/** Handles the calls of other nodes. */
+import { findQueue } from '../../../controller/metadata/topology-lookup.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { Exchanges } from '../exchanges.ts'
+import type { ExchangeDeps, RemoteExchanges } from '../services.ts'
+import { METADATA_WAIT_MS } from '../topology-client.ts'
+
+export function nodeCalls({
+  view,
+  catchUp,
+  lazyExchanges,
+}: ExchangeDeps & { readonly lazyExchanges: LazyCoordinator<Exchanges> }): RemoteExchanges {
+  return {
+    async awaitMetadata({ metadataVersion }) {
+      await view.waitForVersion(metadataVersion - 1, { timeoutMs: METADATA_WAIT_MS })
+      if (view.image.version < metadataVersion)
+        throw new TidemarkError('UNAVAILABLE', `this node lacks metadata version ${metadataVersion}`)
+      return {}
+    },
+    async callQueueHome({ resource, id, call }) {
+      if (call === undefined) throw invalidRequest('the request has no call')
+      const exchanges = await lazyExchanges.load()
+      if (findQueue(view.image, resource)?.id !== id) await catchUp.requireSync()
+      const stored = findQueue(view.image, resource)
+      if (stored?.id !== id) throw new TidemarkError('UNKNOWN_TOPIC', `no queue ${JSON.stringify(resource)}`)
+      return exchanges.queueOf(stored).serve(call)
+    },
+    async deliverReplies({ messages }) {
+      lazyExchanges.present?.replies.receive(messages)
+      return {}
+    },
+  }
+}

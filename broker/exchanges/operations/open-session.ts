@@ -1,0 +1,84 @@
+/** Opens a session for an authenticated connection. Every virtual host exists, as a prefix of resource names. */
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { isRunning } from '../../../controller/metadata/topology-lookup.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Exchanges, OpenSession } from '../exchanges.ts'
+import { SessionChannel } from '../session/channel.ts'
+import { Flow } from '../session/flow.ts'
+import { Scope } from '../session/scope.ts'
+import type { Channel, ChannelEvents, Session, SessionEvents } from '../session-types.ts'
+import { ExchangeError } from './exchange-error.ts'
+
+export async function openSession(
+  context: RequestContext,
+  { lazyExchanges }: { readonly lazyExchanges: LazyCoordinator<Exchanges> },
+  virtualHost: string,
+  events: SessionEvents,
+): Promise<Session> {
+  if (!virtualHost.isWellFormed()) throw new ExchangeError('NOT_ALLOWED', 'the name of a virtual host must be UTF-8')
+  const node = await lazyExchanges.load()
+  const { image } = node.broker.view
+  node.broker.checkServing()
+  checkAllNodesSupport(image, 'exchanges')
+  if (!isRunning(image, node.topology.thisNode)) throw new TidemarkError('UNAVAILABLE', 'the node has not joined its cluster')
+  return new NodeSession(node, context, virtualHost, events)
+}
+
+class NodeSession implements Session, OpenSession {
+  readonly #scope: Scope
+  readonly #events: SessionEvents
+  readonly #channels = new Set<SessionChannel>()
+  readonly #unwatch: (() => void) | undefined
+  #closing: Promise<void> | undefined
+
+  constructor(node: Exchanges, context: RequestContext, virtualHost: string, events: SessionEvents) {
+    const flow = new Flow(node, context, { blocked: (reason) => events.blocked(reason), resumed: () => this.#wake() })
+    this.#scope = new Scope(node, context, virtualHost, flow)
+    this.#events = events
+    node.sessions.set(this.#scope.id, this)
+    this.#unwatch = node.broker.guard?.whenEnded(context.access, (error) => this.fail(error))
+  }
+
+  openChannel(events: ChannelEvents): Channel {
+    const channel: SessionChannel = new SessionChannel(this.#scope, events, () => this.#channels.delete(channel))
+    this.#channels.add(channel)
+    return channel
+  }
+
+  setWritable(isWritable: boolean): void {
+    this.#scope.flow.isWritable = isWritable
+    if (isWritable) this.#wake()
+  }
+
+  authorize(): void {
+    for (const channel of this.#channels) channel.authorize()
+  }
+
+  fail(error: unknown): void {
+    if (this.#closing !== undefined) return
+    void this.close()
+    this.#events.failed(ExchangeError.from(error))
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  async #close(): Promise<void> {
+    const { node, flow, id } = this.#scope
+    this.#unwatch?.()
+    flow.close()
+    await Promise.all(Array.from(this.#channels, (channel) => channel.close()))
+    node.sessions.delete(id)
+    const exclusive = [...node.queues.values()].filter(({ stored }) => stored.session === id)
+    // The node repeats a failed removal.
+    await Promise.allSettled(exclusive.map(({ stored }) => node.topology.remove({ $case: 'queue', value: stored })))
+  }
+
+  #wake(): void {
+    for (const channel of this.#channels) channel.wake()
+  }
+}

@@ -1,0 +1,136 @@
+/** Serves this node's consumers of one queue: leases as many messages as they can take together, and delivers them round-robin. */
+import { consumersOf } from '../../../controller/metadata/topology-lookup.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { backoffMs, sleep } from '../../../protocol/retry.ts'
+import { nextTurn } from '../../../runtime/turns.ts'
+import type { Leases, Taken } from './leases.ts'
+import { expiryOf, type QueueParts } from './queue-parts.ts'
+
+const POLL_MS = 5000
+
+export interface Consumer {
+  readonly id: string
+  /** The number of further messages that its prefetch limits allow. */
+  credit(): number
+  /** False while its connection is congested or over its quota. */
+  isReady(): boolean
+  deliver(taken: Taken): void
+  /** Without an error, the queue was deleted. */
+  end(error?: unknown): void
+}
+
+export class Dispatcher {
+  readonly #queue: QueueParts
+  readonly #leases: Leases
+  /** In the order of their next turns. */
+  readonly #consumers = new Set<Consumer>()
+  readonly #waiting: (() => void)[] = []
+  /** The single active consumer, which can be on another node. */
+  #activeId: string | undefined
+  #isRunning = false
+  /** The start of the previous request, if consumers have had credit since. A later message is delivered even if its TTL is 0. */
+  #waitingSinceMs: number | undefined
+
+  constructor(queue: QueueParts, leases: Leases) {
+    this.#queue = queue
+    this.#leases = leases
+    queue.signal.addEventListener('abort', () => this.#endAll())
+  }
+
+  get credit(): number {
+    return this.#ready().reduce((sum, consumer) => sum + consumer.credit(), 0)
+  }
+
+  add(consumer: Consumer): void {
+    this.#consumers.add(consumer)
+    if (this.#queue.signal.aborted) this.#endAll()
+    else this.applyConsumers()
+  }
+
+  remove(consumer: Consumer): void {
+    this.#consumers.delete(consumer)
+  }
+
+  /** Follows the consumers in the metadata. */
+  applyConsumers(): void {
+    const { broker, stored, options } = this.#queue
+    const { image } = broker.view
+    for (const consumer of this.#consumers) if (image.topology.consumers.get(stored.resource)?.has(consumer.id) !== true) consumer.end()
+    if (options.hasSingleConsumer) this.#activeId = consumersOf(image, stored.resource).sort((a, b) => a.rank - b.rank)[0]?.id
+    this.wake()
+  }
+
+  /** Must be called when a consumer may have gained credit or become ready. */
+  wake(): void {
+    if (this.#isRunning || this.#consumers.size === 0) return
+    this.#isRunning = true
+    // The acknowledgements that were received together share the next request.
+    queueMicrotask(() => void this.#run())
+  }
+
+  /** Resolves when the consumers have had a turn at the ready messages, and no request is pending for a removed consumer. */
+  async catchUp(): Promise<void> {
+    if (!this.#isRunning) return
+    if (this.#waiting.length === 0) this.#leases.endPoll()
+    await new Promise<void>((resolve) => this.#waiting.push(resolve))
+  }
+
+  async #run(): Promise<void> {
+    const { timers, random } = this.#queue.broker.runtime
+    for (let failures = 0; this.credit > 0; ) {
+      const waiting = this.#waiting.splice(0)
+      try {
+        await this.#serve(waiting.length > 0 ? 0 : POLL_MS)
+        failures = 0
+      } catch (caught) {
+        const { retriable, code } = TidemarkError.from(caught)
+        // The metadata will report a deletion.
+        if (!retriable && !code.startsWith('UNKNOWN_TOPIC')) this.#endAll(caught)
+        await sleep(backoffMs(++failures, random), timers)
+      }
+      for (const resolve of waiting) resolve()
+      // A queue in memory responds without I/O, and would block the node.
+      if (this.#queue.stored.node !== undefined) await nextTurn(timers)
+    }
+    this.#isRunning = false
+    this.#waitingSinceMs = undefined
+    for (const resolve of this.#waiting.splice(0)) resolve()
+  }
+
+  async #serve(waitMs: number): Promise<void> {
+    const { broker, options } = this.#queue
+    const startedMs = Math.floor(broker.time.now())
+    const cutoffMs = Math.max(this.#waitingSinceMs ?? startedMs, startedMs - POLL_MS)
+    const batch = await this.#leases.take(this.credit, waitMs)
+    this.#waitingSinceMs = startedMs
+    // A consumer whose connection becomes congested still gets its part of this batch.
+    const turns = new Set(this.#ready())
+    const settling = new Set<Promise<void>>()
+    for (const taken of batch) {
+      if (expiryOf(options, taken) < cutoffMs) settling.add(this.#queue.drop(taken.lease, taken.message, 'expired'))
+      else if (!this.#deliver(turns, taken)) settling.add(this.#leases.settle(taken.lease, 'release'))
+    }
+    await Promise.all(settling)
+  }
+
+  #deliver(turns: Set<Consumer>, taken: Taken): boolean {
+    for (const consumer of turns) {
+      turns.delete(consumer)
+      if (consumer.credit() === 0 || !this.#consumers.delete(consumer)) continue
+      this.#consumers.add(consumer)
+      turns.add(consumer)
+      consumer.deliver(taken)
+      return true
+    }
+    return false
+  }
+
+  #ready(): Consumer[] {
+    return [...this.#consumers].filter((consumer) => (this.#activeId ?? consumer.id) === consumer.id && consumer.isReady())
+  }
+
+  #endAll(error?: unknown): void {
+    for (const consumer of this.#consumers) consumer.end(error)
+    this.#consumers.clear()
+  }
+}

@@ -1,0 +1,171 @@
+/**
+ * A worker of one queue: leases messages for this node's clients, extends the leases, and settles them in batches.
+ *
+ * After a failed request it is unknown which messages the worker holds. Its id is then retired, as in `docs/internals/queues.md`.
+ */
+import type { MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
+import type { NodeRun } from '../../../protocol/gen/tidemark/v1/topology.ts'
+import { withRetries } from '../../../protocol/retry.ts'
+import { type ExchangeDeps, randomId } from '../services.ts'
+import { type Action, LEASE_MS, type LeasedMessage, NO_WORK, type Store, WORK_MESSAGES_MAX } from '../stores/store.ts'
+
+/** Leaves most of the lease for a failover. */
+const EXTEND_AFTER_MS = LEASE_MS / 6
+
+export interface Lease {
+  readonly holder: Leases
+  readonly worker: string
+  readonly offset: number
+  readonly attempt: number
+  /** When to extend the lease (monotonic). */
+  extendAtMs: number
+}
+
+export interface Taken extends LeasedMessage {
+  readonly lease: Lease
+}
+
+/** The settlements of one request. */
+interface Batch {
+  readonly worker: string
+  readonly entries: { readonly lease: Lease; readonly action: Action }[]
+  readonly done: PromiseWithResolvers<void>
+}
+
+/** Returns undefined for the worker of another protocol. */
+export function nodeOfWorker(worker: string): NodeRun | undefined {
+  const match = /^_amqp-(\d+)-(\d+)-/.exec(worker)
+  return match === null ? undefined : { nodeId: Number(match[1]), nodeEpoch: Number(match[2]) }
+}
+
+export class Leases {
+  readonly #broker: ExchangeDeps
+  readonly #store: Store
+  readonly #signal: AbortSignal
+  /** Includes the leases whose settlement is in flight. */
+  readonly #held = new Set<Lease>()
+  readonly #unsent: Batch[] = []
+  #worker: string
+  #isFlushing = false
+  /** Requests that lease messages and retirements run one at a time. */
+  #turn: Promise<unknown> = Promise.resolve()
+
+  constructor(broker: ExchangeDeps, store: Store, signal: AbortSignal) {
+    this.#broker = broker
+    this.#store = store
+    this.#signal = signal
+    this.#worker = this.#newWorker()
+  }
+
+  /** Makes one attempt. Unsent settlements share the request, and so its commit. */
+  take(max: number, waitMs = 0): Promise<Taken[]> {
+    return this.#inTurn(async () => {
+      const worker = this.#worker
+      const batch = this.#unsent[0]?.worker === worker ? this.#unsent.shift() : undefined
+      const leased = await this.#send(worker, batch, { max: Math.min(max, WORK_MESSAGES_MAX), waitMs })
+      const extendAtMs = this.#broker.runtime.clock.monotonic() + EXTEND_AFTER_MS
+      return leased.map(({ offset, attempt, enqueuedMs, message }) => {
+        const lease = { holder: this, worker, offset, attempt, extendAtMs }
+        this.#held.add(lease)
+        return { offset, attempt, enqueuedMs, message, lease }
+      })
+    })
+  }
+
+  /** If this fails, the long poll ends at its timeout. */
+  endPoll(): void {
+    this.#work(this.#worker, { endsPoll: true }).catch(() => {})
+  }
+
+  /** Never rejects. If the settlement keeps failing, the lease expires and the message is redelivered. */
+  settle(lease: Lease, action: Action): Promise<void> {
+    let batch = this.#unsent.findLast(({ worker }) => worker === lease.worker)
+    if (batch === undefined || batch.entries.length >= WORK_MESSAGES_MAX) {
+      batch = { worker: lease.worker, entries: [], done: Promise.withResolvers() }
+      this.#unsent.push(batch)
+      this.#flushSoon()
+    }
+    batch.entries.push({ lease, action })
+    return batch.done.promise
+  }
+
+  /** Stops extending a lease that a transaction has ended. */
+  forget(lease: Lease): void {
+    this.#held.delete(lease)
+  }
+
+  extendDue(nowMs: number): void {
+    for (const lease of this.#held) {
+      if (lease.extendAtMs > nowMs) continue
+      lease.extendAtMs = Number.POSITIVE_INFINITY
+      void this.settle(lease, 'extend')
+    }
+  }
+
+  #flushSoon(): void {
+    if (this.#isFlushing || this.#unsent.length === 0) return
+    this.#isFlushing = true
+    this.#broker.runtime.timers.nextTurn(() => {
+      void Promise.allSettled(this.#unsent.splice(0).map((batch) => this.#send(batch.worker, batch, {}))).then(() => {
+        this.#isFlushing = false
+        this.#flushSoon()
+      })
+    })
+  }
+
+  async #send(worker: string, batch: Batch | undefined, wanted: Partial<MessageWork>): Promise<LeasedMessage[]> {
+    const settlements = batch?.entries.map(({ lease: { offset, attempt }, action }) => ({ offset, attempt, action })) ?? []
+    try {
+      const leased = await this.#work(worker, { ...wanted, settlements })
+      this.#complete(batch)
+      return leased
+    } catch (error) {
+      if (worker === this.#worker) {
+        this.endPoll()
+        this.#worker = this.#newWorker()
+      }
+      void this.#inTurn(() => this.#retire(worker, batch))
+      throw error
+    }
+  }
+
+  /** Repeats the settlements. The retirement replaces the releases, because a repeated release could end a later lease. */
+  async #retire(worker: string, batch: Batch | undefined): Promise<void> {
+    const { runtime } = this.#broker
+    const settlements: MessageWork['settlements'] = []
+    for (const { lease, action } of batch?.entries ?? []) {
+      if (action === 'release') this.#held.delete(lease)
+      else settlements.push({ offset: lease.offset, attempt: lease.attempt, action })
+    }
+    const received = [...this.#held].filter((lease) => lease.worker === worker).map(({ offset }) => offset)
+    const attempt = (): Promise<unknown> => this.#work(worker, { settlements, endsPoll: true, retires: true, received })
+    await withRetries(runtime, runtime.clock.monotonic() + LEASE_MS, this.#signal, attempt).catch((error: unknown) => {
+      if (!this.#signal.aborted) runtime.log.warn('exchanges.not-settled', { count: settlements.length, error })
+    })
+    this.#complete(batch)
+  }
+
+  #complete(batch: Batch | undefined): void {
+    const extendAtMs = this.#broker.runtime.clock.monotonic() + EXTEND_AFTER_MS
+    for (const { lease, action } of batch?.entries ?? []) {
+      if (action === 'extend') lease.extendAtMs = extendAtMs
+      else this.#held.delete(lease)
+    }
+    batch?.done.resolve()
+  }
+
+  async #work(worker: string, request: Partial<MessageWork>): Promise<LeasedMessage[]> {
+    return this.#signal.aborted ? [] : this.#store.work({ ...NO_WORK, ...request, worker })
+  }
+
+  #inTurn<Result>(run: () => Promise<Result>): Promise<Result> {
+    const result = this.#turn.then(run)
+    this.#turn = Promise.allSettled([result]).then(() => {})
+    return result
+  }
+
+  #newWorker(): string {
+    const { config, view } = this.#broker
+    return `_amqp-${config.nodeId}-${view.image.nodes.get(config.nodeId)?.nodeEpoch}-${randomId(this.#broker)}`
+  }
+}

@@ -1,0 +1,227 @@
+/** This node's handle on a queue, which all its sessions share. The queue's *home* is its partition leader, or the node that has it in memory. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { QueueHomeResponse } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
+import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
+import { NODE_ACCESS } from '../../access/access.ts'
+import { accessOfOwner, isOwnerDeleted } from '../../access/owner-access.ts'
+import type { TaskSubject } from '../../limits/failing-tasks.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { RoutedCall } from '../../records/router.ts'
+import { type QueueOptions, queueOptionsOf } from '../arguments.ts'
+import { Batcher } from '../batcher.ts'
+import { argumentsOf } from '../fields.ts'
+import { resourceOf, titleOf } from '../names.ts'
+import { route, routingKeysOf } from '../routing.ts'
+import { CALL_TIMEOUT_MS, type ExchangeDeps, type RemoteExchanges, type Usage } from '../services.ts'
+import { DurableStore } from '../stores/durable-store.ts'
+import { MemoryStore } from '../stores/memory-store.ts'
+import { type HomeCall, remoteStore } from '../stores/remote-store.ts'
+import { type AppendResult, type HomeStore, memoryOf, type QueuedMessage, type Store } from '../stores/store.ts'
+import type { TopologyClient } from '../topology-client.ts'
+import { deadLetterOf } from './dead-letters.ts'
+import { Dispatcher } from './dispatcher.ts'
+import { type Lease, Leases, type Taken } from './leases.ts'
+import { type DeathReason, expiryOf, type QueueParts } from './queue-parts.ts'
+import { Upkeep } from './upkeep.ts'
+
+export interface QueueHost {
+  readonly broker: ExchangeDeps
+  readonly usage: Usage
+  readonly topology: TopologyClient
+  queueOf(stored: StoredQueue): LiveQueue
+}
+
+interface Append {
+  readonly message: QueuedMessage
+  readonly done: (result: AppendResult) => void
+}
+
+export function homeOf({ view }: ExchangeDeps, { node, resource }: StoredQueue): number | undefined {
+  return node?.nodeId ?? view.image.topics.get(resource)?.partitions[0]?.leader
+}
+
+export class LiveQueue implements QueueParts {
+  readonly broker: ExchangeDeps
+  readonly stored: StoredQueue
+  readonly options: QueueOptions
+  readonly subject: TaskSubject
+  readonly signal: AbortSignal
+  readonly store: Store
+  readonly dispatcher: Dispatcher
+  readonly #host: QueueHost
+  readonly #abort = new AbortController()
+  /** The consumers have their own worker, so that their long poll does not delay `get` and the upkeep. */
+  readonly #consumerLeases: Leases
+  readonly #leases: Leases
+  readonly #appends = new Batcher<Append, void>((appends) => this.#write(appends))
+  readonly #reviews = new Batcher<boolean, QueueHomeResponse>((uses) =>
+    this.#callHome({ $case: 'review', value: { isUse: uses.includes(true) } }),
+  )
+  #upkeep: Upkeep | undefined
+  #isDeleted = false
+
+  constructor(host: QueueHost, stored: StoredQueue) {
+    const { broker } = host
+    const { signal } = this.#abort
+    this.#host = host
+    this.broker = broker
+    this.stored = stored
+    this.signal = signal
+    this.options = queueOptionsOf(argumentsOf(stored))
+    this.subject = { name: titleOf('queue', stored), topic: stored.resource, isCurrent: () => !signal.aborted }
+    if (stored.node === undefined) this.store = new DurableStore(broker, stored, signal)
+    else if (stored.node.nodeId === broker.config.nodeId) this.store = new MemoryStore(broker, host.usage, signal)
+    else this.store = remoteStore(broker, (call, retryMs) => this.#callHome(call, retryMs))
+    this.#leases = new Leases(broker, this.store, signal)
+    this.#consumerLeases = new Leases(broker, this.store, signal)
+    this.dispatcher = new Dispatcher(this, this.#consumerLeases)
+  }
+
+  /** Undefined unless this node is the home. */
+  get upkeep(): Upkeep | undefined {
+    if (!this.signal.aborted && homeOf(this.broker, this.stored) === this.broker.config.nodeId)
+      this.#upkeep ??= new Upkeep(this, this.store as HomeStore, this.#leases)
+    else {
+      this.#upkeep?.close()
+      this.#upkeep = undefined
+    }
+    return this.#upkeep
+  }
+
+  /** Messages are stored in the order of the calls. */
+  append(message: QueuedMessage, done: Append['done']): void {
+    void this.#appends.add({ message, done }, memoryOf(message))
+  }
+
+  /** Counts the ready messages. `isUse` restarts the period of `x-expires`. */
+  async count(isUse = false): Promise<number> {
+    const { count } = await this.#reviews.add(isUse)
+    if (count === 0 || this.dispatcher.credit === 0) return count
+    await this.dispatcher.catchUp()
+    return (await this.#reviews.add(false)).count
+  }
+
+  /** Has the home apply the TTL and the length limit now. If that fails, its next tick applies them. */
+  reviewSoon(): void {
+    void this.#reviews.add(false)
+  }
+
+  async takeOne(): Promise<Taken | undefined> {
+    const { router, time } = this.broker
+    for (;;) {
+      const [taken] = await router.retry({ access: NODE_ACCESS }, router.failoverMs, () => this.#leases.take(1))
+      if (taken === undefined || expiryOf(this.options, taken) > time.now()) return taken
+      await this.drop(taken.lease, taken.message, 'expired')
+    }
+  }
+
+  /** The message is acknowledged only after its dead letter is stored. Otherwise it returns to this queue. */
+  async drop(lease: Lease, message: QueuedMessage | undefined, reason: DeathReason): Promise<void> {
+    const { failingTasks } = this.broker
+    if (this.signal.aborted) return
+    try {
+      const isStored = message !== undefined && this.options.deadLetterExchange !== undefined && (await this.#deadLetter(message, reason))
+      this.#host.usage[isStored ? 'deadLettered' : 'discarded']++
+      failingTasks.succeeded('exchange-dead-letters', this.subject.name)
+    } catch (error) {
+      failingTasks.failed('exchange-dead-letters', this.subject, error)
+      return lease.holder.settle(lease, 'defer')
+    }
+    return lease.holder.settle(lease, 'ack')
+  }
+
+  /** Runs a call on this node, which must be the home. */
+  async serve({ $case, value }: HomeCall): Promise<QueueHomeResponse> {
+    const { upkeep, store } = this
+    if (upkeep === undefined) throw new TidemarkError('NOT_LEADER', `this node is not the home of ${this.subject.name}`)
+    if ($case === 'review') {
+      if (value.isUse) upkeep.touch()
+      return { count: await upkeep.review(), leased: [] }
+    }
+    if ($case === 'count') return { count: await (store as HomeStore).countReady(), leased: [] }
+    if (!(store instanceof MemoryStore)) throw invalidRequest(`${this.subject.name} is not temporary`)
+    if ($case === 'append') return { count: store.appendOnce(value.nodeId, value.appendId, value.messages), leased: [] }
+    if ($case === 'work') return { count: 0, leased: await store.work(value) }
+    await store.purge()
+    return { count: 0, leased: [] }
+  }
+
+  tick(nowMs: number): void {
+    this.#leases.extendDue(nowMs)
+    this.#consumerLeases.extendDue(nowMs)
+    if (this.store instanceof MemoryStore) this.store.expireLeases()
+    void this.upkeep?.tick()
+  }
+
+  /** Without a reason, the queue was deleted. */
+  close(reason?: TidemarkError): void {
+    this.#isDeleted = reason === undefined
+    this.#upkeep?.close()
+    this.#abort.abort(reason ?? new TidemarkError('UNKNOWN_TOPIC', `no ${this.subject.name}`))
+  }
+
+  async #write(appends: readonly Append[]): Promise<void> {
+    const { ttlMs, lengthMax, rejectsPublish, deadLetterExchange } = this.options
+    const messages = appends.map(({ message }) => message)
+    let results: AppendResult[]
+    try {
+      // A review could wait for a dead letter that is behind this batch, so count without one.
+      const room = rejectsPublish
+        ? lengthMax - (await this.#callHome({ $case: 'count', value: true })).count + this.dispatcher.credit
+        : messages.length
+      results = await this.store.append(messages.slice(0, Math.max(0, room)))
+    } catch (error) {
+      results = messages.map(() => TidemarkError.from(error))
+    }
+    // The home may have seen a deletion first. The messages then count as deleted with the queue.
+    if (!this.signal.aborted && results.some((result) => typeof result !== 'string')) await this.broker.catchUp.sync()
+    for (const [at, { done }] of appends.entries()) done(this.#isDeleted ? 'stored' : (results[at] ?? 'full'))
+    const mayExpire = deadLetterExchange !== undefined && messages.some((message) => Number.isFinite(message.ttlMs ?? ttlMs))
+    if (mayExpire || (Number.isFinite(lengthMax) && !rejectsPublish)) this.reviewSoon()
+  }
+
+  /** Returns whether any queue has stored the dead letter. */
+  async #deadLetter(message: QueuedMessage, reason: DeathReason): Promise<boolean> {
+    const { view, guard, time } = this.broker
+    const { virtualHost, resource } = this.stored
+    await this.#host.topology.refresh()
+    const { letter, headers } = deadLetterOf(this, message, reason, time.now())
+    const routed = route(view.image, virtualHost, letter.exchange, routingKeysOf(letter.routingKey, headers), headers)
+    // A cycle without a rejection would never end.
+    const targets = [...routed].filter(([target]) => !letter.path.includes(target.resource))
+    const owned = view.image.topology.queues.get(resource) ?? this.stored
+    if (isOwnerDeleted(guard, owned)) throw invalidRequest('its owner was deleted; declare the queue again as another user')
+    const access = accessOfOwner(guard, owned)
+    access.check('read', 'topic', resource)
+    if (letter.exchange !== '') access.check('write', 'topic', resourceOf(virtualHost, letter.exchange))
+    for (const [target] of targets) access.check('write', 'topic', target.resource)
+    const results = await Promise.all(
+      targets.map(
+        ([target, delayMs]) => new Promise<AppendResult>((done) => this.#host.queueOf(target).append({ ...letter, delayMs }, done)),
+      ),
+    )
+    for (const result of results) if (typeof result !== 'string') throw result
+    if (this.options.keepsDeadLetters && (results.length === 0 || results.includes('full')))
+      throw invalidRequest('its dead-letter exchange routes to no queue, or to a full one')
+    return results.includes('stored')
+  }
+
+  async #callHome(call: HomeCall, retryMs = 2 * this.broker.router.failoverMs): Promise<QueueHomeResponse> {
+    const { router } = this.broker
+    const { resource, id, node } = this.stored
+    const caller = { access: NODE_ACCESS, signal: this.signal }
+    const routed: RoutedCall<QueueHomeResponse, RemoteExchanges> = {
+      kind: 'idempotent',
+      timeoutMs: CALL_TIMEOUT_MS,
+      local: () => this.serve(call),
+      remote: (home) => home.callQueueHome({ resource, id, call }),
+    }
+    try {
+      if (node === undefined) return await router.toLeader(caller, { topic: resource, topicId: id, partition: 0 }, { ...routed, retryMs })
+      return await router.retry(caller, retryMs, () => router.toNode(caller, node.nodeId, routed))
+    } catch (error) {
+      this.signal.throwIfAborted()
+      throw error
+    }
+  }
+}

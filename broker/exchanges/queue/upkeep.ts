@@ -1,0 +1,144 @@
+/** The work of a queue's home node, which needs no connection: TTL, `drop-head`, `x-expires`, and the leases of failed nodes. */
+import type { MetadataImage } from '../../../controller/metadata/image.ts'
+import { isRunning } from '../../../controller/metadata/topology-lookup.ts'
+import { sleep } from '../../../protocol/retry.ts'
+import type { Timer } from '../../../runtime/runtime.ts'
+import { Batcher } from '../batcher.ts'
+import { type HomeStore, WORK_MESSAGES_MAX } from '../stores/store.ts'
+import { type Leases, nodeOfWorker } from './leases.ts'
+import { expiryOf, type QueueParts } from './queue-parts.ts'
+
+/** The time that waiting consumers have to take a message before it counts as expired or excess. */
+const CONSUMER_GRACE_MS = 100
+/** The review interval of a durable queue in which only the `expiration` property can discard a message. */
+const PLAIN_REVIEW_MS = 60_000
+/** A longer review continues in the background, because a client may be waiting for its count. */
+const REVIEW_MAX_MS = 1000
+
+export class Upkeep {
+  readonly #queue: QueueParts
+  readonly #store: HomeStore
+  readonly #leases: Leases
+  readonly #reviews = new Batcher<undefined, number>(() => this.#review())
+  #timer: Timer | undefined
+  #usedAtMs: number
+  #reviewedAtMs: number
+  /** The nodes at the last recovery. */
+  #nodes: MetadataImage['nodes'] | undefined
+  #isTicking = false
+  #isClosed = false
+
+  constructor(queue: QueueParts, store: HomeStore, leases: Leases) {
+    this.#queue = queue
+    this.#store = store
+    this.#leases = leases
+    this.#usedAtMs = this.#reviewedAtMs = this.#nowMs
+  }
+
+  get isExpired(): boolean {
+    return !this.#hasConsumers && this.#nowMs - this.#usedAtMs > this.#queue.options.expiresMs
+  }
+
+  /** Restarts the period of `x-expires`. */
+  touch(): void {
+    this.#usedAtMs = this.#nowMs
+  }
+
+  /** Removes the expired and the excess messages, and counts the ready ones. */
+  review(): Promise<number> {
+    return this.#reviews.add(undefined)
+  }
+
+  /** Finds the work that no node has announced, such as the records of other protocols. Never rejects. */
+  async tick(): Promise<void> {
+    if (this.#isTicking) return
+    const { broker, options, stored, subject } = this.#queue
+    const isWatched =
+      stored.node !== undefined || options.deadLetterExchange !== undefined || Number.isFinite(Math.min(options.ttlMs, options.lengthMax))
+    this.#isTicking = true
+    try {
+      await this.#recover()
+      if ((isWatched || this.#nowMs - this.#reviewedAtMs > PLAIN_REVIEW_MS) && !this.#store.isDrained) await this.review()
+      broker.failingTasks.succeeded('exchange-queues', subject.name)
+    } catch (error) {
+      broker.failingTasks.failed('exchange-queues', { ...subject, isCurrent: () => !this.#isClosed }, error)
+    }
+    this.#isTicking = false
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#timer?.cancel()
+  }
+
+  async #recover(): Promise<void> {
+    const { view, catchUp } = this.#queue.broker
+    if (view.image.nodes === this.#nodes) return
+    await catchUp.requireSync()
+    const { nodes } = view.image
+    await this.#store.recover((worker) => {
+      const node = nodeOfWorker(worker)
+      return node !== undefined && !isRunning(view.image, node)
+    })
+    this.#nodes = nodes
+  }
+
+  async #review(): Promise<number> {
+    const { options, broker } = this.#queue
+    this.#reviewedAtMs = this.#nowMs
+    let count = await this.#store.countReady()
+    if (count > 0 && (await this.#expire())) count = await this.#store.countReady()
+    if (options.rejectsPublish || count <= options.lengthMax) return count
+    if (this.#hasConsumers) {
+      await sleep(CONSUMER_GRACE_MS, broker.runtime.timers)
+      count = Math.min(count, await this.#store.countReady())
+    }
+    while (count > options.lengthMax) {
+      const excess = await this.#leases.take(count - options.lengthMax)
+      if (excess.length === 0) break
+      await Promise.all(excess.map(({ lease, message }) => this.#queue.drop(lease, message, 'maxlen')))
+      count = Math.min(count - excess.length, await this.#store.countReady())
+    }
+    return count
+  }
+
+  /** As in RabbitMQ, messages expire only at the head of the queue. Returns whether any did. */
+  async #expire(): Promise<boolean> {
+    const { options, broker } = this.#queue
+    for (let max = 1; ; max = Math.min(8 * max, WORK_MESSAGES_MAX)) {
+      const expiries = (await this.#store.peek(max)).map((entry) => expiryOf(options, entry))
+      const cutoffMs = broker.time.now() - (this.#hasConsumers ? CONSUMER_GRACE_MS : 0)
+      const dueCount = [...expiries, Number.POSITIVE_INFINITY].findIndex((expiryMs) => expiryMs > cutoffMs)
+      const isLate = max > 1 && this.#nowMs - this.#reviewedAtMs > REVIEW_MAX_MS
+      if (dueCount === 0 || isLate) {
+        this.#reviewAfter((expiries[0] ?? Number.POSITIVE_INFINITY) - cutoffMs)
+        return max > 1
+      }
+      const batch = await this.#leases.take(dueCount)
+      // The group is paused, or a consumer was faster.
+      if (batch.length === 0) return true
+      await Promise.all(
+        batch.map((taken) =>
+          expiryOf(options, taken) <= cutoffMs
+            ? this.#queue.drop(taken.lease, taken.message, 'expired')
+            : this.#leases.settle(taken.lease, 'release'),
+        ),
+      )
+    }
+  }
+
+  #reviewAfter(delayMs: number): void {
+    this.#timer?.cancel()
+    if (this.#isClosed || delayMs > PLAIN_REVIEW_MS) return
+    // A later tick repeats and reports a failed review.
+    this.#timer = this.#queue.broker.runtime.timers.after(Math.max(1, delayMs), () => void this.review().catch(() => {}))
+  }
+
+  get #hasConsumers(): boolean {
+    return this.#queue.broker.view.image.topology.consumers.has(this.#queue.stored.resource)
+  }
+
+  get #nowMs(): number {
+    return this.#queue.broker.runtime.clock.monotonic()
+  }
+}

@@ -1,0 +1,170 @@
+/** A channel. See `../session-types.ts` for its contract. */
+import { sleep } from '../../../protocol/retry.ts'
+import type { Message } from '../message.ts'
+import { ExchangeError } from '../operations/exchange-error.ts'
+import { messageBytesMax } from '../services.ts'
+import type * as types from '../session-types.ts'
+import { Consumers } from './consumers.ts'
+import { changeBinding, declareExchange, deleteExchange } from './declare-exchanges.ts'
+import { declareQueue, deleteQueue, purgeQueue } from './declare-queues.ts'
+import { Deliveries } from './deliveries.ts'
+import { Publisher } from './publisher.ts'
+import type { Scope } from './scope.ts'
+import { Transaction } from './transaction.ts'
+
+export class SessionChannel implements types.Channel {
+  readonly #scope: Scope
+  readonly #events: types.ChannelEvents
+  readonly #onClosed: () => void
+  readonly #publisher: Publisher
+  readonly #deliveries: Deliveries
+  readonly #consumers: Consumers
+  #transaction: Transaction | undefined
+  /** The last asynchronous method. */
+  #running: Promise<unknown> | undefined
+  #closing: Promise<void> | undefined
+
+  constructor(scope: Scope, events: types.ChannelEvents, onClosed: () => void) {
+    const open = (): types.ChannelEvents | undefined => (this.#closing === undefined ? events : undefined)
+    this.#events = {
+      deliver: (tag, delivery) => open()?.deliver(tag, delivery),
+      returned: (message) => open()?.returned(message),
+      cancelled: (tag) => open()?.cancelled(tag),
+      failed: (error) => open()?.failed(error),
+    }
+    this.#scope = scope
+    this.#onClosed = onClosed
+    this.#publisher = new Publisher(scope, this.#events)
+    this.#deliveries = new Deliveries(scope)
+    this.#consumers = new Consumers(scope, this.#events, this.#deliveries)
+  }
+
+  declareExchange(declaration: types.ExchangeDeclaration): Promise<void> {
+    return this.#run(() => declareExchange(this.#scope, declaration))
+  }
+
+  deleteExchange(name: string, { ifUnused }: { readonly ifUnused: boolean }): Promise<void> {
+    return this.#run(() => deleteExchange(this.#scope, name, ifUnused))
+  }
+
+  declareQueue(declaration: types.QueueDeclaration): Promise<types.DeclaredQueue> {
+    return this.#run(() => declareQueue(this.#scope, declaration))
+  }
+
+  deleteQueue(name: string, { ifUnused, ifEmpty }: { readonly ifUnused: boolean; readonly ifEmpty: boolean }): Promise<number> {
+    return this.#run(() => deleteQueue(this.#scope, name, ifUnused, ifEmpty))
+  }
+
+  purgeQueue(name: string): Promise<number> {
+    return this.#run(() => purgeQueue(this.#scope, name))
+  }
+
+  bind(binding: types.BindingDeclaration): Promise<void> {
+    return this.#run(() => changeBinding(this.#scope, binding, 'bind'))
+  }
+
+  unbind(binding: types.BindingDeclaration): Promise<void> {
+    return this.#run(() => changeBinding(this.#scope, binding, 'unbind'))
+  }
+
+  publish(message: Message, isMandatory: boolean, confirm?: types.Confirm): void {
+    const publication = this.#publisher.prepare(message, isMandatory, this.#consumers.replyAddress)
+    if (this.#transaction === undefined) this.#publisher.publish(publication, confirm)
+    else this.#transaction.publish(publication)
+  }
+
+  setPrefetch(count: number, isGlobal: boolean): void {
+    this.#consumers.setPrefetch(count, isGlobal)
+  }
+
+  consume(request: types.ConsumeRequest, started: (consumerTag: string) => void): Promise<void> {
+    return this.#run(() => this.#consumers.add(request, started))
+  }
+
+  cancel(consumerTag: string): Promise<void> {
+    return this.#run(() => this.#consumers.cancel(consumerTag))
+  }
+
+  get(name: string, noAck: boolean): ReturnType<types.Channel['get']> {
+    return this.#run(async () => {
+      const { broker, context, node } = this.#scope
+      const throttleMs = broker.quotas.waitMs('consumer_byte_rate', context)
+      if (throttleMs > 0) await sleep(throttleMs, broker.runtime.timers, context.signal)
+      const queue = this.#scope.queue('read', name)
+      this.#scope.authorizeGroup('read', queue.stored)
+      if (!noAck && queue.options.deadLetterExchange !== undefined && node.usage.retainedBytes > 2 * messageBytesMax(broker))
+        throw new ExchangeError('PRECONDITION_FAILED', 'unacknowledged messages fill the memory of the node (limits.state_memory)')
+      const count = await queue.count(true)
+      const taken = count === 0 ? undefined : await queue.takeOne()
+      // A closing channel requeues the message.
+      return taken && { ...this.#deliveries.add(queue, taken, noAck && this.#closing === undefined), messageCount: count - 1 }
+    })
+  }
+
+  settle(tag: number, isMultiple: boolean, outcome: types.Outcome): void {
+    for (const unacked of this.#deliveries.select(tag, isMultiple)) (this.#transaction ?? this.#deliveries).settle(unacked, outcome)
+  }
+
+  recover(): void {
+    this.#deliveries.requeueAll()
+  }
+
+  selectTransactions(): void {
+    this.#transaction ??= new Transaction(this.#scope, this.#publisher, this.#deliveries)
+  }
+
+  commit(): Promise<void> {
+    return this.#run(() => this.#requireTransaction().commit())
+  }
+
+  rollback(): void {
+    this.#requireTransaction().rollback()
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  wake(): void {
+    this.#consumers.wake()
+  }
+
+  /** Fails the channel if it may no longer read a queue that it consumes or holds messages of. */
+  authorize(): void {
+    try {
+      for (const { stored } of new Set([...this.#consumers.queues, ...this.#deliveries.queues])) this.#scope.authorizeGroup('read', stored)
+    } catch (error) {
+      this.#consumers.stop()
+      this.#events.failed(ExchangeError.from(error))
+    }
+  }
+
+  async #close(): Promise<void> {
+    this.#consumers.stop()
+    await Promise.allSettled([this.#running])
+    this.#transaction?.rollback()
+    this.#deliveries.requeueAll()
+    await this.#flush()
+    await this.#consumers.cancelAll()
+    this.#onClosed()
+  }
+
+  #run<Result>(method: () => Promise<Result>): Promise<Result> {
+    const result = this.#flush()
+      .then(() => this.#scope.node.topology.refresh())
+      .then(method)
+    this.#running = result
+    return result
+  }
+
+  async #flush(): Promise<void> {
+    await this.#publisher.flush()
+    await this.#deliveries.flush()
+  }
+
+  #requireTransaction(): Transaction {
+    if (this.#transaction === undefined) throw new ExchangeError('PRECONDITION_FAILED', 'channel is not transactional')
+    return this.#transaction
+  }
+}

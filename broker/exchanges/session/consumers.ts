@@ -1,0 +1,158 @@
+/** The consumers of one channel, and their prefetch limits. */
+import type { TopologyEntry } from '../../../controller/metadata/topology.ts'
+import { CONSUMER_RULES, checkArguments } from '../arguments.ts'
+import { ExchangeError } from '../operations/exchange-error.ts'
+import type { Consumer } from '../queue/dispatcher.ts'
+import type { LiveQueue } from '../queue/live-queue.ts'
+import { REPLY_QUEUE } from '../replies.ts'
+import { messageBytesMax, randomId } from '../services.ts'
+import type { ChannelEvents, ConsumeRequest } from '../session-types.ts'
+import { memoryOf } from '../stores/store.ts'
+import type { Deliveries } from './deliveries.ts'
+import type { Scope } from './scope.ts'
+
+/** Direct replies have no queue to wait in, so a congested connection loses those beyond this size. */
+const CONGESTED_REPLY_BYTES_MAX = 16 * 1024 * 1024
+
+interface Subscription {
+  readonly queue: LiveQueue
+  readonly consumer: Consumer
+  readonly entry: TopologyEntry
+}
+
+export class Consumers {
+  readonly #scope: Scope
+  readonly #events: ChannelEvents
+  readonly #deliveries: Deliveries
+  readonly #byTag = new Map<string, Subscription>()
+  #reply: { readonly tag: string; readonly address: string } | undefined
+  #prefetch = Number.POSITIVE_INFINITY
+  #channelPrefetch = Number.POSITIVE_INFINITY
+  #unackedCount = 0
+  #isStopped = false
+
+  constructor(scope: Scope, events: ChannelEvents, deliveries: Deliveries) {
+    this.#scope = scope
+    this.#events = events
+    this.#deliveries = deliveries
+  }
+
+  get replyAddress(): string | undefined {
+    return this.#reply?.address
+  }
+
+  setPrefetch(count: number, isGlobal: boolean): void {
+    if (isGlobal) this.#channelPrefetch = count || Number.POSITIVE_INFINITY
+    else this.#prefetch = count || Number.POSITIVE_INFINITY
+    this.wake()
+  }
+
+  wake(): void {
+    for (const { queue } of this.#byTag.values()) queue.dispatcher.wake()
+  }
+
+  get queues(): LiveQueue[] {
+    return Array.from(this.#byTag.values(), ({ queue }) => queue)
+  }
+
+  async add(request: ConsumeRequest, started: (tag: string) => void): Promise<void> {
+    const { node, broker } = this.#scope
+    const id = randomId(broker)
+    const tag = request.consumerTag || `amq.ctag-${id}`
+    if (this.#byTag.has(tag) || this.#reply?.tag === tag) throw new ExchangeError('NOT_ALLOWED', `attempt to reuse consumer tag '${tag}'`)
+    if (request.queue === REPLY_QUEUE) {
+      this.#addReplyConsumer(tag, request.noAck)
+      return started(tag)
+    }
+    const queue = this.#scope.queue('read', request.queue)
+    this.#scope.authorizeGroup('read', queue.stored)
+    checkArguments(`a consumer of ${queue.subject.name}`, CONSUMER_RULES, request.arguments)
+    if (request.exclusive && queue.options.hasSingleConsumer)
+      throw new ExchangeError('ACCESS_REFUSED', `${queue.subject.name} has a single active consumer, which cannot be exclusive`)
+    const value = { queue: queue.stored.resource, id, node: node.topology.thisNode, exclusive: request.exclusive, rank: 0 }
+    const entry = { $case: 'consumer', value } as const
+    const consumer = this.#consumerOf(id, tag, queue, request.noAck)
+    // After a failure, closing the channel removes the consumer.
+    this.#byTag.set(tag, { queue, consumer, entry })
+    node.consumerIds.add(id)
+    await node.topology.add(entry)
+    if (this.#isStopped) return
+    started(tag)
+    queue.dispatcher.add(consumer)
+    await queue.dispatcher.catchUp()
+  }
+
+  /** Never rejects, because the node repeats a failed removal. */
+  async cancel(tag: string): Promise<void> {
+    const { node } = this.#scope
+    if (this.#reply?.tag === tag) {
+      node.replies.close(this.#reply.address)
+      this.#reply = undefined
+    }
+    const subscription = this.#byTag.get(tag)
+    if (subscription === undefined) return
+    const { queue, consumer, entry } = subscription
+    this.#byTag.delete(tag)
+    queue.dispatcher.remove(consumer)
+    await queue.dispatcher.catchUp()
+    node.consumerIds.delete(consumer.id)
+    if (!queue.signal.aborted) await node.topology.remove(entry).catch(() => {})
+  }
+
+  /** Ends the deliveries, but does not yet activate the next single active consumer. */
+  stop(): void {
+    this.#isStopped = true
+  }
+
+  async cancelAll(): Promise<void> {
+    await Promise.all([...this.#byTag.keys(), this.#reply?.tag ?? ''].map((tag) => this.cancel(tag)))
+  }
+
+  #consumerOf(id: string, tag: string, queue: LiveQueue, noAck: boolean): Consumer {
+    const { flow, node, broker } = this.#scope
+    const prefetch = this.#prefetch
+    let unackedCount = 0
+    const count = (change: number): void => {
+      unackedCount += change
+      this.#unackedCount += change
+    }
+    const onSettled = (): void => {
+      count(-1)
+      if (Number.isFinite(this.#channelPrefetch)) this.wake()
+      else queue.dispatcher.wake()
+    }
+    const lacksMemory = (): boolean =>
+      unackedCount > 0 && queue.options.deadLetterExchange !== undefined && node.usage.retainedBytes > messageBytesMax(broker)
+    return {
+      id,
+      credit: () => {
+        if (this.#isStopped) return 0
+        return noAck ? Number.POSITIVE_INFINITY : Math.max(0, Math.min(prefetch - unackedCount, this.#channelPrefetch - this.#unackedCount))
+      },
+      isReady: () => flow.mayDeliver && !lacksMemory(),
+      deliver: (taken) => {
+        if (!noAck) count(1)
+        this.#events.deliver(tag, this.#deliveries.add(queue, taken, noAck, onSettled))
+      },
+      end: (error) => {
+        void this.cancel(tag)
+        if (error === undefined) this.#events.cancelled(tag)
+        else this.#events.failed(ExchangeError.from(error))
+      },
+    }
+  }
+
+  #addReplyConsumer(tag: string, noAck: boolean): void {
+    const { flow, node } = this.#scope
+    if (this.#reply !== undefined) throw new ExchangeError('PRECONDITION_FAILED', 'reply consumer already set')
+    if (!noAck) throw new ExchangeError('PRECONDITION_FAILED', 'reply consumer cannot acknowledge')
+    let congestedBytes = 0
+    const address = node.replies.open((message) => {
+      if (flow.isWritable) congestedBytes = 0
+      if (congestedBytes > CONGESTED_REPLY_BYTES_MAX) node.usage.discarded++
+      else this.#events.deliver(tag, this.#deliveries.next(message))
+      congestedBytes += memoryOf(message)
+    })
+    this.#reply = { tag, address }
+  }
+}

@@ -1,0 +1,110 @@
+/** The unacknowledged deliveries of one channel. */
+import type { Message } from '../message.ts'
+import { ExchangeError } from '../operations/exchange-error.ts'
+import { decodeProperties, encodeProperties } from '../operations/field-codec.ts'
+import type { Lease, Taken } from '../queue/leases.ts'
+import type { LiveQueue } from '../queue/live-queue.ts'
+import type { Delivery, Outcome } from '../session-types.ts'
+import { memoryOf, type QueuedMessage, sizeOf } from '../stores/store.ts'
+import type { Scope } from './scope.ts'
+
+export interface Unacked {
+  readonly tag: number
+  readonly queue: LiveQueue
+  readonly lease: Lease
+  /** Kept only if the queue has a dead-letter exchange. */
+  readonly message: QueuedMessage | undefined
+  /** Returns the credit to the consumer. */
+  readonly onSettled: (() => void) | undefined
+}
+
+export class Deliveries {
+  readonly #scope: Scope
+  /** In the order of their tags. */
+  #unacked = new Map<number, Unacked>()
+  readonly #settling = new Set<Promise<void>>()
+  #lastTag = 0
+
+  constructor(scope: Scope) {
+    this.#scope = scope
+  }
+
+  get queues(): LiveQueue[] {
+    return Array.from(this.#unacked.values(), ({ queue }) => queue)
+  }
+
+  /** Numbers and counts a delivery. */
+  next(message: Message, isRedelivered = false): Delivery {
+    this.#scope.flow.count('consumer_byte_rate', sizeOf(message))
+    this.#scope.node.usage.delivered++
+    return { tag: ++this.#lastTag, isRedelivered, message }
+  }
+
+  add(queue: LiveQueue, { lease, message, attempt }: Taken, noAck: boolean, onSettled?: () => void): Delivery {
+    const { isQuorum, deadLetterExchange } = queue.options
+    const delivery = this.next(isQuorum && attempt > 1 ? withDeliveryCount(message, attempt - 1) : message, attempt > 1)
+    if (noAck) this.#track(lease.holder.settle(lease, 'ack'))
+    else {
+      const isRetained = deadLetterExchange !== undefined
+      if (isRetained) this.#scope.node.usage.retainedBytes += memoryOf(message)
+      this.#unacked.set(delivery.tag, { tag: delivery.tag, queue, lease, message: isRetained ? message : undefined, onSettled })
+    }
+    return delivery
+  }
+
+  /** Removes the deliveries that a settlement names. The caller must settle or restore them. */
+  select(tag: number, isMultiple: boolean): Unacked[] {
+    const last = this.#unacked.get(tag)
+    if (last === undefined && !(isMultiple && tag === 0)) throw new ExchangeError('PRECONDITION_FAILED', `unknown delivery tag ${tag}`)
+    const selected: Unacked[] = []
+    for (const unacked of isMultiple ? this.#unacked.values() : [last as Unacked]) {
+      selected.push(unacked)
+      this.#unacked.delete(unacked.tag)
+      if (unacked === last) break
+    }
+    return selected
+  }
+
+  restore(selected: readonly Unacked[]): void {
+    this.#unacked = new Map([...this.#unacked.values(), ...selected].sort((a, b) => a.tag - b.tag).map((unacked) => [unacked.tag, unacked]))
+  }
+
+  /** `committed` is for a delivery that a transaction has acknowledged. */
+  settle(unacked: Unacked, outcome: Outcome | 'committed'): void {
+    const { queue, lease, message } = unacked
+    if (outcome === 'reject' || (outcome === 'requeue' && lease.attempt > queue.options.redeliveriesMax)) {
+      // The credit returns afterwards, so that a slow target slows the consumer.
+      this.#track(queue.drop(lease, message, outcome === 'reject' ? 'rejected' : 'delivery_limit').then(() => this.#release(unacked)))
+      return
+    }
+    if (outcome === 'committed') lease.holder.forget(lease)
+    else this.#track(lease.holder.settle(lease, outcome))
+    this.#release(unacked)
+  }
+
+  requeueAll(): void {
+    for (const unacked of this.select(0, true)) this.settle(unacked, 'requeue')
+  }
+
+  /** Resolves when the settlements so far are stored. */
+  async flush(): Promise<void> {
+    await Promise.all(this.#settling)
+  }
+
+  #release({ message, onSettled }: Unacked): void {
+    if (message !== undefined) this.#scope.node.usage.retainedBytes -= memoryOf(message)
+    onSettled?.()
+  }
+
+  #track(settled: Promise<void>): void {
+    if (this.#settling.has(settled)) return
+    this.#settling.add(settled)
+    void settled.then(() => this.#settling.delete(settled))
+  }
+}
+
+function withDeliveryCount(message: Message, count: number): Message {
+  const properties = decodeProperties(message.properties)
+  const headers = new Map(properties.headers).set('x-delivery-count', { type: 'l', value: BigInt(count) })
+  return { ...message, properties: encodeProperties({ ...properties, headers }) }
+}

@@ -1,0 +1,138 @@
+/** A durable queue: partition 0 of a topic, and one group of the queue engine. The sessions have already applied ACLs and quotas. */
+import type { MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
+import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { peekJobs } from '../../queues/operations/describe-queues.ts'
+import { NO_JOBS, requestOf, routeWork } from '../../queues/operations/jobs.ts'
+import { countJobs, DEFAULT_SETTINGS, type ManagedQueue, type Settings } from '../../queues/operations/managed-queues.ts'
+import { purgeQueues } from '../../queues/operations/purge-queues.ts'
+import { UNLIMITED_ATTEMPTS } from '../../queues/state/attempts.ts'
+import type { SettlementOutcome } from '../../queues/state/round.ts'
+import { nodeContext } from '../../records/node-context.ts'
+import { openWriter } from '../../records/operations/open-writer.ts'
+import type { TopicWriter, WrittenRecord } from '../../records/topic-writer.ts'
+import { queueNameOf } from '../names.ts'
+import type { ExchangeDeps } from '../services.ts'
+import { messageOf, recordOf } from './message-records.ts'
+import {
+  type Action,
+  type AppendResult,
+  DEFER_MS,
+  type HomeStore,
+  LEASE_MS,
+  type LeasedMessage,
+  NO_WORK,
+  type QueuedMessage,
+  WORK_BYTES_MAX,
+  WORK_MESSAGES_MAX,
+} from './store.ts'
+
+export const TOPIC_SETTINGS: Settings = {
+  ...DEFAULT_SETTINGS,
+  'jobs.retention.ms': 'unlimited',
+  // The worker is a node, so an expired lease says nothing about the message.
+  'jobs.lease.expiry': 'count',
+  // RabbitMQ's limit for a body, and room for the properties.
+  'max.message.bytes': '17MiB',
+}
+
+const APPEND_RETRY_MS = 60_000
+
+const OUTCOMES: Readonly<Record<Action, SettlementOutcome>> = {
+  ack: { kind: 'done' },
+  requeue: { kind: 'retry', delayMs: 0, reason: 'the message was requeued' },
+  release: { kind: 'return' },
+  defer: { kind: 'retry', delayMs: DEFER_MS, reason: 'the message could not be dead-lettered' },
+  extend: { kind: 'extend', leaseMs: LEASE_MS },
+}
+
+export class DurableStore implements HomeStore {
+  readonly #broker: ExchangeDeps
+  readonly #queue: StoredQueue
+  readonly #name: ManagedQueue
+  readonly #context: RequestContext
+  #writer: TopicWriter | undefined
+  /** The end of the log when the queue last had no unfinished jobs. */
+  #drainedOffset = -1
+
+  constructor(broker: ExchangeDeps, queue: StoredQueue, signal: AbortSignal) {
+    this.#broker = broker
+    this.#queue = queue
+    this.#name = queueNameOf(queue.resource)
+    this.#context = nodeContext(broker, this.#name.purpose, { signal })
+  }
+
+  async writer(): Promise<TopicWriter> {
+    // With `auto_create_topics`, opening a writer would create a deleted topic again.
+    this.#context.signal.throwIfAborted()
+    this.#writer ??= await openWriter(this.#context, this.#broker, this.#name.topic)
+    return this.#writer
+  }
+
+  async append(messages: readonly QueuedMessage[]): Promise<AppendResult[]> {
+    const writer = await this.writer()
+    const nowMs = Math.floor(this.#broker.time.now())
+    const records = messages.map((message) => recordOf(message, nowMs))
+    // The batch is shared, so one invalid message must not fail the others.
+    const refusals = records.map((record) => writer.deliveryRefusalOf(record))
+    if (writer.requiresSchema) for (const [at, record] of records.entries()) refusals[at] ??= await writer.schemaRefusalOf(record)
+    const valid = records.filter((_, at) => refusals[at] === undefined)
+    const written = (await writer.write(valid, { retryMs: APPEND_RETRY_MS, waitsForBacklog: true })).values()
+    return refusals.map((refusal) => refusal ?? (written.next().value as WrittenRecord).error ?? 'stored')
+  }
+
+  async work({ worker, settlements, max, waitMs, endsPoll, retires, received }: MessageWork): Promise<LeasedMessage[]> {
+    const request = {
+      ...requestOf({ ...this.#name, worker }, 0, { ...NO_JOBS, max, leaseMs: LEASE_MS, attemptsMax: UNLIMITED_ATTEMPTS }, waitMs),
+      maxBytes: WORK_BYTES_MAX,
+      settlements: settlements.map(({ offset, attempt, action }) => ({ offset, attempt, outcome: OUTCOMES[action as Action] })),
+      isLeaving: endsPoll,
+      retirement: retires ? { received } : undefined,
+    }
+    const { jobs } = await routeWork(this.#context, this.#broker, request, 0)
+    return jobs.map(({ record, attempt }) => this.#leased(record, attempt))
+  }
+
+  async purge(): Promise<void> {
+    const [result] = await purgeQueues(this.#context, this.#broker, { ...this.#name, partitions: [0] })
+    if (result?.error !== undefined) throw result.error
+  }
+
+  get isDrained(): boolean {
+    return this.#drainedOffset === this.#endOffset
+  }
+
+  async countReady(): Promise<number> {
+    const endOffset = this.#endOffset
+    const { ready, inFlight } = await countJobs(this.#broker, this.#name)
+    this.#drainedOffset = ready + inFlight === 0 ? endOffset : -1
+    return ready
+  }
+
+  async peek(maxJobs: number): Promise<LeasedMessage[]> {
+    const jobs = await peekJobs(this.#context, this.#broker, { ...this.#name, partition: 0, maxJobs, state: 'ready' })
+    return jobs.map(({ record, attempts }) => this.#leased(record, attempts))
+  }
+
+  async recover(isGone: (worker: string) => boolean): Promise<void> {
+    for (let fromOffset = 0; ; ) {
+      const page = { ...this.#name, partition: 0, maxJobs: WORK_MESSAGES_MAX, state: 'leased', fromOffset }
+      const jobs = await peekJobs(this.#context, this.#broker, page)
+      if (jobs.length === 0) return
+      for (const [worker, own] of Map.groupBy(jobs, (job) => job.worker)) {
+        const settlements = own.map(({ offset, attempts }) => ({ offset, attempt: attempts, action: 'requeue' }))
+        if (isGone(worker)) await this.work({ ...NO_WORK, worker, settlements })
+      }
+      fromOffset = Math.max(...jobs.map(({ offset }) => offset)) + 1
+    }
+  }
+
+  get #endOffset(): number {
+    return this.#broker.partitions.find(this.#name.topic, 0, undefined).stableOffset
+  }
+
+  #leased(record: RecordView, attempt: number): LeasedMessage {
+    return { offset: record.offset, attempt, enqueuedMs: record.timestampMs, message: messageOf(record, this.#queue.name) }
+  }
+}

@@ -1,0 +1,195 @@
+/** A temporary queue, in the memory of its home node. It has leases like a durable queue, because a consumer can be on another node. */
+import type { MessageSettlement, MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
+import { MinHeap } from '../../../runtime/min-heap.ts'
+import type { Timer } from '../../../runtime/runtime.ts'
+import { type ExchangeDeps, messageBytesMax, type Usage } from '../services.ts'
+import {
+  type AppendResult,
+  DEFER_MS,
+  type HomeStore,
+  LEASE_MS,
+  type LeasedMessage,
+  memoryOf,
+  type QueuedMessage,
+  WORK_BYTES_MAX,
+} from './store.ts'
+
+const FULL_WARNING_MS = 60_000
+
+interface Lease {
+  readonly entry: LeasedMessage
+  readonly worker: string
+  untilMs: number
+}
+
+export class MemoryStore implements HomeStore {
+  readonly #broker: ExchangeDeps
+  readonly #usage: Usage
+  readonly #signal: AbortSignal
+  readonly #ready = new MinHeap<{ readonly order: number; readonly entry: LeasedMessage }>()
+  readonly #leases = new Map<number, Lease>()
+  readonly #delays = new Set<Timer>()
+  /** The functions that end the long polls, by worker, oldest first. */
+  readonly #polls = new Map<string, () => void>()
+  /** The last append of each other node, for its retries. */
+  readonly #appends = new Map<number, { readonly appendId: string; readonly count: number }>()
+  #nextOffset = 0
+  #bytes = 0
+  #fullAtMs = Number.NEGATIVE_INFINITY
+
+  constructor(broker: ExchangeDeps, usage: Usage, signal: AbortSignal) {
+    this.#broker = broker
+    this.#usage = usage
+    this.#signal = signal
+    signal.addEventListener('abort', () => {
+      for (const timer of this.#delays) timer.cancel()
+      this.#leases.clear()
+      void this.purge()
+      this.#charge(-this.#bytes)
+      for (const end of this.#polls.values()) end()
+    })
+  }
+
+  get isDrained(): boolean {
+    return this.#bytes === 0
+  }
+
+  get wasRecentlyFull(): boolean {
+    return this.#nowMs - this.#fullAtMs < FULL_WARNING_MS
+  }
+
+  async append(messages: readonly QueuedMessage[]): Promise<AppendResult[]> {
+    const count = this.#store(messages)
+    return messages.map((_, at) => (at < count ? 'stored' : 'full'))
+  }
+
+  /** Returns the number of stored messages. */
+  appendOnce(nodeId: number, appendId: string, messages: readonly QueuedMessage[]): number {
+    const last = this.#appends.get(nodeId)
+    const count = last?.appendId === appendId ? last.count : this.#store(messages)
+    this.#appends.set(nodeId, { appendId, count })
+    return count
+  }
+
+  async work({ worker, settlements, max, waitMs, endsPoll, retires, received }: MessageWork): Promise<LeasedMessage[]> {
+    if (endsPoll) this.#polls.get(worker)?.()
+    for (const settlement of settlements) this.#settle(worker, settlement)
+    if (retires) {
+      const kept = new Set(received)
+      this.#endLeases('release', (lease) => lease.worker === worker && !kept.has(lease.entry.offset))
+    }
+    if (waitMs > 0 && settlements.length === 0 && this.#ready.size === 0) {
+      await waitAtMost(this.#broker.runtime.timers, waitMs, new Promise<void>((end) => this.#polls.set(worker, end)))
+      this.#polls.delete(worker)
+    }
+    const leased = this.#pop(max).map((entry) => ({ ...entry, attempt: entry.attempt + 1 }))
+    const untilMs = this.#nowMs + LEASE_MS
+    for (const entry of leased) this.#leases.set(entry.offset, { entry, worker, untilMs })
+    if (this.#ready.size > 0) this.#wakeOne()
+    return leased
+  }
+
+  async purge(): Promise<void> {
+    while (this.#ready.size > 0) for (const { message } of this.#pop(this.#ready.size)) this.#charge(-memoryOf(message))
+  }
+
+  async countReady(): Promise<number> {
+    return this.#ready.size
+  }
+
+  async peek(max: number): Promise<LeasedMessage[]> {
+    const entries = this.#pop(max)
+    for (const entry of entries) this.#ready.add({ order: entry.offset, entry })
+    return entries
+  }
+
+  async recover(isGone: (worker: string) => boolean): Promise<void> {
+    this.#endLeases('requeue', ({ worker }) => isGone(worker))
+  }
+
+  expireLeases(): void {
+    const nowMs = this.#nowMs
+    this.#endLeases('requeue', ({ untilMs }) => untilMs <= nowMs)
+  }
+
+  #store(messages: readonly QueuedMessage[]): number {
+    this.#signal.throwIfAborted()
+    for (const [at, message] of messages.entries()) {
+      // A queue may use only as much as remains free, so that one without a consumer leaves room for the others.
+      if (this.#bytes + memoryOf(message) > messageBytesMax(this.#broker) - this.#usage.temporaryBytes) {
+        this.#fullAtMs = this.#nowMs
+        return at
+      }
+      this.#charge(memoryOf(message))
+      const copy = detached(message)
+      const enqueue = (): void => this.#push({ offset: this.#nextOffset++, attempt: 0, enqueuedMs: this.#broker.time.now(), message: copy })
+      if (message.delayMs > 0) this.#after(message.delayMs, enqueue)
+      else enqueue()
+    }
+    return messages.length
+  }
+
+  #settle(worker: string, { offset, attempt, action }: MessageSettlement): void {
+    const lease = this.#leases.get(offset)
+    if (lease?.worker !== worker || lease.entry.attempt !== attempt) return
+    if (action === 'extend') {
+      lease.untilMs = this.#nowMs + LEASE_MS
+      return
+    }
+    const { entry } = lease
+    this.#leases.delete(offset)
+    if (action === 'ack') this.#charge(-memoryOf(entry.message))
+    else if (action === 'defer') this.#after(DEFER_MS, () => this.#push(entry))
+    else this.#push(action === 'release' ? { ...entry, attempt: attempt - 1 } : entry)
+  }
+
+  #endLeases(action: 'requeue' | 'release', isEnded: (lease: Lease) => boolean): void {
+    for (const lease of this.#leases.values()) if (isEnded(lease)) this.#settle(lease.worker, { ...lease.entry, action })
+  }
+
+  #push(entry: LeasedMessage): void {
+    this.#ready.add({ order: entry.offset, entry })
+    this.#wakeOne()
+  }
+
+  #wakeOne(): void {
+    this.#polls.values().next().value?.()
+  }
+
+  #pop(max: number): LeasedMessage[] {
+    const entries: LeasedMessage[] = []
+    for (let bytes = 0; entries.length < max && bytes < WORK_BYTES_MAX && this.#ready.first !== undefined; ) {
+      const { entry } = this.#ready.first
+      this.#ready.removeFirst()
+      bytes += memoryOf(entry.message)
+      entries.push(entry)
+    }
+    return entries
+  }
+
+  #after(delayMs: number, run: () => void): void {
+    const timer = this.#broker.runtime.timers.after(delayMs, () => {
+      this.#delays.delete(timer)
+      run()
+    })
+    this.#delays.add(timer)
+  }
+
+  #charge(bytes: number): void {
+    this.#bytes += bytes
+    this.#usage.temporaryBytes += bytes
+  }
+
+  get #nowMs(): number {
+    return this.#broker.runtime.clock.monotonic()
+  }
+}
+
+/** Copies the buffers, which would otherwise keep a whole network read in memory. */
+function detached(message: QueuedMessage): QueuedMessage {
+  const { properties, body } = message
+  const bytes = Buffer.allocUnsafeSlow(properties.length + body.length)
+  body.copy(bytes, properties.copy(bytes))
+  return { ...message, properties: bytes.subarray(0, properties.length), body: bytes.subarray(properties.length) }
+}

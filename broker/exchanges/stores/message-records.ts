@@ -1,0 +1,73 @@
+/** Converts between messages and records. The body is the record's value, and one header has all other bytes of the message. Pure. */
+import { isUtf8 } from 'node:buffer'
+import { DELAY_MAX_MS } from '../../../protocol/delays.ts'
+import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
+import type { RecordView } from '../../../protocol/records/batch-reader.ts'
+import type { NewRecord } from '../../records/topic-writer.ts'
+import { scalarText } from '../fields.ts'
+import type { FieldValue, Properties } from '../message.ts'
+import { ExchangeError } from '../operations/exchange-error.ts'
+import { decodeProperties, encodeProperties, FieldReader, FieldWriter, SHORT_STRING_BYTES_MAX } from '../operations/field-codec.ts'
+import type { QueuedMessage } from './store.ts'
+
+const ENVELOPE_HEADER = 'tidemark-amqp'
+const PERSISTENT = 2
+
+/** Copies the scalar headers as text for other protocols, except for those that would control the queue engine. */
+export function recordOf(message: QueuedMessage, nowMs: number): NewRecord {
+  const { exchange, routingKey, properties, body, path, delayMs } = message
+  const envelope = new FieldWriter()
+  envelope.shortString(exchange)
+  envelope.shortString(routingKey)
+  envelope.short(path.length)
+  for (const resource of path) envelope.shortString(resource)
+  envelope.raw(properties)
+  const headers: HeaderEntry[] = [[ENVELOPE_HEADER, envelope.finish()]]
+  for (const [name, field] of decodeProperties(properties).headers ?? []) {
+    const text = scalarText(field)
+    if (text !== undefined && !/^tidemark-/i.test(name)) headers.push([name.toWellFormed(), Buffer.from(text)])
+  }
+  return {
+    key: null,
+    value: body,
+    headers,
+    partition: 0,
+    timestampMs: nowMs,
+    due: delayMs > 0 ? { atMs: nowMs + delayMs, delayMs } : undefined,
+  }
+}
+
+/** A record of another protocol appears as if it was published to the default exchange. */
+export function messageOf({ value, headers }: RecordView, queue: string): QueuedMessage {
+  const body = value ?? Buffer.alloc(0)
+  const envelope = headers.find(([name]) => name === ENVELOPE_HEADER)?.[1]
+  const message = envelope ? parseEnvelope(envelope, body) : undefined
+  if (message !== undefined) return message
+  const table = new Map<string, FieldValue>()
+  for (const [name, bytes] of headers)
+    if (Buffer.byteLength(name) <= SHORT_STRING_BYTES_MAX)
+      table.set(name, bytes === null ? { type: 'V', value: null } : { type: isUtf8(bytes) ? 'S' : 'x', value: bytes })
+  const properties = encodeProperties({ headers: table, deliveryMode: PERSISTENT })
+  return { exchange: '', routingKey: queue, properties, body, ttlMs: undefined, delayMs: 0, path: [] }
+}
+
+export function ttlOf({ expiration }: Properties): number | undefined {
+  if (expiration === undefined) return undefined
+  if (/^\d+$/.test(expiration) && Number(expiration) <= DELAY_MAX_MS) return Number(expiration)
+  throw new ExchangeError('PRECONDITION_FAILED', `invalid expiration '${expiration}': expected milliseconds, at most ten years`)
+}
+
+function parseEnvelope(envelope: Buffer, body: Buffer): QueuedMessage | undefined {
+  try {
+    const reader = new FieldReader(envelope)
+    const exchange = reader.shortString()
+    const routingKey = reader.shortString()
+    const path: string[] = []
+    for (let count = reader.short(); count > 0; count--) path.push(reader.shortString())
+    const properties = reader.rest()
+    return { exchange, routingKey, properties, body, ttlMs: ttlOf(decodeProperties(properties)), delayMs: 0, path }
+  } catch {
+    // Any producer can write this header.
+    return undefined
+  }
+}

@@ -1,0 +1,57 @@
+/** The storage of one queue. Everything else treats durable and temporary queues alike. */
+import type * as wire from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
+import type { Message } from '../message.ts'
+
+export type QueuedMessage = wire.QueuedMessage
+export type LeasedMessage = wire.LeasedMessage & { readonly message: QueuedMessage }
+
+/** `release` returns a message that no client has seen. `defer` requeues it after `DEFER_MS`. */
+export type Action = 'ack' | 'requeue' | 'release' | 'defer' | 'extend'
+
+/** `full` is for a length or memory limit. After an error, the message may have been stored. */
+export type AppendResult = 'stored' | 'full' | Error
+
+export const LEASE_MS = 30_000
+export const DEFER_MS = 5000
+
+/** The limits of one `work` call. The first message may be larger. */
+export const WORK_MESSAGES_MAX = 1000
+export const WORK_BYTES_MAX: number = 1024 * 1024
+
+export interface Store {
+  /** Returns one result per message. Retries during a failover, without creating duplicates. */
+  append(messages: readonly QueuedMessage[]): Promise<AppendResult[]>
+  /** Makes one attempt. Waits for messages only if the request has no settlements. */
+  work(request: wire.MessageWork): Promise<LeasedMessage[]>
+  /** Removes the ready messages. */
+  purge(): Promise<void>
+}
+
+/** A store on the queue's home node. */
+export interface HomeStore extends Store {
+  /** True if the queue is known to have no messages, not even leased ones. */
+  readonly isDrained: boolean
+  countReady(): Promise<number>
+  /** The first ready messages. */
+  peek(max: number): Promise<LeasedMessage[]>
+  /** Requeues the messages of the workers that `isGone` selects. */
+  recover(isGone: (worker: string) => boolean): Promise<void>
+}
+
+export const NO_WORK: Omit<wire.MessageWork, 'worker'> = {
+  settlements: [],
+  max: 0,
+  waitMs: 0,
+  endsPoll: false,
+  retires: false,
+  received: [],
+}
+
+/** The size that counts against quotas. */
+export function sizeOf({ properties, body }: Message): number {
+  return properties.length + body.length
+}
+
+export function memoryOf(message: Message): number {
+  return sizeOf(message) + 512
+}

@@ -1,0 +1,89 @@
+/** Changes the topology, and ensures that no node routes with an older one afterwards. */
+import { allBrokers } from '../../controller/metadata/lookup.ts'
+import type { Topology, TopologyEntry } from '../../controller/metadata/topology.ts'
+import type { NodeRun } from '../../protocol/gen/tidemark/v1/topology.ts'
+import { sleep } from '../../protocol/retry.ts'
+import { THIS_NODE } from '../records/router.ts'
+import { Batcher } from './batcher.ts'
+import { ExchangeError, type ExchangeErrorCode } from './operations/exchange-error.ts'
+import type { ExchangeDeps } from './services.ts'
+
+export const METADATA_WAIT_MS = 2000
+const RETRY_MS = 50
+
+export class TopologyClient {
+  readonly #broker: ExchangeDeps
+  readonly #barriers = new Batcher<undefined, void>(() => this.#awaitNodes())
+  /** The last topology that has reached all nodes. */
+  #propagated: Topology | undefined
+
+  constructor(broker: ExchangeDeps) {
+    this.#broker = broker
+  }
+
+  get thisNode(): NodeRun {
+    const { nodeId } = this.#broker.config
+    return { nodeId, nodeEpoch: this.#broker.view.image.nodes.get(nodeId)?.nodeEpoch ?? 0 }
+  }
+
+  /** Resolves when this node has every change that was confirmed to a client. */
+  async refresh(): Promise<void> {
+    if (!this.#broker.hasMetadataLease()) await this.#retried(() => this.#broker.catchUp.requireSync())
+  }
+
+  async add(entry: TopologyEntry): Promise<void> {
+    const { stateMemory } = this.#broker
+    if (entry.$case === 'consumer') stateMemory.checkNeeded('add a consumer')
+    else stateMemory.checkNew(`declare the ${entry.$case}`, entry.value.arguments.length)
+    await this.#alter(entry, false, false)
+  }
+
+  remove(entry: TopologyEntry, ifUnused = false): Promise<void> {
+    return this.#alter(entry, true, ifUnused)
+  }
+
+  /** Resolves when every other node has this node's topology, or has lost its metadata lease. */
+  propagate(): Promise<void> {
+    return this.#barriers.add(undefined)
+  }
+
+  async #alter(entry: TopologyEntry, removed: boolean, ifUnused: boolean): Promise<void> {
+    const { controller, catchUp } = this.#broker
+    const { refusal, reason } = await this.#retried(() => controller.send('alterTopology', { change: { entry, removed }, ifUnused }))
+    if (refusal !== '') throw new ExchangeError(refusal as ExchangeErrorCode, reason)
+    // The response does not prove that this node has applied the change.
+    await this.#retried(() => catchUp.requireSync())
+    await this.propagate()
+  }
+
+  async #awaitNodes(): Promise<void> {
+    const { image } = this.#broker.view
+    if (image.topology === this.#propagated) return
+    await Promise.all(allBrokers(image).map(({ nodeId }) => this.#awaitNode(nodeId, image.version)))
+    this.#propagated = image.topology
+  }
+
+  /** A failover outlasts a metadata lease, and a node cannot renew its lease without the version. */
+  async #awaitNode(nodeId: number, metadataVersion: number): Promise<void> {
+    const { router, runtime, view } = this.#broker
+    const untilMs = runtime.clock.monotonic() + router.failoverMs
+    while (view.image.nodes.get(nodeId)?.fenced === false && runtime.clock.monotonic() < untilMs) {
+      this.#broker.checkServing()
+      try {
+        await router.toNode<unknown>(THIS_NODE, nodeId, {
+          kind: 'read',
+          timeoutMs: METADATA_WAIT_MS,
+          local: () => undefined,
+          remote: (node) => node.awaitMetadata({ metadataVersion }),
+        })
+        return
+      } catch {
+        await sleep(RETRY_MS, runtime.timers)
+      }
+    }
+  }
+
+  #retried<Result>(attempt: () => Promise<Result>): Promise<Result> {
+    return this.#broker.router.retry(THIS_NODE, this.#broker.router.failoverMs, attempt)
+  }
+}

@@ -1,0 +1,119 @@
+/** Decides a change to the topology, including the automatic deletions that follow from it. Every change is idempotent. Pure. */
+import type { AlterTopologyRequest, AlterTopologyResponse } from '../../protocol/gen/tidemark/v1/controller.ts'
+import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { StoredBinding, StoredConsumer, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
+import type { Decision } from './decision.ts'
+import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
+import type { MetadataImage } from './image.ts'
+import { refusal } from './named-resources.ts'
+import { deletedOwnerOf } from './owners.ts'
+import { deleteTopics } from './topics.ts'
+import { applyTopology, findEntry, type TopologyEntry, topologyRecord } from './topology.ts'
+import { consumersOf, findExchange, findQueue } from './topology-lookup.ts'
+
+type Refusal = AlterTopologyResponse | undefined
+
+export function alterTopology(image: MetadataImage, { change, ifUnused }: AlterTopologyRequest): Decision<AlterTopologyResponse> {
+  if (change?.entry === undefined) throw refusal('INVALID_REQUEST', 'the request has no topology entry')
+  const draft = new TopologyDraft(image)
+  const refused = change.removed ? draft.remove(change.entry, ifUnused) : draft.add(change.entry)
+  const records = [...raiseFeatureLevel(image, levelOf('exchanges')).records, ...draft.records]
+  return { records, response: refused ?? { refusal: '', reason: '' } }
+}
+
+class TopologyDraft {
+  readonly records: MetadataRecord[] = []
+  #image: MetadataImage
+  /** The entries that the request removes. The list grows while it is processed, because a chain of exchanges can be long. */
+  readonly #removals: TopologyEntry[] = []
+
+  constructor(image: MetadataImage) {
+    this.#image = image
+  }
+
+  add(entry: TopologyEntry): Refusal {
+    if (entry.$case === 'queue') this.#addQueue(entry.value)
+    else if (entry.$case === 'binding') return this.#addBinding(entry.value)
+    else if (findEntry(this.#image.topology, entry) !== undefined) return undefined
+    else if (entry.$case === 'consumer') return this.#addConsumer(entry.value)
+    else this.#write(entry)
+    return undefined
+  }
+
+  remove(entry: TopologyEntry, ifUnused = false): Refusal {
+    const { $case, value } = entry
+    const { queues, bindingsFrom } = this.#image.topology
+    if ($case === 'queue' && queues.get(value.resource)?.id !== value.id) return undefined
+    if (ifUnused && ($case === 'queue' || $case === 'exchange')) {
+      const isUsed = $case === 'queue' ? consumersOf(this.#image, value.resource).length > 0 : bindingsFrom.has(value.resource)
+      if (isUsed) return { refusal: 'PRECONDITION_FAILED', reason: `${$case} '${value.name}' in vhost '${value.virtualHost}' in use` }
+    }
+    this.#removals.push(entry)
+    for (const next of this.#removals) {
+      if (findEntry(this.#image.topology, next) === undefined) continue
+      this.#write(next, true)
+      this.#removeDependents(next)
+    }
+    return undefined
+  }
+
+  #addQueue(value: StoredQueue): void {
+    const stored = this.#image.topology.queues.get(value.resource)
+    if (stored === undefined || findQueue(this.#image, value.resource) === undefined) {
+      if (stored !== undefined) this.remove({ $case: 'queue', value: stored })
+      this.#write({ $case: 'queue', value })
+    } else if (deletedOwnerOf(stored) !== undefined && stored.id === value.id)
+      this.#write({ $case: 'queue', value: { ...stored, owner: value.owner, ownerHost: value.ownerHost } })
+  }
+
+  #addBinding(value: StoredBinding): Refusal {
+    const { source, destination, toExchange } = value
+    if (findExchange(this.#image, source) === undefined) return deleted(source)
+    if ((toExchange ? findExchange : findQueue)(this.#image, destination) === undefined) return deleted(destination)
+    if (findEntry(this.#image.topology, { $case: 'binding', value }) === undefined) this.#write({ $case: 'binding', value })
+    return undefined
+  }
+
+  #addConsumer(value: StoredConsumer): Refusal {
+    const queue = findQueue(this.#image, value.queue)
+    if (queue === undefined) return deleted(value.queue)
+    const others = consumersOf(this.#image, value.queue)
+    if (others.some(({ exclusive }) => exclusive || value.exclusive))
+      return { refusal: 'ACCESS_REFUSED', reason: `queue '${queue.name}' in vhost '${queue.virtualHost}' in exclusive use` }
+    this.#write({ $case: 'consumer', value: { ...value, rank: others.reduce((max, { rank }) => Math.max(max, rank), 0) + 1 } })
+    return undefined
+  }
+
+  #removeDependents({ $case, value }: TopologyEntry): void {
+    const { exchanges, queues, bindingsFrom, bindingsTo, consumers } = this.#image.topology
+    const removals = this.#removals
+    if ($case === 'consumer') {
+      const queue = queues.get(value.queue)
+      if (queue?.autoDelete === true && !consumers.has(value.queue)) removals.push({ $case: 'queue', value: queue })
+      return
+    }
+    if ($case === 'binding') {
+      const source = exchanges.get(value.source)
+      if (source?.autoDelete === true && !bindingsFrom.has(value.source)) removals.push({ $case: 'exchange', value: source })
+      return
+    }
+    for (const binding of bindingsTo.get(value.resource)?.values() ?? [])
+      if (binding.toExchange === ($case === 'exchange')) removals.push({ $case: 'binding', value: binding })
+    if ($case === 'exchange') {
+      for (const binding of bindingsFrom.get(value.resource)?.values() ?? []) removals.push({ $case: 'binding', value: binding })
+      return
+    }
+    for (const consumer of consumers.get(value.resource)?.values() ?? []) removals.push({ $case: 'consumer', value: consumer })
+    if (this.#image.topics.get(value.resource)?.topicId === value.id)
+      this.records.push(...deleteTopics(this.#image, { names: [value.resource] }).records)
+  }
+
+  #write(entry: TopologyEntry, removed = false): void {
+    this.records.push(topologyRecord(entry, removed))
+    this.#image = { ...this.#image, topology: applyTopology(this.#image.topology, { entry, removed }) }
+  }
+}
+
+function deleted(resource: string): Refusal {
+  return { refusal: 'NOT_FOUND', reason: `${resource} was deleted by a concurrent request` }
+}
