@@ -65,6 +65,9 @@ export interface Access {
   checkCompanion(kind: CompanionKind, queue: { readonly topic: string; readonly group: string }): void
 }
 
+/** A reserved user name. A client that supports only passwords can send a token as the password of this user. */
+export const TOKEN_USER = 'token'
+
 /** Grants all permissions. Every client has this access when authentication is disabled. */
 export const FULL_ACCESS: Access = {
   principal: ANONYMOUS,

@@ -79,7 +79,7 @@ const NO_CONNECTIONS: PortStats = {
   refusedByAddressCount: 0,
   unknownCount: 0,
   tlsCount: 0,
-  protocols: { grpc: 0, http: 0, kafka: 0 },
+  protocols: { grpc: 0, http: 0, kafka: 0, amqp: 0 },
 }
 
 export interface RunningNode {

@@ -2,8 +2,9 @@
  * The TCP listeners of a node. Each one serves every protocol, so most nodes need only one.
  *
  * The first bytes of a connection identify its protocol: `PRI ` is HTTP/2 (gRPC), a method name is HTTP/1, a plausible request length is
- * Kafka, and `TDMK` is a direct stream of tidemark's client. Any other connection gets a line of plain text, for a person who is debugging,
- * and is closed. A connection that sends nothing is closed after `handshakeTimeoutMs`. The number of connections is limited.
+ * Kafka, `AMQP` is AMQP, and `TDMK` is a direct stream of tidemark's client. Any other connection gets a line of plain text, for a person
+ * who is debugging, and is closed. A connection that sends nothing is closed after `handshakeTimeoutMs`.
+ * The number of connections is limited.
  *
  * If the node has a certificate, the first byte may also start a TLS handshake. The protocol is then detected on the decrypted stream.
  */
@@ -32,6 +33,7 @@ export interface PortHandlers {
   http1(socket: net.Socket, listenerIndex: number): void
   /** `number` increases in the order in which connections were accepted, which can differ from the order of their first bytes. */
   kafka(socket: net.Socket, listenerIndex: number, number: number): void
+  amqp(socket: net.Socket, listenerIndex: number): void
   direct(socket: net.Socket, listenerIndex: number): void
   /** The TLS handshake with `peer` has completed. */
   secured(peer: string, tlsSocket: TLSSocket): void
@@ -78,7 +80,7 @@ export class Ports {
   readonly #addresses: AddressLimits
   readonly #tls: PortTls | undefined
   readonly #sockets = new Set<net.Socket>()
-  readonly #protocols: Record<Protocol, number> = { grpc: 0, http: 0, kafka: 0 }
+  readonly #protocols: Record<Protocol, number> = { grpc: 0, http: 0, kafka: 0, amqp: 0 }
   #acceptedCount = 0
   #refusedCount = 0
   #refusedByAddressCount = 0
@@ -231,7 +233,7 @@ export class Ports {
     if (protocol === undefined) {
       this.#unknownCount++
       this.#log.info('connection.unknown-protocol', { peer, firstBytes: Buffer.from(start, 'latin1').toString('hex') })
-      socket.end('tidemark: this port serves gRPC (HTTP/2), HTTP/1.1 and the Kafka protocol\n')
+      socket.end('tidemark: this port serves gRPC (HTTP/2), HTTP/1.1, AMQP 0-9-1 and the Kafka protocol\n')
       socket.destroySoon()
       return
     }
@@ -255,6 +257,7 @@ export class Ports {
 function protocolOf(start: string): DetectedProtocol | undefined {
   if (start === 'PRI ') return 'grpc'
   if (HTTP1_STARTS.has(start)) return 'http'
+  if (start === 'AMQP') return 'amqp'
   if (start === DIRECT_PREFACE) return 'direct'
   return start.charCodeAt(0) <= KAFKA_FIRST_BYTE_MAX ? 'kafka' : undefined
 }

@@ -1,4 +1,4 @@
-/** The real network of a node: TCP listeners that each serve gRPC, HTTP and the Kafka protocol. */
+/** The real network of a node: TCP listeners that each serve gRPC, HTTP, AMQP and the Kafka protocol. */
 import type net from 'node:net'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Lazy } from '../../runtime/lazy.ts'
@@ -105,9 +105,18 @@ async function openHttp(node: HttpNode): Promise<ProtocolServer> {
 
 async function openKafka(broker: () => Broker | undefined, log: Log): Promise<ProtocolServer> {
   const { KafkaServer } = await import('./kafka/kafka-server.ts')
+  return new KafkaServer(started(broker), log)
+}
+
+async function openAmqp(broker: () => Broker | undefined, log: Log): Promise<ProtocolServer> {
+  const { AmqpServer } = await import('./amqp/amqp-server.ts')
+  return new AmqpServer(started(broker), log)
+}
+
+function started(broker: () => Broker | undefined): Broker {
   const present = broker()
   if (present === undefined) throw new TidemarkError('UNAVAILABLE', 'the node is starting')
-  return new KafkaServer(present, log)
+  return present
 }
 
 export const tcpNetwork: NodeNetwork = {
@@ -118,6 +127,7 @@ export const tcpNetwork: NodeNetwork = {
     const grpc = new LazyServer('grpc', quiet, () => openGrpc(node, config, { clock, timers, log }))
     const http = new LazyServer('http', quiet, () => openHttp({ broker, console: node.console, tls, timers }))
     const kafka = new LazyServer('kafka', quiet, () => openKafka(broker, quiet))
+    const amqp = new LazyServer('amqp', quiet, () => openAmqp(broker, quiet))
     const direct = new DirectServer(broker, timers)
     const ports = new Ports(
       { listen, connectionsMax: limits.connectionsMax, handshakeTimeoutMs: limits.handshakeTimeoutMs },
@@ -125,9 +135,10 @@ export const tcpNetwork: NodeNetwork = {
         http1: (socket, listenerIndex) => void http.inject(socket, listenerIndex),
         http2: (socket, listenerIndex) => void grpc.inject(socket, listenerIndex),
         kafka: (socket, listenerIndex, number) => void kafka.inject(socket, listenerIndex, number),
+        amqp: (socket, listenerIndex) => void amqp.inject(socket, listenerIndex),
         direct: (socket, listenerIndex) => direct.inject(socket, listenerIndex),
         refuse: (socket, protocol, error) => {
-          import('./tls/refuse.ts')
+          import('./refuse.ts')
             .then(({ refuse }) => refuse(socket, protocol, error, timers))
             .catch((failure: unknown) => {
               quiet.info('connection.not-served', { protocol, error: failure })
@@ -157,7 +168,7 @@ export const tcpNetwork: NodeNetwork = {
       stop: () => ports.stopListening(),
       drain: async (graceMs) => {
         loading.cancel()
-        await Promise.all([grpc.drain(graceMs), direct.drain(graceMs), kafka.drain(graceMs)])
+        await Promise.all([grpc.drain(graceMs), direct.drain(graceMs), kafka.drain(graceMs), amqp.drain(graceMs)])
       },
       destroy: () => {
         loading.cancel()

@@ -17,19 +17,20 @@ import type { Log, Timer } from '../../../runtime/runtime.ts'
 import type { QuotaKey } from '../../access/quotas.ts'
 import type { Broker } from '../../broker.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'
+import { ConnectionContext } from '../connection-context.ts'
 import { FrameReservations } from '../frame-reservations.ts'
 import type { ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
 import { readReused } from '../reused-reads.ts'
+import { SendWatchdog } from '../send-watchdog.ts'
 import type { Api } from './apis.ts'
 import type { KafkaPeer } from './call.ts'
 import { ConnectionLogin } from './connection-login.ts'
 import type { FetchSessions } from './fetch-sessions.ts'
 import { FrameReader, REQUEST_BYTES_MIN, SMALL_FRAME_BYTES } from './frames.ts'
 import { dispatch, isSaslApi, type KafkaRequest, parseRequest } from './request.ts'
-import { KafkaContext } from './request-context.ts'
 import { countRequest } from './request-counts.ts'
 import { type InFlight, ResponseQueue } from './response-queue.ts'
-import { ReceiveWatchdog, SendWatchdog } from './watchdogs.ts'
+import { ReceiveWatchdog } from './receive-watchdog.ts'
 
 /** How long a client that is being disconnected has to read its last responses. */
 const CLOSE_GRACE_MS = 500
@@ -67,7 +68,7 @@ export class KafkaConnection {
   readonly #responses: ResponseQueue
   readonly #receiveWatchdog: ReceiveWatchdog
   readonly #sendWatchdog: SendWatchdog
-  readonly #context: KafkaContext
+  readonly #context: ConnectionContext
   readonly #login: ConnectionLogin
   readonly #client: KafkaPeer = { hasSoftwareName: false, waitingApi: () => this.#next?.request.api.name }
   readonly #memory: ResponseShare
@@ -105,7 +106,7 @@ export class KafkaConnection {
       onTimeout: fail,
     })
     this.#sendWatchdog = new SendWatchdog(socket, broker.runtime.timers, fail)
-    this.#context = new KafkaContext(socket, arrivedAt, broker)
+    this.#context = new ConnectionContext(socket, arrivedAt, broker)
     this.#memory = new ResponseShare(broker.responseMemory, limits.fetchBytesMax)
     this.#unwatchStop = broker.onStop(() => this.#drain())
     socket.setKeepAlive(true, limits.keepaliveIntervalMs)

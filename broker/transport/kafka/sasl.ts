@@ -1,6 +1,7 @@
 /** The server side of the SASL mechanisms. Each processes the client's messages until the client is authenticated. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isScramMechanism, SCRAM_MECHANISMS, type ScramMechanism } from '../../../protocol/scram.ts'
+import { TOKEN_USER } from '../../access/access.ts'
 import type { Login } from '../../access/access-control.ts'
 import type { Guard } from '../../access/guard.ts'
 
@@ -44,9 +45,6 @@ function scram(mechanism: ScramMechanism, { logins }: Guard): SaslMechanism {
     },
   }
 }
-
-/** A reserved user name. A client that supports only passwords can send a token as the password of this user. */
-const TOKEN_USER = 'token'
 
 /** SASL/PLAIN (RFC 4616). The message is the authorization identity, the user name and the password, separated by NUL. */
 class Plain implements SaslMechanism {

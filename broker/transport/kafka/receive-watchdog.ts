@@ -1,14 +1,9 @@
-/** Detects Kafka clients that hold memory by sending a request too slowly, or by not reading their responses. */
-import type net from 'node:net'
-import { unsentBytesOf } from '../../../protocol/grpc/connection-watch.ts'
+/** Detects Kafka clients that hold memory by sending a request too slowly. */
 import type { TidemarkError } from '../../../protocol/errors.ts'
-import type { Runtime, Timer, Timers } from '../../../runtime/runtime.ts'
+import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import { BYTES_PER_SECOND_MIN, receiveTimeoutMs, STALL_MS } from '../receive-timeouts.ts'
 import type { FrameReader } from './frames.ts'
 import { malformed } from './wire.ts'
-
-/** How long a client may read none of its pending responses before it is disconnected. */
-const UNREAD_MS = 60_000
 
 export interface ReceiveWatchdogOptions {
   readonly runtime: Pick<Runtime, 'clock' | 'timers'>
@@ -60,35 +55,5 @@ export class ReceiveWatchdog {
 
   stop(): void {
     this.#timer?.cancel()
-  }
-}
-
-/** Times out a client that reads none of the responses buffered in its socket. */
-export class SendWatchdog {
-  readonly #socket: net.Socket
-  readonly #timers: Timers
-  readonly #onTimeout: (error: TidemarkError) => void
-  #timer: Timer | undefined
-
-  constructor(socket: net.Socket, timers: Timers, onTimeout: (error: TidemarkError) => void) {
-    this.#socket = socket
-    this.#timers = timers
-    this.#onTimeout = onTimeout
-  }
-
-  /** Starts the timeout, unless it is already running. Call it when the socket's write buffer is full. */
-  start(): void {
-    if (this.#timer !== undefined) return
-    const unsentBytes = unsentBytesOf(this.#socket)
-    this.#timer = this.#timers.after(UNREAD_MS, () => {
-      this.#timer = undefined
-      if (unsentBytesOf(this.#socket) !== unsentBytes) this.start()
-      else this.#onTimeout(malformed(`the client read none of its responses for ${UNREAD_MS / 1000} s`))
-    })
-  }
-
-  stop(): void {
-    this.#timer?.cancel()
-    this.#timer = undefined
   }
 }

@@ -1,22 +1,22 @@
-/** The request context of a Kafka connection, which all its requests share. */
+/** The request context of a Kafka or AMQP connection, which all its requests share. */
 import type net from 'node:net'
-import { formatAddress } from '../../../protocol/addresses.ts'
-import type { Access } from '../../access/access.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import type { Broker } from '../../broker.ts'
-import type { ByteBudget } from '../../limits/backpressure.ts'
-import { peerOf } from '../port.ts'
+import { formatAddress } from '../../protocol/addresses.ts'
+import type { Access } from '../access/access.ts'
+import type { RequestContext } from '../access/request-context.ts'
+import type { Broker } from '../broker.ts'
+import type { ByteBudget } from '../limits/backpressure.ts'
+import { peerOf } from './port.ts'
 
 /**
  * How long a request waits for a controller election before it fails. Apache Kafka brokers never return NOT_CONTROLLER, so some clients
- * would not retry that error.
+ * would not retry that error. AMQP has no retriable errors.
  */
 const ELECTION_WAIT_MS = 15_000
 
-export class KafkaContext implements RequestContext {
+export class ConnectionContext implements RequestContext {
   readonly peer: string
   /**
-   * The address that the client connected to. It is the socket's local address, because a Kafka client does not send the host name that it
+   * The address that the client connected to. It is the socket's local address, because the client does not send the host name that it
    * dialled.
    */
   readonly listener: string

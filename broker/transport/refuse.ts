@@ -4,12 +4,13 @@
  */
 import http2 from 'node:http2'
 import type net from 'node:net'
-import { errorFrame } from '../../../protocol/grpc/direct-stream.ts'
-import { ERROR_TRAILER, encodeErrorDetail } from '../../../protocol/grpc/error-wire.ts'
-import { ERRORS, type TidemarkError } from '../../../protocol/errors.ts'
-import { writeFrame } from '../../../protocol/grpc/grpc-frame.ts'
-import type { Timers } from '../../../runtime/runtime.ts'
-import type { DetectedProtocol } from '../port.ts'
+import { errorFrame } from '../../protocol/grpc/direct-stream.ts'
+import { ERROR_TRAILER, encodeErrorDetail } from '../../protocol/grpc/error-wire.ts'
+import { ERRORS, type TidemarkError } from '../../protocol/errors.ts'
+import { writeFrame } from '../../protocol/grpc/grpc-frame.ts'
+import type { Timers } from '../../runtime/runtime.ts'
+import { refusalFrame } from './amqp/frames.ts'
+import type { DetectedProtocol } from './port.ts'
 
 /** How long the client has to send its request and read the error. */
 const RESPONSE_TIMEOUT_MS = 5000
@@ -20,6 +21,7 @@ export function refuse(socket: net.Socket, protocol: DetectedProtocol, error: Ti
   if (protocol === 'kafka') socket.destroy()
   else if (protocol === 'grpc') refuseCalls(socket, error)
   else if (protocol === 'direct') writeFrame(socket, errorFrame(error), () => socket.destroySoon())
+  else if (protocol === 'amqp') socket.resume().end(refusalFrame(error))
   else refuseRequest(socket, error)
 }
 
