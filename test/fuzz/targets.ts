@@ -1,5 +1,6 @@
 /** All fuzz targets, in the order in which the result table lists them. */
 import type { Target } from './target.ts'
+import { amqpTargets } from './targets/amqp.ts'
 import { archiveTargets } from './targets/archive.ts'
 import { batchTargets, compressionTargets } from './targets/batches.ts'
 import { connectionTargets } from './targets/connection.ts'
@@ -36,6 +37,7 @@ export const targets: readonly Target[] = [
   ...smallTextTargets,
   ...signatureTargets,
   ...sqsTargets,
+  ...amqpTargets,
   ...replicaTargets,
   ...controllerTargets,
   ...quorumTargets,

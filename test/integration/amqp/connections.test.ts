@@ -1,0 +1,163 @@
+/** AMQP connections: authentication, heartbeats, large messages, back pressure and closing. */
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { type ChannelModel, credentials, type Message } from 'amqplib'
+import { describe, expect, it } from 'vitest'
+import { PROTOCOL_HEADER } from '../../../broker/transport/amqp/frames.ts'
+import { ADMIN, guardedNodes } from '../auth/auth-support.ts'
+import type { TestNode } from '../cluster-support.ts'
+import { certificate, giveCertificate } from '../tls-support.ts'
+import { Deployment, shareCluster, TOPOLOGIES } from '../topologies.ts'
+import { amqpAt, amqpTo, body, method, publishHead, RawClient } from './amqp-support.ts'
+
+const MIB = 1024 * 1024
+
+const closeOf = (connection: ChannelModel): Promise<string> =>
+  new Promise((resolve) => connection.on('close', (error) => resolve(String(error))))
+const consume = (name: string): Buffer =>
+  method({
+    is: 'basic.consume',
+    reserved: 0,
+    name,
+    consumerTag: '',
+    noLocal: false,
+    noAck: false,
+    exclusive: false,
+    noWait: false,
+    arguments: new Map(),
+  })
+
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
+  const cluster = shareCluster(deploy)
+
+  it('carries empty and maximum messages that channels send concurrently', async () => {
+    const connection = await amqpTo(cluster())
+    const roundTrip = async (bytes: number): Promise<boolean> => {
+      const channel = await connection.createConfirmChannel()
+      const { queue } = await channel.assertQueue(`size-${bytes}`)
+      const content = randomBytes(bytes)
+      channel.sendToQueue(queue, content)
+      await channel.waitForConfirms()
+      return ((await channel.get(queue, { noAck: true })) as Message).content.equals(content)
+    }
+    expect(await Promise.all([0, MIB, 16 * MIB].map(roundTrip))).toEqual([true, true, true])
+  })
+
+  it('splits a body at the frame_max of the client', async () => {
+    const client = RawClient.open(cluster(), { frameMax: 4096 }).send(publishHead(5000), body(2500), body(2500))
+    expect((await client.next('content body')).bytes.length).toBe(4088)
+  })
+
+  it('stores unconfirmed messages before it acknowledges the end of the connection', async () => {
+    const channel = await (await amqpTo(cluster())).createChannel()
+    await channel.assertQueue('none')
+    const close = method({ is: 'connection.close', replyCode: 200, replyText: '', classId: 0, methodId: 0 }, 0)
+    const client = RawClient.open(cluster()).send(publishHead(0), publishHead(0), close)
+    client.socket.end()
+    await client.next('connection.close-ok')
+    expect(await channel.deleteQueue('none')).toEqual({ messageCount: 2 })
+  })
+
+  it('sends heartbeats, and requeues the deliveries of a client that sends none', async () => {
+    const channel = await (await amqpTo(cluster())).createConfirmChannel()
+    await channel.assertQueue('silent')
+    channel.sendToQueue('silent', Buffer.from('a'))
+    await channel.waitForConfirms()
+    // The second method waits for the first, and silence does not count meanwhile.
+    const get = method({ is: 'basic.get', reserved: 0, name: 'silent', noAck: false })
+    const client = RawClient.open(cluster(), { heartbeat: 1 }).send(get, get)
+    await client.next('basic.get-ok')
+    await client.next('heartbeat')
+    expect(await client.error()).toMatch(/^320 .*no heartbeat for 2 s/)
+    expect(await channel.get('silent')).toMatchObject({ fields: { redelivered: true } })
+  })
+
+  if (!isSecured) return
+
+  it.each(['plain', 'amqplain'] as const)('checks a password with %s', async (mechanism) => {
+    const logIn = (password: string) =>
+      amqpAt(`amqps://${cluster().entry.address}`, { credentials: credentials[mechanism](ADMIN.user, password) })
+    await logIn(ADMIN.password)
+    await expect(logIn('wrong')).rejects.toThrow(/403.*password/)
+  })
+
+  it('refuses guest, and a connection without TLS', async () => {
+    const { entry } = cluster()
+    await expect(amqpAt(`amqps://${entry.address}`)).rejects.toThrow('403')
+    expect(await new RawClient({ entry, isSecured: false }).send(PROTOCOL_HEADER).error()).toMatch(/^403 .*TLS/)
+  })
+
+  it('closes a connection whose token is revoked', async () => {
+    const closed = closeOf(await amqpTo(cluster(), { user: await cluster().createUser('revoked') }))
+    await cluster().admin.admin.users.deleteToken('revoked', 'test')
+    expect(await closed).toContain('320')
+  })
+
+  it('reports that a quota blocks the connection', async () => {
+    await cluster().admin.admin.quotas.set({ user: 'limited' }, { produce: 100_000 })
+    const user = await cluster().createUser('limited', [
+      { operation: 'all', topic: '*' },
+      { operation: 'all', group: '*' },
+    ])
+    const connection = await amqpTo(cluster(), { user })
+    const channel = await connection.createConfirmChannel()
+    await channel
+      .assertQueue('', { exclusive: true, durable: false })
+      .then(({ queue }) => channel.sendToQueue(queue, Buffer.alloc(400_000)))
+    await Promise.all([once(connection, 'blocked'), once(connection, 'unblocked')])
+    await channel.checkExchange('amq.direct')
+  })
+})
+
+it('authenticates a client certificate with EXTERNAL', async () => {
+  const [node] = (await guardedNodes(1)) as [TestNode]
+  await giveCertificate(node, { clientAuth: 'want' })
+  await node.start()
+  const external = { credentials: credentials.external() }
+  const { cert, key } = certificate({ commonName: ADMIN.user })
+  await (await (await amqpAt(`amqps://${node.address}`, { ...external, cert, key })).createChannel()).assertQueue('q')
+  await expect(amqpAt(`amqps://${node.address}`, external)).rejects.toThrow('EXTERNAL')
+})
+
+it('treats guest as anonymous if authentication is optional', async () => {
+  const [node] = (await guardedNodes(1, { mode: 'optional' })) as [TestNode]
+  await node.start()
+  await amqpAt(`amqp://${node.address}`)
+  await expect(amqpAt(`amqp://guest:wrong@${node.address}`)).rejects.toThrow('403')
+})
+
+it('times out an incomplete handshake', async () => {
+  const cluster = await Deployment.open({ limits: { handshakeTimeoutMs: 2000 } })
+  expect(await new RawClient(cluster).send(PROTOCOL_HEADER).error()).toMatch(/^320 .*handshake/)
+})
+
+it('counts connections, and closes them when the node stops', async () => {
+  const cluster = await Deployment.open()
+  const closed = closeOf(await amqpTo(cluster))
+  expect(await (await cluster.fetch('/metrics')).text()).toContain('tidemark_node_protocol_connections{protocol="amqp"} 1')
+  await cluster.entry.stop()
+  expect(await closed).toContain('320')
+})
+
+it('disconnects a stalled publisher whose memory another one needs', async () => {
+  const cluster = await Deployment.open({ limits: { produceInflightBytesMax: MIB } })
+  const stalled = RawClient.open(cluster).send(method({ is: 'channel.open', reserved: '' }, 2), publishHead(MIB), publishHead(0, 2))
+  await stalled.next('basic.return')
+  await RawClient.open(cluster).send(publishHead(300_000), body(100_000), body(100_000), body(100_000)).next('basic.return')
+  expect(await stalled.error()).toMatch(/^320 .*need its memory/)
+})
+
+it('pauses deliveries to a client that does not read them', async () => {
+  const cluster = await Deployment.open()
+  const channel = await (await amqpTo(cluster)).createConfirmChannel()
+  await channel.assertQueue('unread')
+  const client = RawClient.open(cluster).send(consume('unread'))
+  await client.next('basic.consume-ok')
+  for (let count = 0; count < 48; count++) {
+    channel.sendToQueue('unread', Buffer.alloc(MIB))
+    await channel.waitForConfirms()
+  }
+  expect((await channel.checkQueue('unread')).messageCount).toBeGreaterThan(8)
+  for (let count = 0; count < 48; count++)
+    client.send(method({ is: 'basic.ack', tag: (await client.next('basic.deliver')).tag, multiple: false }))
+})
