@@ -1,15 +1,14 @@
 /**
  * Installs unmodified AMQP clients, and tests them against three nodes with TLS and ACLs. Needs Python with pip.
  *
- *   node scripts/run.mjs test/amqp-clients/main.ts [--rabbitmq] [pika] [celery] [celery-oldest]
+ *   node scripts/run.mjs test/amqp-clients/main.ts [pika] [celery] [celery-oldest]
  *
- * `--rabbitmq` runs the same programs against RabbitMQ instead. The first failure ends the run with status 1, and keeps the nodes' logs.
+ * The first failure ends the run with status 1, and keeps the nodes' logs.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { flagsOf, knownOf } from '../../scripts/flags.ts'
-import { startRabbitMq } from '../amqp-comparison/rabbitmq.ts'
 import { installed, pipInstall, pythonCommand } from '../kafka-clients/install.ts'
 import { Program } from '../kafka-clients/program.ts'
 import { startAmqpCluster } from '../support/amqp-servers.ts'
@@ -21,10 +20,7 @@ const CLIENTS = {
   'celery-oldest': { program: 'run_celery.py', packages: ['celery==5.4.0', 'kombu==5.4.2', 'amqp==5.2.0'] },
 }
 
-const { values: flags, positionals: names } = flagsOf({
-  allowPositionals: true,
-  options: { rabbitmq: { type: 'boolean', default: false } },
-})
+const { positionals: names } = flagsOf({ allowPositionals: true, options: {} })
 knownOf('client', names, Object.keys(CLIENTS))
 
 const directory = mkdtempSync(join(tmpdir(), 'tidemark-amqp-clients-'))
@@ -34,7 +30,7 @@ process.on('exit', (status) => {
   else console.log(`the data and the logs are in ${directory}`)
 })
 
-const urls = flags.rabbitmq ? [await startRabbitMq(join(directory, 'rabbitmq'))] : (await startAmqpCluster(directory)).urls
+const { urls } = await startAmqpCluster(directory)
 const environment = ['env', `AMQP_URL=${urls[0]}`, `WORKER_URL=${urls.at(-1)}`, `SSL_CERT_FILE=${caFileIn(directory)}`]
 for (const [name, { program, packages }] of Object.entries(CLIENTS)) {
   if (names.length > 0 && !names.includes(name)) continue

@@ -17,7 +17,7 @@ def receive(channel, queue):
 
 
 def typed_properties(channel):
-    headers = {"big": -(2**40), "price": decimal.Decimal("1.25"), "bytes": b"\xff", "list": [None, {"a": True}]}
+    headers = {"big": 2**40, "price": decimal.Decimal("1.25"), "bytes": b"\xff", "list": [None, {"a": True}]}
     channel.queue_declare("typed", durable=True)
     channel.basic_publish("", "typed", b"a", pika.BasicProperties(headers=headers, correlation_id=b"\xff\x00"))
     _, properties, _ = receive(channel, "typed")

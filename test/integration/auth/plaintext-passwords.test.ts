@@ -7,6 +7,7 @@ import { mechanismsFor } from '../../../broker/transport/kafka/sasl.ts'
 import { createGrpcTransport } from '../../../client/transport/grpc-transport.ts'
 import { nodeClock } from '../../../runtime/node.ts'
 import { GuardedMetadata } from '../../broker/access/support.ts'
+import { amqpAt } from '../amqp/amqp-support.ts'
 import { startAll, type TestNode } from '../cluster-support.ts'
 import { ADMIN, AS_ADMIN, GUARDED_AUTH, guardedNodes, showing } from './auth-support.ts'
 import { clientAs } from './client-support.ts'
@@ -91,6 +92,9 @@ it('Basic authentication without TLS is refused on every transport, unless it co
   expect(await resultsAt(remote, showing(token))).toEqual(everywhere('ok'))
   const proxied = await remoteRouteTo(behindProxy)
   await expect.poll(() => resultsAt(proxied, AS_ADMIN)).toEqual(everywhere('ok'))
+
+  await expect(amqpAt(`amqp://${remote}`)).rejects.toThrow(/403.*requires TLS/)
+  await amqpAt(`amqp://admin:${encodeURIComponent(ADMIN.password)}@${proxied}`)
 
   // A browser that is offered Basic would prompt for the password and send it in the clear.
   const challengeAt = async (address: string, path: string) => (await fetch(`http://${address}${path}`)).headers.get('www-authenticate')
