@@ -11,6 +11,9 @@ interface OpenChannel {
   readonly unacked: Message[]
 }
 
+/** amqplib has no API for transactions. These are its ids of their methods. The id of a reply is one higher. */
+const TX = { select: 0x5a000a, commit: 0x5a0014, rollback: 0x5a001e }
+
 /** The name of the channel that reads the counts of the queues. */
 const OBSERVER = 'observer'
 
@@ -129,6 +132,8 @@ export class Run {
       case 'nackAll':
         unacked.length = 0
         return channel[operation.op]()
+      case 'transaction':
+        return this.#transact(operation)
       case 'prefetch':
         return channel.prefetch(operation.count, operation.global)
       case 'closeChannel':
@@ -136,6 +141,20 @@ export class Run {
       case 'closeConnection':
         return this.#connections.get(operation.connection)?.close()
     }
+  }
+
+  /** Settles one message and publishes another, on a new channel. */
+  async #transact({ connection, queue, settle, ends }: Extract<Operation, { op: 'transaction' }>): Promise<unknown> {
+    const channel = await (this.#connections.get(connection) as ChannelModel).createChannel()
+    const call = (id: number): Promise<void> => Reflect.get(channel, 'rpc').call(channel, id, {}, id + 1)
+    channel.on('error', (error) => this.#failed('the transactional channel', error))
+    await call(TX.select)
+    const message = await channel.get(queue)
+    if (message !== false) channel[settle](message, false)
+    channel.sendToQueue(queue, Buffer.from(`m${this.#step}`))
+    for (const end of ends) await call(TX[end])
+    await channel.close()
+    return message
   }
 
   /** Skips a consumer that would compete with another, because AMQP does not specify which of them receives a message. */

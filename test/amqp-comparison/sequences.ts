@@ -18,13 +18,14 @@ export type Action =
   | { op: 'publish'; exchange: string; key: string; count: number; options: Options.Publish }
   | { op: 'consume' | 'get'; noAck: boolean; exclusive: boolean }
   | { op: 'ack' | 'nack' | 'reject'; index: number; multiple: boolean; requeue: boolean }
+  | { op: 'transaction'; settle: 'ack' | 'reject'; ends: readonly ('commit' | 'rollback')[] }
   | { op: 'prefetch'; count: number; global: boolean }
   | { op: 'checkQueue' | 'purgeQueue' | 'cancel' | 'recover' | 'ackUnknown' | 'nackAll' | 'closeChannel' | 'closeConnection' }
 
 /** Each connection has one channel per queue. */
 export type Operation = Action & { readonly connection: number; readonly queue: string }
 
-export const FEATURES = ['durable', 'temporary', 'routing', 'dead-letters', 'ttl', 'max-length', 'single-active'] as const
+export const FEATURES = ['durable', 'temporary', 'routing', 'dead-letters', 'ttl', 'max-length', 'single-active', 'transactions'] as const
 export type Feature = (typeof FEATURES)[number]
 
 export const SHORT_TTL_MS = 20
@@ -47,6 +48,14 @@ const PROPERTIES: readonly Options.Publish[] = [
     appId: 'app',
     headers: { list: [1.5, 'x', { deep: null }], bytes: { '!': 'timestamp', value: 7 } },
   },
+]
+const TRANSACTION_ENDS = [[], ['commit'], ['commit', 'rollback'], ['rollback', 'commit']] as const
+const INVALID_ARGUMENTS: readonly Table[] = [
+  { 'x-message-ttl': -1 },
+  { 'x-max-length': 'many' },
+  { 'x-expires': 0 },
+  { 'x-overflow': 'other' },
+  { 'x-dead-letter-routing-key': 'a' },
 ]
 
 export function sequenceOf(seed: number, allowed: readonly Feature[]): Operation[] {
@@ -78,6 +87,7 @@ class Generator {
     const queue = this.#maybe(0.5) ? '$q0' : this.#pick(this.#queues)
     const routing = Number(this.#has('routing'))
     const receiving = Number(!this.#has('ttl') || queue !== '$q0')
+    const transactions = receiving * Number(this.#has('transactions') && !this.#has('max-length'))
     const choices: [weight: number, make: () => Action][] = [
       [10 + 10 * routing, () => this.#publish(queue)],
       [9 * receiving, () => ({ op: this.#pick(['consume', 'get']), noAck: this.#maybe(0.2), exclusive: this.#maybe(0.1) })],
@@ -95,6 +105,8 @@ class Generator {
       [3, () => ({ op: this.#pick(['checkQueue', 'purgeQueue', 'recover', 'ackUnknown', 'nackAll', 'closeConnection']) })],
       [3, () => this.#pick(this.topology)],
       [1, () => this.#declareQueue(queue)],
+      [0.5, () => ({ op: 'assertQueue', queue: '$invalid', options: { arguments: this.#pick(INVALID_ARGUMENTS) } })],
+      [3 * transactions, () => ({ op: 'transaction', settle: this.#pick(['ack', 'reject']), ends: this.#pick(TRANSACTION_ENDS) })],
       [1, () => ({ op: 'deleteQueue', options: { ifEmpty: this.#maybe(0.5), ifUnused: this.#maybe(0.5) } })],
       [3 * routing, () => this.#bind()],
       [2 * routing, () => this.#unbind()],
