@@ -1,7 +1,7 @@
 /**
  * Installs unmodified AMQP clients, and tests them against three nodes with TLS and ACLs. Needs Python with pip.
  *
- *   node scripts/run.mjs test/amqp-clients/main.ts [pika] [celery] [celery-oldest]
+ *   node scripts/run.mjs test/amqp-clients/main.ts [pika] [celery] [celery-oldest] [amqplib]
  *
  * The first failure ends the run with status 1, and keeps the nodes' logs.
  */
@@ -13,6 +13,7 @@ import { installed, pipInstall, pythonCommand } from '../kafka-clients/install.t
 import { Program } from '../kafka-clients/program.ts'
 import { startAmqpCluster } from '../support/amqp-servers.ts'
 import { caFileIn } from '../support/secured-cluster.ts'
+import { checkNodeCrashes } from './node-crashes.ts'
 
 const CLIENTS = {
   pika: { program: 'run_pika.py', packages: ['pika==1.3.2'] },
@@ -21,7 +22,7 @@ const CLIENTS = {
 }
 
 const { positionals: names } = flagsOf({ allowPositionals: true, options: {} })
-knownOf('client', names, Object.keys(CLIENTS))
+knownOf('client', names, [...Object.keys(CLIENTS), 'amqplib'])
 
 const directory = mkdtempSync(join(tmpdir(), 'tidemark-amqp-clients-'))
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
@@ -30,7 +31,7 @@ process.on('exit', (status) => {
   else console.log(`the data and the logs are in ${directory}`)
 })
 
-const { urls } = await startAmqpCluster(directory)
+const { nodes, urls } = await startAmqpCluster(directory)
 const environment = ['env', `AMQP_URL=${urls[0]}`, `WORKER_URL=${urls.at(-1)}`, `SSL_CERT_FILE=${caFileIn(directory)}`]
 for (const [name, { program, packages }] of Object.entries(CLIENTS)) {
   if (names.length > 0 && !names.includes(name)) continue
@@ -39,4 +40,5 @@ for (const [name, { program, packages }] of Object.entries(CLIENTS)) {
   const checks = await new Program([...environment, ...pythonCommand(path)], join(import.meta.dirname, program)).done()
   console.log(`${version} passed: ${checks.join(', ')}`)
 }
+if (names.length === 0 || names.includes('amqplib')) console.log(`amqplib passed: ${await checkNodeCrashes(nodes, urls)}`)
 process.exit(0)

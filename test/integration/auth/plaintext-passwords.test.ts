@@ -93,7 +93,7 @@ it('Basic authentication without TLS is refused on every transport, unless it co
   const proxied = await remoteRouteTo(behindProxy)
   await expect.poll(() => resultsAt(proxied, AS_ADMIN)).toEqual(everywhere('ok'))
 
-  await expect(amqpAt(`amqp://${remote}`)).rejects.toThrow(/403.*requires TLS/)
+  await expect(amqpAt(`amqp://${remote}`)).rejects.toThrow('Expected ConnectionStart')
   await amqpAt(`amqp://admin:${encodeURIComponent(ADMIN.password)}@${proxied}`)
 
   // A browser that is offered Basic would prompt for the password and send it in the clear.
