@@ -9,7 +9,7 @@ import { refusal } from './named-resources.ts'
 import { deletedOwnerOf } from './owners.ts'
 import { deleteTopics } from './topics.ts'
 import { applyTopology, findEntry, type TopologyEntry, topologyRecord } from './topology.ts'
-import { consumersOf, findExchange, findQueue } from './topology-lookup.ts'
+import { consumersOf, findExchange, findQueue, isRunning } from './topology-lookup.ts'
 
 type Refusal = AlterTopologyResponse | undefined
 
@@ -89,7 +89,9 @@ class TopologyDraft {
     const removals = this.#removals
     if ($case === 'consumer') {
       const queue = queues.get(value.queue)
-      if (queue?.autoDelete === true && !consumers.has(value.queue)) removals.push({ $case: 'queue', value: queue })
+      // The failure or restart of a node must not delete stored messages.
+      const isKept = queue?.node === undefined && !isRunning(this.#image, value.node)
+      if (queue?.autoDelete === true && !isKept && !consumers.has(value.queue)) removals.push({ $case: 'queue', value: queue })
       return
     }
     if ($case === 'binding') {

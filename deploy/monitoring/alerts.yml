@@ -372,6 +372,14 @@ groups:
           summary: "A full partition is not draining, or its backlog cannot be measured."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#stalled-backlog"
 
+      - alert: TidemarkTemporaryQueueFull
+        expr: max by (cluster) (tidemark_node_warning{code="TEMPORARY_QUEUE_FULL"}) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A temporary AMQP queue is refusing messages."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#full-temporary-queue"
+
       - alert: TidemarkWebhookBlocked
         expr: max by (cluster, subscription) (tidemark_push_blocked) == 1
         for: 5m

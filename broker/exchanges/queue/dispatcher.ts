@@ -7,6 +7,7 @@ import type { Leases, Taken } from './leases.ts'
 import { expiryOf, type QueueParts } from './queue-parts.ts'
 
 const POLL_MS = 5000
+const END_POLL_RETRY_MS = 100
 
 export interface Consumer {
   readonly id: string
@@ -28,6 +29,7 @@ export class Dispatcher {
   /** The single active consumer, which can be on another node. */
   #activeId: string | undefined
   #isRunning = false
+  #isPolling = false
   /** The start of the previous request, if consumers have had credit since. A later message is delivered even if its TTL is 0. */
   #waitingSinceMs: number | undefined
 
@@ -71,16 +73,24 @@ export class Dispatcher {
   /** Resolves when the consumers have had a turn at the ready messages, and no request is pending for a removed consumer. */
   async catchUp(): Promise<void> {
     if (!this.#isRunning) return
-    if (this.#waiting.length === 0) this.#leases.endPoll()
+    const endPoll = (): void => {
+      if (this.#isPolling) this.#leases.endPoll()
+    }
+    const isFirst = this.#waiting.length === 0
+    if (isFirst) endPoll()
+    // That request can overtake the poll.
+    const timer = isFirst ? this.#queue.broker.runtime.timers.every(END_POLL_RETRY_MS, endPoll) : undefined
     await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    timer?.cancel()
   }
 
   async #run(): Promise<void> {
     const { timers, random } = this.#queue.broker.runtime
     for (let failures = 0; this.credit > 0; ) {
       const waiting = this.#waiting.splice(0)
+      this.#isPolling = waiting.length === 0
       try {
-        await this.#serve(waiting.length > 0 ? 0 : POLL_MS)
+        await this.#serve(this.#isPolling ? POLL_MS : 0)
         failures = 0
       } catch (caught) {
         const { retriable, code } = TidemarkError.from(caught)
@@ -88,6 +98,7 @@ export class Dispatcher {
         if (!retriable && !code.startsWith('UNKNOWN_TOPIC')) this.#endAll(caught)
         await sleep(backoffMs(++failures, random), timers)
       }
+      this.#isPolling = false
       for (const resolve of waiting) resolve()
       // A queue in memory responds without I/O, and would block the node.
       if (this.#queue.stored.node !== undefined) await nextTurn(timers)
@@ -107,7 +118,8 @@ export class Dispatcher {
     const turns = new Set(this.#ready())
     const settling = new Set<Promise<void>>()
     for (const taken of batch) {
-      if (expiryOf(options, taken) < cutoffMs) settling.add(this.#queue.drop(taken.lease, taken.message, 'expired'))
+      const isExpired = expiryOf(options, taken) < (taken.attempt > 1 ? broker.time.now() : cutoffMs)
+      if (isExpired) settling.add(this.#queue.drop(taken.lease, taken.message, 'expired'))
       else if (!this.#deliver(turns, taken)) settling.add(this.#leases.settle(taken.lease, 'release'))
     }
     await Promise.all(settling)

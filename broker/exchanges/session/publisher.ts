@@ -38,6 +38,8 @@ export class Publisher {
   }
 
   prepare({ exchange, routingKey, properties, body }: Message, isMandatory: boolean, replyAddress: string | undefined): Publication {
+    // RabbitMQ reports a missing exchange first, and in a transaction before the commit.
+    if (this.#scope.broker.hasMetadataLease()) this.#checkExchange(exchange)
     const decoded = decodeProperties(properties)
     const { headers, userId, replyTo } = decoded
     const { principal } = this.#scope.context.access
@@ -67,8 +69,7 @@ export class Publisher {
   route({ message, keys, headers, isMandatory }: Publication): Copy[] {
     const scope = this.#scope
     const { exchange, routingKey } = message
-    if (exchange !== '' && scope.exchange('write', exchange).internal)
-      throw new ExchangeError('ACCESS_REFUSED', `cannot publish to internal ${scope.title('exchange', exchange)}`)
+    this.#checkExchange(exchange)
     const copies: Copy[] = []
     if (exchange === '' && isReplyAddress(routingKey) && scope.node.replies.isOpen(routingKey)) copies.push({ queue: undefined, message })
     for (const [stored, delayMs] of route(scope.broker.view.image, scope.virtualHost, exchange, keys, headers)) {
@@ -108,6 +109,11 @@ export class Publisher {
     if (this.#unwrittenBytes === 0) return
     this.#idle ??= Promise.withResolvers()
     await this.#idle.promise
+  }
+
+  #checkExchange(name: string): void {
+    if (name !== '' && this.#scope.exchange('write', name).internal)
+      throw new ExchangeError('ACCESS_REFUSED', `cannot publish to internal ${this.#scope.title('exchange', name)}`)
   }
 
   #store(publication: Publication, confirm: Confirm | undefined): void {

@@ -16,6 +16,8 @@ import {
 } from './store.ts'
 
 const FULL_WARNING_MS = 60_000
+/** Timers cannot wait for months. */
+const TIMER_MAX_MS = 86_400_000
 
 interface Lease {
   readonly entry: LeasedMessage
@@ -169,9 +171,10 @@ export class MemoryStore implements HomeStore {
   }
 
   #after(delayMs: number, run: () => void): void {
-    const timer = this.#broker.runtime.timers.after(delayMs, () => {
+    const timer = this.#broker.runtime.timers.after(Math.min(delayMs, TIMER_MAX_MS), () => {
       this.#delays.delete(timer)
-      run()
+      if (delayMs > TIMER_MAX_MS) this.#after(delayMs - TIMER_MAX_MS, run)
+      else run()
     })
     this.#delays.add(timer)
   }

@@ -616,6 +616,21 @@ tests:
               summary: A full partition is not draining, or its backlog cannot be measured.
               runbook_url: docs/operations/application-alerts.md#stalled-backlog
 
+  - name: a full temporary queue
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="TEMPORARY_QUEUE_FULL"}'
+        values: _ _ 1
+    alert_rule_test:
+      - { alertname: TidemarkTemporaryQueueFull, eval_time: 1m, exp_alerts: [] }
+      - alertname: TidemarkTemporaryQueueFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A temporary AMQP queue is refusing messages.
+              runbook_url: docs/operations/application-alerts.md#full-temporary-queue
+
   - name: a route is blocked on one node
     interval: 1m
     input_series:

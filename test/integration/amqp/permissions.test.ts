@@ -1,0 +1,89 @@
+/** ACLs, revocation, quotas and auditing of exchanges and their queues. */
+import type { ConfirmChannel, Message } from 'amqplib'
+import { expect, it } from 'vitest'
+import { SECURED_CLUSTER, shareCluster } from '../topologies.ts'
+import { amqpTo } from './amqp-support.ts'
+import { bodiesOf, channelTo, collect, deadLettersTo, errorOf, readyIn, send } from './channel-support.ts'
+
+const cluster = shareCluster(SECURED_CLUSTER.deploy)
+const owning = (name: string) => cluster().createUser(name, [{ operation: 'all', topic: name }])
+
+it("keeps a user from another user's exchanges and queues", async () => {
+  const user = await owning('ann')
+  const app = await channelTo(cluster())
+  for (const name of ['ann', 'private']) {
+    await app.assertExchange(name, 'fanout')
+    await app.assertQueue(name)
+    await app.bindQueue(name, 'ann', '')
+  }
+  const attempts: ((channel: ConfirmChannel) => Promise<unknown>)[] = [
+    (channel) => channel.assertQueue('new', { exclusive: true }),
+    (channel) => channel.assertExchange('new', 'direct'),
+    (channel) => channel.checkQueue('private'),
+    (channel) => channel.deleteQueue('private'),
+    (channel) => channel.deleteExchange('private'),
+    (channel) => channel.bindQueue('ann', 'private', ''),
+    (channel) => channel.unbindQueue('private', 'ann', ''),
+    (channel) => channel.bindExchange('private', 'ann', ''),
+    (channel) => send(channel, '', ['a'], { exchange: 'private' }),
+    (channel) => send(channel, '', ['a'], { exchange: 'ann' }),
+    (channel) => send(channel, 'ann', ['a'], { BCC: ['private'] }),
+    // These need a permission on the group too.
+    (channel) => channel.get('ann'),
+    (channel) => channel.purgeQueue('ann'),
+    (channel) => collect(channel, 'ann'),
+  ]
+  for (const attempt of attempts) {
+    const channel = await channelTo(cluster(), { user })
+    const error = errorOf(channel)
+    await expect(attempt(channel)).rejects.toThrow()
+    expect(await error).toMatch(/403.*User:ann may not/)
+  }
+  expect([await readyIn(app, 'ann'), await readyIn(app, 'private')]).toEqual([0, 0])
+  await cluster().allowReading('__audit')
+  await expect.poll(async () => (await cluster().fetch('/topics/__audit/records?from=earliest')).text()).toMatch(/bind[^}]*queue private/)
+})
+
+it('keeps a message whose dead-letter queue its owner may not write to', async () => {
+  const [app, channel] = [await channelTo(cluster()), await channelTo(cluster(), { user: await owning('bob') })]
+  await app.assertQueue('guarded', { durable: false })
+  await channel.assertQueue('bob', { durable: false, ...deadLettersTo('guarded') })
+  await send(channel, 'bob', ['a'])
+  channel.reject((await channel.get('bob')) as Message, false)
+  await expect.poll(async () => (await cluster().fetch('/healthz')).text()).toContain('exchange-dead-letters')
+  const messages = await collect(channel, 'bob')
+  await expect.poll(() => bodiesOf(messages)).toEqual(['a*'])
+  expect(await readyIn(app, 'guarded')).toBe(0)
+})
+
+it('ends a consumer whose permission is revoked, and requeues its messages', async () => {
+  const channel = await channelTo(cluster(), { user: await owning('cat') })
+  await channel.assertQueue('cat', { durable: false })
+  await send(channel, 'cat', ['a'])
+  const held = await collect(channel, 'cat')
+  await expect.poll(() => held.length).toBe(1)
+  const error = errorOf(channel)
+  await cluster().admin.admin.rules.remove([{ user: 'cat', resource: { topic: 'cat' } }])
+  expect(await error).toContain('403')
+  const messages = await collect(await channelTo(cluster()), 'cat')
+  await expect.poll(() => bodiesOf(messages)).toEqual(['a*'])
+})
+
+it('blocks a publisher and pauses a consumer until their quota allows more', async () => {
+  const { quotas } = cluster().admin.admin
+  await quotas.set({ user: 'dan' }, { produce: 1024, consume: 1024 })
+  const user = await owning('dan')
+  const [connection, consumer] = [await amqpTo(cluster(), { user }), await channelTo(cluster(), { user })]
+  const blocked = new Promise((resolve) => connection.once('blocked', resolve))
+  const publisher = await connection.createConfirmChannel()
+  await publisher.assertQueue('dan', { durable: false })
+  const messages = await collect(consumer, 'dan')
+  await send(publisher, 'dan', ['x'.repeat(500_000)])
+  expect(await blocked).toContain('quota')
+  await expect.poll(() => messages.length).toBe(1)
+  await send(await channelTo(cluster()), 'dan', ['waiting'])
+  expect(await readyIn(consumer, 'dan')).toBe(1)
+  await quotas.set({ user: 'dan' }, { produce: '1GiB', consume: '1GiB' })
+  await send(publisher, 'dan', ['unblocked'])
+  await expect.poll(() => messages.length).toBe(3)
+})
