@@ -85,7 +85,7 @@ it('a restore point has the durable queues, their bindings and their unacknowled
 it('a full temporary queue refuses messages and leaves room for others', async () => {
   const cluster = await OPEN_NODE.deploy({ limits: { stateMemoryBytes: 8 * 1024 * 1024 } })
   const channel = await channelTo(cluster)
-  const body = 'x'.repeat(400_000)
+  const body = 'x'.repeat(500_000)
   for (const queue of ['full', 'other']) await channel.assertQueue(queue, { durable: false })
   await expect(send(channel, 'full', [body, body, body])).rejects.toThrow('nacked')
   await send(channel, 'other', [body])

@@ -149,7 +149,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await send(channel, 'shared', ['from AMQP'])
     for await (const job of tm.queue('shared', { group: 'amqp.shared' }).receive({ max: 1 })) {
       expect(String(job.value)).toBe('from AMQP')
-      await job.done()
+      await job.ack()
       break
     }
     await using producer = tm.producer()

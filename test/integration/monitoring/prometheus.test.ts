@@ -9,6 +9,7 @@ import type { Tidemark } from '../../../client/index.ts'
 import { root } from '../../../scripts/tools.ts'
 import { type PrometheusApi, promtool, requirePrometheus, startPrometheus } from '../../support/prometheus.ts'
 import { RawClient } from '../../support/raw-kafka-client.ts'
+import { amqpAt } from '../amqp/amqp-support.ts'
 import { type SecuredProcesses, startSecuredProcesses } from '../secured-processes.ts'
 import { authority } from '../tls-support.ts'
 import { Receiver } from '../webhooks/push-support.ts'
@@ -109,6 +110,8 @@ it('Prometheus serves every dashboard query, and alerts on the first dead letter
   await useFeatures(cluster.tm, receiver)
   using kafka = await RawClient.connect(cluster.nodes[0]?.port ?? 0)
   await kafka.ask(API_VERSIONS, 3, { clientSoftwareName: 'test', clientSoftwareVersion: '1' })
+  const token = await cluster.tm.admin.users.createToken('app', 'amqp')
+  await amqpAt(`amqps://token:${encodeURIComponent(token)}@${cluster.nodes[0]?.address}`)
 
   for (const dashboard of DASHBOARDS) await expect.poll(() => emptyQueries(api, dashboard), SLOW).toEqual([])
   await expect.poll(() => unknownMetrics(api), SLOW).toEqual([])
