@@ -94,7 +94,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 
   it('reports that a quota blocks the connection', async () => {
-    await cluster().admin.admin.quotas.set({ user: 'limited' }, { produce: 100_000 })
+    await cluster().admin.admin.quotas.set({ user: 'limited' }, { produce: 1024 })
     const user = await cluster().createUser('limited', [
       { operation: 'all', topic: '*' },
       { operation: 'all', group: '*' },
@@ -104,7 +104,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await channel
       .assertQueue('', { exclusive: true, durable: false })
       .then(({ queue }) => channel.sendToQueue(queue, Buffer.alloc(400_000)))
-    await Promise.all([once(connection, 'blocked'), once(connection, 'unblocked')])
+    await once(connection, 'blocked')
+    await Promise.all([once(connection, 'unblocked'), cluster().admin.admin.quotas.set({ user: 'limited' }, { produce: null })])
     await channel.checkExchange('amq.direct')
   })
 })
