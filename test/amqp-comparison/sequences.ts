@@ -60,7 +60,10 @@ const INVALID_ARGUMENTS: readonly Table[] = [
 
 export function sequenceOf(seed: number, allowed: readonly Feature[]): Operation[] {
   const generator = new Generator(streamOf(seed, 'amqp'), allowed)
-  return [...generator.topology, ...Array.from({ length: STEPS }, () => generator.next())]
+  const operations = [...generator.topology, ...Array.from({ length: STEPS }, () => generator.next())]
+  // A listed difference: RabbitMQ drops a message that is requeued into a full queue, even if a consumer is waiting.
+  const dropsHead = operations.some((one) => one.op === 'assertQueue' && one.options.arguments['x-overflow'] === 'drop-head')
+  return operations.map((one) => (dropsHead && one.op === 'consume' && one.queue === '$q0' ? { ...one, op: 'get' } : one))
 }
 
 class Generator {
