@@ -42,8 +42,9 @@ export class Consumers {
   }
 
   setPrefetch(count: number, isGlobal: boolean): void {
-    if (isGlobal) this.#channelPrefetch = count || Number.POSITIVE_INFINITY
-    else this.#prefetch = count || Number.POSITIVE_INFINITY
+    // As in RabbitMQ, a limit per consumer removes the limit of the channel.
+    this.#channelPrefetch = (isGlobal && count) || Number.POSITIVE_INFINITY
+    if (!isGlobal) this.#prefetch = count || Number.POSITIVE_INFINITY
     this.wake()
   }
 

@@ -59,7 +59,7 @@ export async function deleteExchange(scope: Scope, name: string, ifUnused: boole
 export async function changeBinding(scope: Scope, binding: BindingDeclaration, action: 'bind' | 'unbind'): Promise<void> {
   const { topology } = scope.node
   const toExchange = binding.destinationType === 'exchange'
-  scope.findExchange('read', binding.source)
+  scope[action === 'bind' ? 'exchange' : 'findExchange']('read', binding.source)
   if (toExchange) scope.findExchange('write', binding.destination)
   else scope.findQueue('write', binding.destination)
   if (action === 'bind') checkBinding(scope, binding)
