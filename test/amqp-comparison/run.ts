@@ -166,7 +166,8 @@ export class Run {
     const hasRival = !exclusive && others.some((tag) => !this.#exclusiveConsumers.has(tag))
     // With more than one standby, RabbitMQ's choice of the next active consumer is unspecified too.
     if (hasRival && (others.length > 1 || !this.#queues.get(queue)?.table['x-single-active-consumer'])) return 'skipped'
-    const consumerTag = `t${this.#step}`
+    // RabbitMQ requeues in the order of the consumer tags, so they must sort by age.
+    const consumerTag = `t${100 + this.#step}`
     consumers.add(consumerTag)
     if (exclusive) this.#exclusiveConsumers.add(consumerTag)
     const receive = (message: Message | null): void => {

@@ -60,10 +60,19 @@ const INVALID_ARGUMENTS: readonly Table[] = [
 
 export function sequenceOf(seed: number, allowed: readonly Feature[]): Operation[] {
   const generator = new Generator(streamOf(seed, 'amqp'), allowed)
-  const operations = [...generator.topology, ...Array.from({ length: STEPS }, () => generator.next())]
-  // A listed difference: RabbitMQ drops a message that is requeued into a full queue, even if a consumer is waiting.
-  const dropsHead = operations.some((one) => one.op === 'assertQueue' && one.options.arguments['x-overflow'] === 'drop-head')
-  return operations.map((one) => (dropsHead && one.op === 'consume' && one.queue === '$q0' ? { ...one, op: 'get' } : one))
+  return [...generator.topology, ...Array.from({ length: STEPS }, () => generator.next())].map(avoidListedDifferences)
+}
+
+/** Avoids the differences of `x-max-length` that `docs/clients/amqp.md` lists. */
+function avoidListedDifferences(operation: Operation, at: number, all: readonly Operation[]): Operation {
+  const earlier = all.slice(0, at).filter(({ queue }) => queue === '$q0')
+  const overflows = earlier.map((one) => one.op === 'assertQueue' && one.options.arguments['x-overflow'])
+  if (overflows.includes('drop-head')) {
+    if (operation.op === 'consume' && operation.queue === '$q0') return { ...operation, op: 'get' }
+    if (operation.op === 'closeConnection') return { ...operation, op: 'closeChannel' }
+  }
+  const mayNackBurst = overflows.includes('reject-publish') && earlier.some(({ op }) => op === 'consume')
+  return operation.op === 'publish' && mayNackBurst ? { ...operation, count: 1 } : operation
 }
 
 class Generator {

@@ -32,7 +32,6 @@ export function deadLetterOf(
     if (!headers.has(`x-first-death-${name}`)) headers.set(`x-first-death-${name}`, textField(text))
     headers.set(`x-last-death-${name}`, textField(text))
   }
-  if (options.deadLetterKey !== undefined) headers.delete('CC')
   const letter = {
     exchange: options.deadLetterExchange ?? '',
     routingKey: options.deadLetterKey ?? message.routingKey,
@@ -42,5 +41,7 @@ export function deadLetterOf(
     delayMs: 0,
     path: reason === 'rejected' ? [] : [...message.path, stored.resource],
   }
+  // The letter keeps the header, but is not routed by it.
+  if (options.deadLetterKey !== undefined) headers.delete('CC')
   return { letter, headers }
 }
