@@ -281,7 +281,9 @@ export function decodeProperties(bytes: Buffer): Properties {
   const flags = reader.short()
   if (flags & UNUSED_FLAGS) throw syntaxError('the message has an unknown property flag')
   const properties: Record<string, unknown> = {}
-  for (const [at, [name, type]] of PROPERTIES.entries()) if (flags & (FIRST_FLAG >> at)) properties[name] = reader[type]()
+  PROPERTIES.forEach((property, at) => {
+    if (flags & (FIRST_FLAG >> at)) properties[property[0]] = reader[property[1]]()
+  })
   reader.checkEnd()
   return properties
 }

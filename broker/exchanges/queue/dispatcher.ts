@@ -4,7 +4,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { backoffMs, sleep } from '../../../protocol/retry.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
 import type { Leases, Taken } from './leases.ts'
-import { expiryOf, type QueueParts } from './queue-parts.ts'
+import { EXPIRY_GRACE_MS, expiryOf, type QueueParts } from './queue-parts.ts'
 
 const POLL_MS = 5000
 const END_POLL_RETRY_MS = 100
@@ -30,7 +30,7 @@ export class Dispatcher {
   #activeId: string | undefined
   #isRunning = false
   #isPolling = false
-  /** The start of the previous request, if consumers have had credit since. A later message is delivered even if its TTL is 0. */
+  /** Since when consumers have had credit without interruption. A later message is delivered even if its TTL is 0. */
   #waitingSinceMs: number | undefined
 
   constructor(queue: QueueParts, leases: Leases) {
@@ -111,9 +111,9 @@ export class Dispatcher {
   async #serve(waitMs: number): Promise<void> {
     const { broker, options } = this.#queue
     const startedMs = Math.floor(broker.time.now())
-    const cutoffMs = Math.max(this.#waitingSinceMs ?? startedMs, startedMs - POLL_MS)
+    this.#waitingSinceMs ??= startedMs
+    const cutoffMs = Math.max(this.#waitingSinceMs, startedMs - EXPIRY_GRACE_MS)
     const batch = await this.#leases.take(this.credit, waitMs)
-    this.#waitingSinceMs = startedMs
     // A consumer whose connection becomes congested still gets its part of this batch.
     const turns = new Set(this.#ready())
     const settling = new Set<Promise<void>>()

@@ -6,6 +6,9 @@ import type { ExchangeDeps } from '../services.ts'
 import type { LeasedMessage, QueuedMessage } from '../stores/store.ts'
 import type { Lease } from './leases.ts'
 
+/** How long after its expiry a message can still reach a consumer that was already waiting. It covers the commit and the lease. */
+export const EXPIRY_GRACE_MS = 2000
+
 export type DeathReason = 'rejected' | 'expired' | 'maxlen' | 'delivery_limit'
 
 export interface QueueParts {

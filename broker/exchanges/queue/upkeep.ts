@@ -6,9 +6,9 @@ import type { Timer } from '../../../runtime/runtime.ts'
 import { Batcher } from '../batcher.ts'
 import { type HomeStore, WORK_MESSAGES_MAX } from '../stores/store.ts'
 import { type Leases, nodeOfWorker } from './leases.ts'
-import { expiryOf, type QueueParts } from './queue-parts.ts'
+import { EXPIRY_GRACE_MS, expiryOf, type QueueParts } from './queue-parts.ts'
 
-/** The time that waiting consumers have to take a message before it counts as expired or excess. */
+/** The time that waiting consumers have to take a message before it counts as excess. */
 const CONSUMER_GRACE_MS = 100
 /** The review interval of a durable queue in which only the `expiration` property can discard a message. */
 const PLAIN_REVIEW_MS = 60_000
@@ -107,7 +107,7 @@ export class Upkeep {
     const { options, broker } = this.#queue
     for (let max = 1; ; max = Math.min(8 * max, WORK_MESSAGES_MAX)) {
       const expiries = (await this.#store.peek(max)).map((entry) => expiryOf(options, entry))
-      const cutoffMs = broker.time.now() - (this.#hasConsumers ? CONSUMER_GRACE_MS : 0)
+      const cutoffMs = broker.time.now() - (this.#hasConsumers ? EXPIRY_GRACE_MS : 0)
       const dueCount = [...expiries, Number.POSITIVE_INFINITY].findIndex((expiryMs) => expiryMs > cutoffMs)
       const isLate = max > 1 && this.#nowMs - this.#reviewedAtMs > REVIEW_MAX_MS
       if (dueCount === 0 || isLate) {

@@ -12,10 +12,12 @@ import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
 /**
- * The methods whose requests carry record batches, Raft log entries or snapshots. Their size is limited only by `limits.request_bytes`; the
+ * The methods whose requests carry records, messages, Raft log entries or snapshots. Their size is limited only by `limits.request_bytes`; the
  * batch decoder checks its own bounds.
  */
 const CARRY_DATA: ReadonlySet<string> = new Set([
+  '/tidemark.v1.ExchangeNodes/CallQueueHome',
+  '/tidemark.v1.ExchangeNodes/DeliverReplies',
   '/tidemark.v1.Log/Produce',
   '/tidemark.v1.Log/ProduceStream',
   '/tidemark.v1.Quorum/Send',

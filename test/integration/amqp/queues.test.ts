@@ -1,6 +1,7 @@
 /** Exchanges and queues. On three nodes, the two channels of a test use different nodes. */
 import type { Message } from 'amqplib'
 import { describe, expect, it } from 'vitest'
+import { MESSAGE_BYTES_MAX } from '../../../broker/exchanges/message.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { eventually, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { amqpTo } from './amqp-support.ts'
@@ -79,6 +80,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       await expect(check(queue)).rejects.toThrow('404')
     })
 
+    it('stores a message of the maximum size', async () => {
+      const { channel, queue } = await declare()
+      await send(channel, queue, ['x'.repeat(MESSAGE_BYTES_MAX)])
+      expect((await drain(channel, queue)).map(({ length }) => length)).toEqual([MESSAGE_BYTES_MAX])
+    })
+
     it('delays a message', async () => {
       const { channel, queue } = await declare()
       await channel.assertExchange('later', 'x-delayed-message', { arguments: { 'x-delayed-type': 'direct' } })
@@ -125,7 +132,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const connection = await amqpTo(cluster())
     const channel = await connection.createChannel()
     const { queue } = await channel.assertQueue('', { exclusive: true })
-    await channel.assertQueue('unused', { expires: 1000 })
+    await channel.assertQueue('unused', { expires: 2000 })
     await expect(check(queue)).rejects.toThrow('405')
     await connection.close()
     await expect(check(queue)).rejects.toThrow('404')
