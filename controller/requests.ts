@@ -44,7 +44,7 @@ export interface ControllerCalls {
   alterRoute(request: AlterRouteRequest, signal?: AbortSignal): Promise<Empty>
   /** Changes a mirror or its topics. */
   alterMirror(request: AlterMirrorRequest, signal?: AbortSignal): Promise<Empty>
-  /** Changes an exchange, or a queue, binding or consumer of the exchanges. */
+  /** Changes exchanges, and their queues, bindings and consumers. */
   alterTopology(request: AlterTopologyRequest, signal?: AbortSignal): Promise<AlterTopologyResponse>
   /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */
   restoreMetadata(request: RestoreMetadataRequest, signal?: AbortSignal): Promise<Empty>

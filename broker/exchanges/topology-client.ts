@@ -1,6 +1,7 @@
 /** Changes the topology, and ensures that no node routes with an older one afterwards. */
 import { allBrokers } from '../../controller/metadata/lookup.ts'
 import type { Topology, TopologyEntry } from '../../controller/metadata/topology.ts'
+import type { TopologyChange, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { NodeRun } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { THIS_NODE } from '../records/router.ts'
@@ -10,9 +11,13 @@ import type { ExchangeDeps } from './services.ts'
 
 export const METADATA_WAIT_MS = 2000
 const RETRY_MS = 50
+/** An upper bound for the size of a change without its arguments. */
+const CHANGE_BYTES = 2048
 
 export class TopologyClient {
   readonly #broker: ExchangeDeps
+  /** Workers that reconnect together would overflow the controller's request queue. */
+  readonly #changes = new Batcher((changes: readonly TopologyChange[]) => this.#send([...changes]))
   readonly #barriers = new Batcher<undefined, void>(() => this.#awaitNodes())
   /** The last topology that has reached all nodes. */
   #propagated: Topology | undefined
@@ -48,12 +53,19 @@ export class TopologyClient {
   }
 
   async #alter(entry: TopologyEntry, removed: boolean, ifUnused: boolean): Promise<void> {
-    const { controller, catchUp } = this.#broker
-    const { refusal, reason } = await this.#retried(() => controller.send('alterTopology', { change: { entry, removed }, ifUnused }))
+    const change = { record: { entry, removed }, ifUnused }
+    const results = await this.#changes.add(change, CHANGE_BYTES + (entry.$case === 'consumer' ? 0 : entry.value.arguments.length))
+    const { refusal, reason } = results.get(change) as TopologyResult
     if (refusal !== '') throw new ExchangeError(refusal as ExchangeErrorCode, reason)
-    // The response does not prove that this node has applied the change.
-    await this.#retried(() => catchUp.requireSync())
     await this.propagate()
+  }
+
+  async #send(changes: TopologyChange[]): Promise<Map<TopologyChange, TopologyResult | undefined>> {
+    const { controller, catchUp } = this.#broker
+    const { results } = await this.#retried(() => controller.send('alterTopology', { changes }))
+    // The response does not prove that this node has applied the changes.
+    await this.#retried(() => catchUp.requireSync())
+    return new Map(changes.map((change, at) => [change, results[at]]))
   }
 
   async #awaitNodes(): Promise<void> {

@@ -1,7 +1,8 @@
 /** Decides a change to the topology, including the automatic deletions that follow from it. Every change is idempotent. Pure. */
-import type { AlterTopologyRequest, AlterTopologyResponse } from '../../protocol/gen/tidemark/v1/controller.ts'
+import type { AlterTopologyRequest, AlterTopologyResponse, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { StoredBinding, StoredConsumer, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
+import { applyBatch } from './apply.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
@@ -11,21 +12,20 @@ import { deleteTopics } from './topics.ts'
 import { applyTopology, findEntry, type TopologyEntry, topologyRecord } from './topology.ts'
 import { consumersOf, findExchange, findQueue, isRunning } from './topology-lookup.ts'
 
-type Refusal = AlterTopologyResponse | undefined
+type Refusal = TopologyResult | undefined
 
-export function alterTopology(image: MetadataImage, { change, ifUnused }: AlterTopologyRequest): Decision<AlterTopologyResponse> {
-  if (change?.entry === undefined) throw refusal('INVALID_REQUEST', 'the request has no topology entry')
+export function alterTopology(image: MetadataImage, { changes }: AlterTopologyRequest): Decision<AlterTopologyResponse> {
   const draft = new TopologyDraft(image)
-  const refused = change.removed ? draft.remove(change.entry, ifUnused) : draft.add(change.entry)
-  const records = [...raiseFeatureLevel(image, levelOf('exchanges')).records, ...draft.records]
-  return { records, response: refused ?? { refusal: '', reason: '' } }
+  const results = changes.map(({ record, ifUnused }) => {
+    if (record?.entry === undefined) throw refusal('INVALID_REQUEST', 'a change has no topology entry')
+    return (record.removed ? draft.remove(record.entry, ifUnused) : draft.add(record.entry)) ?? { refusal: '', reason: '' }
+  })
+  return { records: [...raiseFeatureLevel(image, levelOf('exchanges')).records, ...draft.records], response: { results } }
 }
 
 class TopologyDraft {
   readonly records: MetadataRecord[] = []
   #image: MetadataImage
-  /** The entries that the request removes. The list grows while it is processed, because a chain of exchanges can be long. */
-  readonly #removals: TopologyEntry[] = []
 
   constructor(image: MetadataImage) {
     this.#image = image
@@ -48,11 +48,12 @@ class TopologyDraft {
       const isUsed = $case === 'queue' ? consumersOf(this.#image, value.resource).length > 0 : bindingsFrom.has(value.resource)
       if (isUsed) return { refusal: 'PRECONDITION_FAILED', reason: `${$case} '${value.name}' in vhost '${value.virtualHost}' in use` }
     }
-    this.#removals.push(entry)
-    for (const next of this.#removals) {
+    // The list grows during the loop. Recursion could overflow the stack on a long chain of exchanges.
+    const removals = [entry]
+    for (const next of removals) {
       if (findEntry(this.#image.topology, next) === undefined) continue
       this.#write(next, true)
-      this.#removeDependents(next)
+      this.#removeDependents(next, removals)
     }
     return undefined
   }
@@ -84,9 +85,8 @@ class TopologyDraft {
     return undefined
   }
 
-  #removeDependents({ $case, value }: TopologyEntry): void {
+  #removeDependents({ $case, value }: TopologyEntry, removals: TopologyEntry[]): void {
     const { exchanges, queues, bindingsFrom, bindingsTo, consumers } = this.#image.topology
-    const removals = this.#removals
     if ($case === 'consumer') {
       const queue = queues.get(value.queue)
       // The failure or restart of a node must not delete stored messages.
@@ -106,8 +106,10 @@ class TopologyDraft {
       return
     }
     for (const consumer of consumers.get(value.resource)?.values() ?? []) removals.push({ $case: 'consumer', value: consumer })
-    if (this.#image.topics.get(value.resource)?.topicId === value.id)
-      this.records.push(...deleteTopics(this.#image, { names: [value.resource] }).records)
+    if (this.#image.topics.get(value.resource)?.topicId !== value.id) return
+    const records = [...deleteTopics(this.#image, { names: [value.resource] }).records]
+    this.records.push(...records)
+    this.#image = applyBatch(this.#image, this.#image.version, { records }).image
   }
 
   #write(entry: TopologyEntry, removed = false): void {

@@ -550,17 +550,27 @@ export interface MirrorResumption {
   skipMissing: boolean;
 }
 
-/** Adds an entry unless it exists, or removes it together with the entries that depend on it. */
+/** Independent changes, which are decided in order. */
 export interface AlterTopologyRequest {
-  change:
+  changes: TopologyChange[];
+}
+
+/** One result per change. */
+export interface AlterTopologyResponse {
+  results: TopologyResult[];
+}
+
+/** Adds an entry unless it exists, or removes it together with the entries that depend on it. */
+export interface TopologyChange {
+  record:
     | TopologyRecord
     | undefined;
   /** Refuses to remove a queue with consumers or an exchange with bindings. */
   ifUnused: boolean;
 }
 
-/** The result of AlterTopology. */
-export interface AlterTopologyResponse {
+/** The result of a TopologyChange. */
+export interface TopologyResult {
   /** The name of an AMQP reply code, or empty if the change was applied. */
   refusal: string;
   reason: string;
@@ -4516,16 +4526,13 @@ export const MirrorResumption: MessageFns<MirrorResumption> = {
 };
 
 function createBaseAlterTopologyRequest(): AlterTopologyRequest {
-  return { change: undefined, ifUnused: false };
+  return { changes: [] };
 }
 
 export const AlterTopologyRequest: MessageFns<AlterTopologyRequest> = {
   encode(message: AlterTopologyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.change !== undefined) {
-      TopologyRecord.encode(message.change, writer.uint32(10).fork()).join();
-    }
-    if (message.ifUnused !== false) {
-      writer.uint32(16).bool(message.ifUnused);
+    for (const v of message.changes) {
+      TopologyChange.encode(v!, writer.uint32(10).fork()).join();
     }
     return writer;
   },
@@ -4548,7 +4555,102 @@ export const AlterTopologyRequest: MessageFns<AlterTopologyRequest> = {
               break;
             }
 
-            message.change = TopologyRecord.decode(reader, reader.uint32());
+            message.changes.push(TopologyChange.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAlterTopologyResponse(): AlterTopologyResponse {
+  return { results: [] };
+}
+
+export const AlterTopologyResponse: MessageFns<AlterTopologyResponse> = {
+  encode(message: AlterTopologyResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.results) {
+      TopologyResult.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterTopologyResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterTopologyResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.results.push(TopologyResult.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseTopologyChange(): TopologyChange {
+  return { record: undefined, ifUnused: false };
+}
+
+export const TopologyChange: MessageFns<TopologyChange> = {
+  encode(message: TopologyChange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.record !== undefined) {
+      TopologyRecord.encode(message.record, writer.uint32(10).fork()).join();
+    }
+    if (message.ifUnused !== false) {
+      writer.uint32(16).bool(message.ifUnused);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): TopologyChange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTopologyChange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.record = TopologyRecord.decode(reader, reader.uint32());
             continue;
           }
           case 2: {
@@ -4572,12 +4674,12 @@ export const AlterTopologyRequest: MessageFns<AlterTopologyRequest> = {
   },
 };
 
-function createBaseAlterTopologyResponse(): AlterTopologyResponse {
+function createBaseTopologyResult(): TopologyResult {
   return { refusal: "", reason: "" };
 }
 
-export const AlterTopologyResponse: MessageFns<AlterTopologyResponse> = {
-  encode(message: AlterTopologyResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+export const TopologyResult: MessageFns<TopologyResult> = {
+  encode(message: TopologyResult, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     if (message.refusal !== "") {
       writer.uint32(10).string(message.refusal);
     }
@@ -4587,7 +4689,7 @@ export const AlterTopologyResponse: MessageFns<AlterTopologyResponse> = {
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): AlterTopologyResponse {
+  decode(input: BinaryReader | Uint8Array, length?: number): TopologyResult {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -4596,7 +4698,7 @@ export const AlterTopologyResponse: MessageFns<AlterTopologyResponse> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseAlterTopologyResponse();
+      const message = createBaseTopologyResult();
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
@@ -4745,7 +4847,7 @@ export const ControllerService = {
     responseSerialize: (value: AlterMirrorResponse): Buffer => Buffer.from(AlterMirrorResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterMirrorResponse => AlterMirrorResponse.decode(value),
   },
-  /** Changes an exchange, or a queue, binding or consumer of the exchanges. */
+  /** Changes exchanges, and their queues, bindings and consumers. */
   alterTopology: {
     path: "/tidemark.v1.Controller/AlterTopology" as const,
     requestStream: false as const,
@@ -4851,7 +4953,7 @@ export interface ControllerServer extends UntypedServiceImplementation {
   alterRoute: handleUnaryCall<AlterRouteRequest, AlterRouteResponse>;
   /** Changes a mirror or its topics. */
   alterMirror: handleUnaryCall<AlterMirrorRequest, AlterMirrorResponse>;
-  /** Changes an exchange, or a queue, binding or consumer of the exchanges. */
+  /** Changes exchanges, and their queues, bindings and consumers. */
   alterTopology: handleUnaryCall<AlterTopologyRequest, AlterTopologyResponse>;
   /** Changes the archive states of partitions, at their leader's request. */
   commitArchives: handleUnaryCall<CommitArchivesRequest, CommitArchivesResponse>;
