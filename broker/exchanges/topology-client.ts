@@ -7,7 +7,7 @@ import { sleep } from '../../protocol/retry.ts'
 import { THIS_NODE } from '../records/router.ts'
 import { Batcher } from './batcher.ts'
 import { ExchangeError, type ExchangeErrorCode } from './operations/exchange-error.ts'
-import type { ExchangeDeps } from './services.ts'
+import { CALL_TIMEOUT_MS, type ExchangeDeps } from './services.ts'
 
 export const METADATA_WAIT_MS = 2000
 const RETRY_MS = 50
@@ -95,7 +95,8 @@ export class TopologyClient {
     }
   }
 
+  /** Outlasts a request to a controller that hangs. */
   #retried<Result>(attempt: () => Promise<Result>): Promise<Result> {
-    return this.#broker.router.retry(THIS_NODE, this.#broker.router.failoverMs, attempt)
+    return this.#broker.router.retry(THIS_NODE, CALL_TIMEOUT_MS + this.#broker.router.failoverMs, attempt)
   }
 }
