@@ -63,8 +63,9 @@ export function sequenceOf(seed: number, allowed: readonly Feature[]): Operation
   return [...generator.topology, ...Array.from({ length: STEPS }, () => generator.next())].map(avoidListedDifferences)
 }
 
-/** Avoids the differences of `x-max-length` that `docs/clients/amqp.md` lists. */
+/** Avoids the differences that `docs/clients/amqp.md` lists. */
 function avoidListedDifferences(operation: Operation, at: number, all: readonly Operation[]): Operation {
+  if (operation.op === 'prefetch' && all.slice(0, at).some((one) => one.op === 'get' && !one.noAck)) return { ...operation, global: false }
   const earlier = all.slice(0, at).filter(({ queue }) => queue === '$q0')
   const overflows = earlier.map((one) => one.op === 'assertQueue' && one.options.arguments['x-overflow'])
   if (overflows.includes('drop-head')) {

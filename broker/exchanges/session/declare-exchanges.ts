@@ -59,9 +59,10 @@ export async function deleteExchange(scope: Scope, name: string, ifUnused: boole
 export async function changeBinding(scope: Scope, binding: BindingDeclaration, action: 'bind' | 'unbind'): Promise<void> {
   const { topology } = scope.node
   const toExchange = binding.destinationType === 'exchange'
-  scope[action === 'bind' ? 'exchange' : 'findExchange']('read', binding.source)
+  const hasSource = scope.findExchange('read', binding.source) !== undefined
   if (toExchange) scope.findExchange('write', binding.destination)
-  else scope.findQueue('write', binding.destination)
+  else if (hasSource) scope.findQueue('write', binding.destination)
+  else scope.authorize('write', binding.destination)
   if (action === 'bind') checkBinding(scope, binding)
   const source = resourceOf(scope.virtualHost, binding.source)
   const destination = resourceOf(scope.virtualHost, binding.destination)
