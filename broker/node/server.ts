@@ -80,7 +80,7 @@ const NO_CONNECTIONS: PortStats = {
   refusedByAddressCount: 0,
   unknownCount: 0,
   tlsCount: 0,
-  protocols: { grpc: 0, http: 0, kafka: 0 },
+  protocols: { grpc: 0, http: 0, kafka: 0, amqp: 0 },
 }
 
 export interface RunningNode {
@@ -404,6 +404,7 @@ class Node implements RunningNode {
       failingTasks: this.#failingTasks,
       damage: () => this.#replication?.damage,
       servesAsFollower: (partition) => cluster.isUpToDate && this.#replication?.admitConsumer(partition) === true,
+      hasMetadataLease: () => cluster.isUpToDate,
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
       openSource: this.#options.openSource ?? openKafkaSource,

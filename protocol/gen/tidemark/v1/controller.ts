@@ -20,6 +20,7 @@ import {
   TopicMirror,
 } from "./metadata.ts";
 import { PromotedPartition } from "./mirror_types.ts";
+import { TopologyRecord } from "./topology.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -547,6 +548,32 @@ export interface MirrorPromotion {
 /** Reverts a pause and MirrorStop. */
 export interface MirrorResumption {
   skipMissing: boolean;
+}
+
+/** Independent changes, which are decided in order. */
+export interface AlterTopologyRequest {
+  changes: TopologyChange[];
+}
+
+/** One result per change. */
+export interface AlterTopologyResponse {
+  results: TopologyResult[];
+}
+
+/** Adds an entry unless it exists, or removes it together with the entries that depend on it. */
+export interface TopologyChange {
+  record:
+    | TopologyRecord
+    | undefined;
+  /** Refuses to remove a queue with consumers or an exchange with bindings. */
+  ifUnused: boolean;
+}
+
+/** The result of a TopologyChange. */
+export interface TopologyResult {
+  /** The name of an AMQP reply code, or empty if the change was applied. */
+  refusal: string;
+  reason: string;
 }
 
 function createBaseProbeNodeRequest(): ProbeNodeRequest {
@@ -4498,6 +4525,212 @@ export const MirrorResumption: MessageFns<MirrorResumption> = {
   },
 };
 
+function createBaseAlterTopologyRequest(): AlterTopologyRequest {
+  return { changes: [] };
+}
+
+export const AlterTopologyRequest: MessageFns<AlterTopologyRequest> = {
+  encode(message: AlterTopologyRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.changes) {
+      TopologyChange.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterTopologyRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterTopologyRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.changes.push(TopologyChange.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseAlterTopologyResponse(): AlterTopologyResponse {
+  return { results: [] };
+}
+
+export const AlterTopologyResponse: MessageFns<AlterTopologyResponse> = {
+  encode(message: AlterTopologyResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.results) {
+      TopologyResult.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): AlterTopologyResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseAlterTopologyResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.results.push(TopologyResult.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseTopologyChange(): TopologyChange {
+  return { record: undefined, ifUnused: false };
+}
+
+export const TopologyChange: MessageFns<TopologyChange> = {
+  encode(message: TopologyChange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.record !== undefined) {
+      TopologyRecord.encode(message.record, writer.uint32(10).fork()).join();
+    }
+    if (message.ifUnused !== false) {
+      writer.uint32(16).bool(message.ifUnused);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): TopologyChange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTopologyChange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.record = TopologyRecord.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.ifUnused = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseTopologyResult(): TopologyResult {
+  return { refusal: "", reason: "" };
+}
+
+export const TopologyResult: MessageFns<TopologyResult> = {
+  encode(message: TopologyResult, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.refusal !== "") {
+      writer.uint32(10).string(message.refusal);
+    }
+    if (message.reason !== "") {
+      writer.uint32(18).string(message.reason);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): TopologyResult {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTopologyResult();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.refusal = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.reason = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 /**
  * The controller's API for nodes; clients do not use it. Any node serves FetchMetadata and ProbeNode. Only the active controller serves the
  * other calls. Other nodes reject them with NOT_CONTROLLER, and include the active controller's id if it is known.
@@ -4614,6 +4847,17 @@ export const ControllerService = {
     responseSerialize: (value: AlterMirrorResponse): Buffer => Buffer.from(AlterMirrorResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterMirrorResponse => AlterMirrorResponse.decode(value),
   },
+  /** Changes exchanges, and their queues, bindings and consumers. */
+  alterTopology: {
+    path: "/tidemark.v1.Controller/AlterTopology" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: AlterTopologyRequest): Buffer => Buffer.from(AlterTopologyRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): AlterTopologyRequest => AlterTopologyRequest.decode(value),
+    responseSerialize: (value: AlterTopologyResponse): Buffer =>
+      Buffer.from(AlterTopologyResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): AlterTopologyResponse => AlterTopologyResponse.decode(value),
+  },
   /** Changes the archive states of partitions, at their leader's request. */
   commitArchives: {
     path: "/tidemark.v1.Controller/CommitArchives" as const,
@@ -4709,6 +4953,8 @@ export interface ControllerServer extends UntypedServiceImplementation {
   alterRoute: handleUnaryCall<AlterRouteRequest, AlterRouteResponse>;
   /** Changes a mirror or its topics. */
   alterMirror: handleUnaryCall<AlterMirrorRequest, AlterMirrorResponse>;
+  /** Changes exchanges, and their queues, bindings and consumers. */
+  alterTopology: handleUnaryCall<AlterTopologyRequest, AlterTopologyResponse>;
   /** Changes the archive states of partitions, at their leader's request. */
   commitArchives: handleUnaryCall<CommitArchivesRequest, CommitArchivesResponse>;
   /** Atomically creates restored topics, and adds restored metadata that the cluster does not have yet. */
