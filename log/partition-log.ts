@@ -127,6 +127,7 @@ export class PartitionLog {
     this.#retention = new LogRetention(this, this.#segments, this.#writer, parts.time)
     this.#compactor = new LogCompactor({
       ...parts,
+      topic: identity.topic,
       directory: identity.directory,
       segments: this.#segments,
       writer: this.#writer,

@@ -68,6 +68,8 @@ export interface CleaningRules {
   /** The delete horizon (the time after which a tombstone may be removed) to set on batches that do not have one yet. */
   readonly newHorizonMs: number
   readonly deleteRetentionMs: number
+  /** False for internal topics, which are not mirrored, and whose markers would slow the loading of a coordinator. */
+  readonly retainsMarkers: boolean
   readonly pace: CompactionPace
   readonly signal: AbortSignal
   /** Whether the batch must be retained even if all its records are removed. */
@@ -101,6 +103,7 @@ export async function cleanBatch(
 
 function cleanMarker(marker: Buffer, rules: CleaningRules, counts: CleaningCounts): Buffer | undefined {
   if (rules.isNeeded(marker)) return marker
+  if (!rules.retainsMarkers) return undefined
   const horizonMs = readDeleteHorizon(marker)
   if (readMarker(marker) === undefined || (horizonMs !== undefined && horizonMs <= rules.nowMs)) return undefined
   counts.tombstonesUntilMs = Math.max(counts.tombstonesUntilMs, horizonMs ?? rules.newHorizonMs)

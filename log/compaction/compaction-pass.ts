@@ -22,6 +22,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { RecordCursor } from '../../protocol/records/record-cursor.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { FileHandle, Runtime } from '../../runtime/runtime.ts'
+import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { AbortedTransaction } from '../transactions/aborted-index.ts'
 import { cleanBatch, type CleaningCounts, type CleaningRules, YIELD_CHECK_RECORDS, readPlain } from './batch-cleaner.ts'
@@ -45,6 +46,7 @@ const BITMAP_FRACTION = 1 / 16
 export interface CompactionParts extends CopyParts {
   readonly runtime: Runtime
   readonly time: SharedTime
+  readonly topic: string
   readonly directory: string
   readonly segments: LogSegments
   readonly writer: LogWriter
@@ -191,6 +193,7 @@ export class CompactionPass {
       nowMs: time.atLeast() ?? 0,
       newHorizonMs: time.atMost() + this.#config.deleteRetentionMs,
       deleteRetentionMs: this.#config.deleteRetentionMs,
+      retainsMarkers: !isInternalTopic(this.#parts.topic),
       pace: this.#limits.pace,
       signal: this.#signal,
       // Retain a batch even when it becomes empty if its header marks the end of the compacted range, the start of a leader epoch, or a

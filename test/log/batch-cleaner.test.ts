@@ -21,6 +21,7 @@ function rulesOf(newest: Readonly<Record<string, number>>, changes: Partial<Clea
     nowMs: NOW,
     newHorizonMs: NOW + 500,
     deleteRetentionMs: 500,
+    retainsMarkers: true,
     pace: new CompactionPace(runtime, 0),
     signal: new AbortController().signal,
     isNeeded: () => false,

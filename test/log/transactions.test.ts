@@ -7,6 +7,7 @@ import { PRODUCER_EXPIRY_MS, PRODUCERS_MAX, ProducerState } from '../../log/prod
 import { ENDED_MAX, MARKERS_MAX, OPEN_TRANSACTIONS_MAX, TransactionState } from '../../log/transactions/transaction-state.ts'
 import { verifyPartition } from '../../log/tools/verify.ts'
 import { AT, patchBatch, updateChecksum, writeInt64 } from '../../protocol/records/batch-header.ts'
+import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { buildMarker, readMarker } from '../../protocol/records/control-batch.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
@@ -24,6 +25,7 @@ import {
   put,
   readWhole,
   type TestWorld,
+  TOPIC_ID,
 } from './support.ts'
 import { batchFrom, committedRecords, kafkaCommittedRecords, markerOf, stableOffsetOf, TransactionWriter } from './transaction-support.ts'
 
@@ -318,4 +320,21 @@ describe('offline tools', () => {
       'damage: offsets 2 to 4 are missing while the transaction that starts at offset 1 is open',
     ])
   })
+})
+
+it.each([
+  ['orders', 3],
+  ['__queue_state', 1],
+])('the first compaction of %s keeps %i of three markers', async (topic, count) => {
+  const world = createWorld()
+  const dir = await openDir(world)
+  const log = await dir.openLog({ topic, topicId: TOPIC_ID, partition: 0, config: compactedConfig({ segmentBytes: 1 << 20 }) })
+  const writer = new TransactionWriter(log)
+  for (const value of ['a', 'b', 'c']) writer.transaction(1, value, true)
+  await log.flush()
+  await roll(log, world)
+  await compact(log, world)
+  const batches = (await log.read(0, 1 << 20, log.logEndOffset)).flatMap(splitBatches)
+  expect(batches.filter((batch) => readMarker(batch) !== undefined)).toHaveLength(count)
+  await dir.close()
 })
