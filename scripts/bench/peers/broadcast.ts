@@ -53,15 +53,16 @@ async function compare(servers: readonly Server[], load: Load): Promise<Result[]
     for (const { run, latenciesMs } of turns(channels, round)) latenciesMs.push(...(await run(load.count, load.perSecond)))
   for (const { close } of channels) close()
   const [ours = [], theirs = []] = channels.map(({ latenciesMs }) => latenciesMs.sort((a, b) => a - b))
-  return [50, 99].map((rank) =>
+  const budgets = load.subscribers === 1 ? { 50: 2, 99: 3 } : { 50: 1.3, 99: 2 }
+  return ([50, 99] as const).map((rank) =>
     ratioResult({
       name: `broadcast to ${load.subscribers} subscriber${load.subscribers === 1 ? '' : 's'}, ${load.perSecond} messages/s, p${rank}`,
       ours: percentile(ours, rank),
       baseline: percentile(theirs, rank),
       unit: 'ms',
       against: `Redis ${redis.version()} pub/sub`,
-      budget: `≤ ${rank === 50 ? 2 : 3} ×`,
-      atMost: rank === 50 ? 2 : 3,
+      budget: `≤ ${budgets[rank]} ×`,
+      atMost: budgets[rank],
     }),
   )
 }
