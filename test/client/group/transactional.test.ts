@@ -81,7 +81,8 @@ it('commits the results of earlier records before it skips records that were del
   await send(w, 3)
   await w.cluster.until(() => ends.count > 0, 5000)
   w.cluster.split(['member'], ['n1'])
-  // The fetch that is already waiting gets the first batch. The second is deleted before the member can fetch it.
+  // The waiting fetch gets only the first batch, because its push credit has expired. The second is deleted before it can be fetched.
+  await w.cluster.advance(2100)
   await send(w, 3, 0, 3)
   await w.cluster.advance(100)
   await send(w, 3, 0, 6)
