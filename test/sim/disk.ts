@@ -118,7 +118,8 @@ export class SimDisk {
   #storeOf(process: SimProcess): RaftStore {
     const store = this.#store
     const write = async (change: () => Promise<void>): Promise<void> => {
-      this.#saving.add(change)
+      // Pending microtasks still run after a process has died. Their writes must not be applied at the next crash.
+      if (process.isAlive) this.#saving.add(change)
       await this.#take('save')
       // If the process died during the write, never resolve: the simulated kill or power loss has already applied or discarded the write.
       if (!process.isAlive || !this.#saving.delete(change)) return new Promise<never>(() => {})
