@@ -2,7 +2,7 @@
 import { countOf, flagsOf, knownOf } from '../../../scripts/flags.ts'
 import { noteFigures } from '../../support/figures.ts'
 import { runInParallel, watchLateLoads } from '../seed-runner.ts'
-import { runJobs } from './jobs/run.ts'
+import { runJobs, runSingleJobs } from './jobs/run.ts'
 import { runMirror } from './mirrors/run.ts'
 import { runPipeline } from './run.ts'
 import { addCounts, type Counts } from './verdict.ts'
@@ -10,12 +10,13 @@ import { addCounts, type Counts } from './verdict.ts'
 const WORKLOADS = {
   routes: { run: runPipeline, suite: 'pipelines' },
   jobs: { run: runJobs, suite: 'job-pipelines' },
+  'single-jobs': { run: runSingleJobs, suite: 'single-job-pipelines' },
   mirrors: { run: runMirror, suite: 'mirror-pipelines' },
 }
 
 const { values } = flagsOf({
   options: {
-    /** `routes`, `jobs` or `mirrors`. */
+    /** `routes`, `jobs`, `single-jobs` or `mirrors`. */
     workload: { type: 'string', default: 'routes' },
     /** Runs only this seed. */
     seed: { type: 'string' },

@@ -1,5 +1,6 @@
 /** Applies a plan of jobs and the simulation's faults to a cluster, waits for the queues to drain, and collects the outcome. */
 import type { QueueCoordinator } from '../../../../broker/queues/coordinator/coordinator.ts'
+import { openAdvanceLease } from '../../../../broker/queues/state/advance-lease.ts'
 import type { QueueState } from '../../../../broker/queues/state/queue-state.ts'
 import type { QueueSummary } from '../../../../broker/queues/coordinator/queue-summary.ts'
 import type { Tidemark } from '../../../../client/index.ts'
@@ -10,13 +11,16 @@ import { FAULT_NAMES, Faults } from '../../faults.ts'
 import { reasonOf } from '../../trace.ts'
 import type { Verdict } from '../verdict.ts'
 import { type JobsOutcome, openQueue, type Submission, textTopic } from './outcome.ts'
-import type { JobStep, JobsPlan, QueuePlan } from './plan.ts'
+import type { JobStep, JobsPlan, QueuePlan, Series } from './plan.ts'
 import { Submitter } from './submitter.ts'
 import { finalCodeOf, Workers } from './workers.ts'
 
 /** The queues are stalled if no job has finished for this long, which exceeds the timeouts of requests and long polls. */
 const STALLED_MS = 45_000
 const POLL_MS = 500
+
+/** How long a series may be stalled before the run continues. It is long enough for a failover. */
+const SERIES_WAIT_MS = 3000
 
 /** A clock that jumps by an hour would postpone delayed jobs beyond the end of the run. */
 const FAULTS = FAULT_NAMES.filter((name) => name !== 'clock')
@@ -46,9 +50,13 @@ export class JobsDriver {
     const chance = streamOf(cluster.seed, 'pauses')
     await cluster.begin()
     await cluster.run(Promise.all(this.#plan.queues.map((queue) => this.#createTopic(queue))))
-    const workers = new Workers(cluster, this.#plan, this.outcome)
+    const workers = new Workers(cluster, this.#plan, this.outcome, ({ topic, partition, offset }) => {
+      const states = this.#statesOf(topic).filter(({ queueId }) => queueId.partition === partition)
+      if (states.length === 1 && openAdvanceLease(states[0]?.progress)?.offset === Number(offset)) this.#verdict.count('advance deliveries')
+    })
     for (const step of this.#plan.steps) {
-      this.#apply(step, workers)
+      if (step.kind === 'series') await this.#runSeries(step, workers)
+      else this.#apply(step, workers)
       await cluster.advance(chance() < 0.15 ? between(chance, 400, 1500) : between(chance, 1, 100))
     }
     this.#faults.heal()
@@ -67,6 +75,28 @@ export class JobsDriver {
     }
     for (const { topic } of this.#plan.queues) await cluster.run(this.#collect(topic))
     return isDrained
+  }
+
+  async #runSeries({ jobs, interruption }: Series, workers: Workers): Promise<void> {
+    const cluster = this.#cluster
+    let [index, isDone] = [0, false]
+    const addAll = async (): Promise<void> => {
+      for (const job of jobs) {
+        await this.#submitter.add(job)
+        index++
+      }
+      isDone = true
+    }
+    this.#inBackground([addAll()])
+    await cluster.until(() => index >= interruption.index, SERIES_WAIT_MS)
+    await cluster.advance(interruption.delayMs)
+    const hasLease = this.#coordinators.some((one) => one.states().some(({ state }) => openAdvanceLease(state.progress) !== undefined))
+    if (hasLease) this.#verdict.count('interruptions of advance leases')
+    for (const step of interruption.steps) this.#apply(step, workers)
+    for (let count = 0; count < 3; count++) {
+      await cluster.until(() => isDone, SERIES_WAIT_MS)
+      this.#apply({ kind: 'repair' }, workers)
+    }
   }
 
   #apply(step: JobStep, workers: Workers): void {

@@ -48,6 +48,15 @@ export class JobsModel {
     }
   }
 
+  /** Each run of a job must follow the previous one, with a higher attempt number. The plan must have no rate-limited jobs. */
+  checkAttempts(): void {
+    for (const job of this.#jobs)
+      for (const [at, { attempt, startMs }] of job.runs.entries()) {
+        this.#check(attempt > (job.runs[at - 1]?.attempt ?? 0), 'attempt-not-counted', job)
+        this.#check(startMs >= (job.runs[at - 1]?.endMs ?? 0), 'runs-overlap', job)
+      }
+  }
+
   /**
    * Whether a reported limit explains a stall: each partition that has unread jobs is full of blocked jobs and has a warning, and each
    * blocked job has an unfinished dependency.

@@ -45,6 +45,14 @@ export type JobStep =
   | { readonly kind: 'add partition'; readonly topic: string }
   | { readonly kind: 'kill worker' | 'fault' | 'repair' }
 
+/** Adds each job when the previous one has finished. */
+export interface Series {
+  readonly kind: 'series'
+  readonly jobs: readonly JobPlan[]
+  /** These steps are applied `delayMs` after the call that adds the job with this index. */
+  readonly interruption: { readonly index: number; readonly delayMs: number; readonly steps: readonly JobStep[] }
+}
+
 export interface JobsPlan {
   /** The node setting `queues.unfinished`. */
   readonly unfinished: number
@@ -53,7 +61,7 @@ export interface JobsPlan {
   /** `priorities` and `weights` serve all queues with one worker. */
   readonly workers: 'plain' | 'batches' | 'priorities' | 'weights'
   readonly queues: readonly QueuePlan[]
-  readonly steps: readonly JobStep[]
+  readonly steps: readonly (JobStep | Series)[]
 }
 
 const STEP_COUNT = 70
@@ -98,6 +106,31 @@ export function jobsPlanOf(seed: number): JobsPlan {
     steps,
     backlogMax: pick(streamOf(seed, 'backlog'), [undefined, undefined, 5, 20]),
   }
+}
+
+/** Short jobs that arrive one at a time, mostly without options, so that they are delivered under advance leases. */
+export function singleJobsPlanOf(seed: number): JobsPlan {
+  const chance = streamOf(seed, 'single jobs')
+  const queue: QueuePlan = { ...queueOf(chance, 'jobs0'), ordering: 'none', concurrency: undefined, startMs: 0 }
+  let jobCount = 0
+  const job = (key: string): JobPlan => ({
+    ...jobOf(chance, jobCount++, queue.topic, false),
+    ...(chance() < 0.85 && { dedupe: undefined, expiresMs: undefined, after: [] }),
+    key,
+    isRateLimited: false,
+    cancelAfterMs: chance() < 0.08 ? between(chance, 0, 10) : undefined,
+    runMs: chance() < 0.1 ? 150 : between(chance, 0, 10),
+  })
+  const series = (key: string): Series => {
+    const kinds = pick(chance, [['fault'], ['fault'], ['fault', 'fault'], ['fault', 'kill worker']] as const)
+    return {
+      kind: 'series',
+      jobs: Array.from({ length: 10 }, () => job(key)),
+      interruption: { index: pick(chance, [5, 6, 7, 8]), delayMs: between(chance, 0, 20), steps: kinds.map((kind) => ({ kind })) },
+    }
+  }
+  const steps = Array.from({ length: 10 }, (_, at) => series(`k${at}`))
+  return { unfinished: 1000, backlogMax: undefined, workers: 'plain', queues: [queue], steps }
 }
 
 function retryOf(chance: Chance): Pick<JobPlan, 'handler' | 'retryAfterMs'> {

@@ -19,8 +19,10 @@ export class Workers {
   readonly #outcome: JobsOutcome
   readonly #startedMs: number
   readonly #processes: SimProcess[]
+  readonly #onStart: (job: TextJob) => void
 
-  constructor(cluster: SimCluster, plan: JobsPlan, outcome: JobsOutcome) {
+  constructor(cluster: SimCluster, plan: JobsPlan, outcome: JobsOutcome, onStart: (job: TextJob) => void) {
+    this.#onStart = onStart
     this.#cluster = cluster
     this.#plan = plan
     this.#outcome = outcome
@@ -74,6 +76,7 @@ export class Workers {
     const end = (): void => void (run.endMs = Math.min(run.endMs, time.nowMs))
     const number = runs.push(run)
     trace.say(process.host, `starts ${name}, attempt ${job.attempt}`)
+    this.#onStart(job)
     process.onDeath(end)
     try {
       for (const topic of new Set(after.map((dependency) => dependency.plan.topic)))
