@@ -114,6 +114,7 @@ export class Queues {
       inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry),
       requestPermits: (queueId, pool, request) => requestPermits(this.#sharedDeps, queueId, pool, request),
       wakeLeader,
+      requestReport: (queueId) => void this.#wakeLeader(queueId, true),
       serveMoveTask: (state) =>
         void broker.lazyMoveTasks.load().then(
           (tasks) => tasks.tick(state),
@@ -247,14 +248,17 @@ export class Queues {
 
   /**
    * Drops the cached position of a queue, which is needed when the queue is reset or deleted. Returns the number of waiting worker
-   * requests. Throws unless this node leads the partition. With `keepsPosition`, the queue only checks for available jobs.
+   * requests. Throws unless this node leads the partition. With `keepsPosition`, the queue only checks for available jobs. With
+   * `needsReport`, it also reports on its advance lease.
    */
-  refresh(topic: string, queueId: QueueId, keepsPosition = false): number {
-    this.#broker.partitions.find(topic, queueId.partition, queueId.topicId).checkLeadership(undefined)
+  refresh(topic: string, queueId: QueueId, keepsPosition = false, needsReport = false): number {
+    const partition = this.#broker.partitions.find(topic, queueId.partition, queueId.topicId)
+    partition.checkLeadership(undefined)
     const queue = this.#queues.get(queueKey(queueId))?.queue
     if (keepsPosition) queue?.wake()
     else queue?.refresh()
-    return queue?.waitingCount ?? 0
+    if (needsReport && !this.#isClosed) this.at(queueId.group, partition).reportAdvanceLease()
+    return queue?.workerCallCount ?? 0
   }
 
   /** Pauses the queues in all their partitions, because a job was rate-limited. */
@@ -321,19 +325,19 @@ export class Queues {
   }
 
   /**
-   * Notifies the partition leader that a key may be unblocked, with at most one call in flight per queue. If that fails, the leader finds
-   * out when it next calls the coordinator.
+   * Notifies the partition leader that a key may be unblocked or a report is needed, with at most one call of each kind in flight per queue.
+   * If that fails, the leader finds out when it next calls the coordinator.
    */
-  async #wakeLeader(queueId: QueueId): Promise<void> {
+  async #wakeLeader(queueId: QueueId, needsReport?: true): Promise<void> {
     const topic = this.#broker.view.image.topicNamesById.get(queueId.topicId)
     if (topic === undefined) return
-    const key = queueKey(queueId)
+    const key = `${needsReport ? 'report' : 'wake'} ${queueKey(queueId)}`
     const isInFlight = this.#wakeUps.has(key)
     this.#wakeUps.set(key, 'due')
     if (isInFlight) return
     while (this.#wakeUps.get(key) === 'due') {
       this.#wakeUps.set(key, 'sent')
-      await refreshLeader(this.#sharedDeps, { ...queueId, topic }, queueId.partition, { keepsPosition: true })
+      await refreshLeader(this.#sharedDeps, { ...queueId, topic }, queueId.partition, { keepsPosition: true, needsReport })
     }
     this.#wakeUps.delete(key)
   }

@@ -11,9 +11,10 @@ import type { LiveQueue } from './live-queue.ts'
 const RECALL_MS = 10 * ADVANCE_LEASE_MS
 const POLL_MS = 5
 
-interface RecallParts {
+export interface RecallParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers'>
-  readonly wakeLeader: (queueId: QueueId) => void
+  /** Makes the partition leader report on the queue's advance lease. The request may be lost. */
+  readonly requestReport: (queueId: QueueId) => void
 }
 
 export class AdvanceRecall {
@@ -38,7 +39,11 @@ export class AdvanceRecall {
   /** Resolves when the current advance lease has ended. Returns undefined if there is nothing to wait for. */
   recall(queue: LiveQueue | undefined): Promise<void> | undefined {
     const lease = openAdvanceLease(queue?.state.progress)
-    if (queue === undefined || lease === undefined || queue.watch.isClosed || this.#timedOut.has(lease)) return undefined
+    if (queue === undefined || lease === undefined || queue.watch.isClosed) return undefined
+    if (this.#timedOut.has(lease)) {
+      this.#parts.requestReport(queue.state.queueId)
+      return undefined
+    }
     const recall = this.#recalls.get(queue) ?? this.#wait(queue, lease).finally(() => this.#recalls.delete(queue))
     this.#recalls.set(queue, recall)
     return recall
@@ -47,7 +52,7 @@ export class AdvanceRecall {
   async #wait({ state, watch }: LiveQueue, lease: QueueAdvanceLease): Promise<void> {
     const { clock, timers } = this.#parts.runtime
     const untilMs = clock.monotonic() + RECALL_MS
-    this.#parts.wakeLeader(state.queueId)
+    this.#parts.requestReport(state.queueId)
     while (openAdvanceLease(state.progress) === lease && !watch.isClosed && clock.monotonic() < untilMs) await sleep(POLL_MS, timers)
     this.#timedOut.add(lease)
   }

@@ -26,13 +26,14 @@ import type { ClusterTime } from '../../membership/cluster-time.ts'
 import type { MetadataCatchUp } from '../../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../../partitions/partition-registry.ts'
 import type { Marker } from '../../transactions/markers.ts'
+import { openAdvanceLease } from '../state/advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from '../state/attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts, type StateChange } from '../dead-letters/mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements, type WorkerResult } from '../state/decide-round.ts'
 import { deleteState, expireJobs, expireOldJobs, type PurgedRange, purge, restart } from '../state/finish-jobs.ts'
 import type { ScannedRange } from '../state/intake.ts'
 import type { JobCutoff } from '../leader/job-retention.ts'
-import { AdvanceRecall } from './advance-recall.ts'
+import { AdvanceRecall, type RecallParts } from './advance-recall.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { activeTaskOf, isMovingBatch } from '../move-tasks/task-state.ts'
 import { HeldPermits, type PermitParts } from '../limits/concurrency/partition-permits.ts'
@@ -105,6 +106,7 @@ export interface PeekResult {
 
 export interface CoordinatorParts
   extends Pick<QueueTransactionsParts, 'inquire' | 'wakeLeader'>,
+    Pick<RecallParts, 'requestReport'>,
     Pick<PermitParts, 'requestPermits'>,
     Pick<ArchiverParts, 'resultsTopic' | 'retentionCheckMs'>,
     Pick<DeadLetterMoverParts, 'deadLetters'> {
@@ -349,6 +351,7 @@ export class QueueCoordinator {
   /** Discards the jobs of a queue, and resolves with their number. */
   purge(topic: string, queueId: QueueId, range: PurgedRange): Promise<number> {
     return this.change(topic, queueId, (state, nowMs) => {
+      if (range.includesLeased !== true) this.#checkReported(topic, state)
       const { records, purged } = purge(state, range, nowMs, this.#gapsOf(queueId))
       return { records, respond: () => purged }
     })
@@ -362,6 +365,7 @@ export class QueueCoordinator {
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, queueId)
     const decide = ({ state }: LiveQueue): readonly QueueRecord[] => {
+      this.#checkReported(topic, state)
       const count = state.counts.leased + state.counts.dead
       if (count > 0) {
         const message = `group ${queueId.group} has ${count} jobs of ${topic}-${queueId.partition} in progress; stop its workers or pause it`
@@ -425,6 +429,13 @@ export class QueueCoordinator {
     decide: (queue: LiveQueue, nowMs: number) => Decision<QueueRecord, Result>,
   ): Promise<Result> {
     return this.advanceLeases.after(shard.entities.get(key), () => this.#change(shard, key, decide))
+  }
+
+  /** Throws a retriable error if a job may be running under an advance lease. A leader of an earlier version would never report on it. */
+  #checkReported(topic: string, { progress, queueId: { group, partition } }: QueueState): void {
+    if (openAdvanceLease(progress) === undefined || !allNodesSupport(this.#parts.view.image, 'advance-leases')) return
+    const message = `the leader of ${topic}-${partition} has not reported yet whether group ${group} is running a job; try again`
+    throw new TidemarkError('LEADER_NOT_AVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
   }
 
   #gapsOf({ topicId, partition }: QueueId): Gaps {

@@ -16,7 +16,7 @@ export interface RemoteQueues {
    * Makes the partition leader drop its cached position of the queue. Unlike the other calls, it goes to the leader instead of the
    * coordinator: see `Queues.refresh`.
    */
-  refreshQueue(topic: string, queueId: QueueId, keepsPosition?: boolean): Promise<number>
+  refreshQueue(topic: string, queueId: QueueId, keepsPosition?: boolean, needsReport?: boolean): Promise<number>
   changeSharedQueue(id: SharedId, request: SharedRequest): Promise<SharedResponse>
   verifyPermits(queueId: QueueId, token: number, pool: RankedQueue | undefined): Promise<void>
   reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>

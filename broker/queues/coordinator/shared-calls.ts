@@ -30,7 +30,7 @@ export type SharedCallDeps = ListQueuesDeps &
   Pick<NodeServices, 'view' | 'runtime'> & {
     readonly queues: {
       coordinatorOf(queueId: QueueId): Promise<TopicPartition>
-      refresh(topic: string, queueId: QueueId, keepsPosition: boolean): number
+      refresh(topic: string, queueId: QueueId, keepsPosition: boolean, needsReport?: boolean): number
     }
   }
 
@@ -125,7 +125,11 @@ export async function refreshLeader(
   { router, queues }: SharedCallDeps,
   id: SharedId,
   partition: number,
-  { keepsPosition, retryMs = 0 }: { readonly keepsPosition: boolean; readonly retryMs?: number },
+  {
+    keepsPosition,
+    needsReport,
+    retryMs = 0,
+  }: { readonly keepsPosition: boolean; readonly needsReport?: true | undefined; readonly retryMs?: number },
 ): Promise<void> {
   const queueId = queueIdOf(id, partition)
   const target = { ...id, partition }
@@ -133,8 +137,8 @@ export async function refreshLeader(
     kind: 'idempotent',
     timeoutMs: TIMEOUT_MS,
     retryMs,
-    local: () => queues.refresh(id.topic, queueId, keepsPosition),
-    remote: (node) => node.refreshQueue(id.topic, queueId, keepsPosition),
+    local: () => queues.refresh(id.topic, queueId, keepsPosition, needsReport),
+    remote: (node) => node.refreshQueue(id.topic, queueId, keepsPosition, needsReport),
   })
   await refreshed.catch(() => {})
 }

@@ -144,6 +144,11 @@ export class PartitionQueue {
     return this.#calls.length
   }
 
+  /** Like `waitingCount`, but without the leader's own reports. */
+  get workerCallCount(): number {
+    return this.#calls.filter(({ request }) => request.worker !== EMPTY_CALL.worker).length
+  }
+
   /** Whether jobs may be available now. If false, a request for jobs would have to wait. */
   get mayHaveJobs(): boolean {
     return this.#mayHaveReadyJobs && !this.#view.lacksPermits
@@ -225,6 +230,11 @@ export class PartitionQueue {
     this.#view.markOutdated()
     this.#advance.end()
     void this.#runRounds()
+  }
+
+  /** Causes a round, which reports on the advance lease of this or an earlier leader. */
+  reportAdvanceLease(): void {
+    if (this.workerCallCount === this.waitingCount) this.#submitOwn(EMPTY_CALL)
   }
 
   get isBusy(): boolean {

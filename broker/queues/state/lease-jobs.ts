@@ -65,6 +65,7 @@ export function leaseJobs(
       }
       const isSuspect = job.isSuspect && !rules.countsEveryExpiry
       if (leased.length > 0 && (isSuspect || leased[0]?.isSuspect === true)) break
+      const skippedCount = job.attempts === 0 ? firstFreeAttempt(draft, offset, worker) - 1 : 0
       // For speed, avoid a spread and keep the field order of `NEW_JOB`. This code runs for every job.
       const held: Job = {
         state: 'leased',
@@ -73,10 +74,10 @@ export function leaseJobs(
         leaseMs,
         reason: '',
         isolation: rules.countsEveryExpiry ? 'shared' : isolationOf(job, wanted),
-        attempts: job.attempts === 0 ? firstFreeAttempt(draft, offset, worker) : Math.min(job.attempts + 1, UNLIMITED_ATTEMPTS - 1),
+        attempts: Math.min(job.attempts + 1 + skippedCount, UNLIMITED_ATTEMPTS - 1),
         key: job.key,
         attemptsMax,
-        excusedCount: job.excusedCount,
+        excusedCount: job.excusedCount + skippedCount,
         isSuspect,
         latest: job.latest,
         options: job.options,

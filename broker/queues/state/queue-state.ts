@@ -482,6 +482,8 @@ export class QueueState {
    * had no coordinator. A backoff restarts only if more than its whole duration remains, because this coordinator's clock is behind.
    */
   restartLeases(nowMs: number): void {
+    const advance = this.#progress?.advanceLease
+    if (advance?.isVoid === false) (this.#restartedAttempts ??= new Map()).set(advance.offset, 1)
     const restarts = (job: Job | undefined): job is Job =>
       job?.state === 'leased' || (job?.state === 'ready' && job.leaseMs > 0 && job.timeMs > nowMs + job.leaseMs)
     for (const [number, block] of this.#blocks) {

@@ -140,8 +140,8 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
     },
     resetQueue: async (topic, queueId, offset) => void (await call('QueueCoordinator', 'reset', { ...queueId, topic, offset })),
     reportRetention: async (queueId, report) => void (await call('QueueCoordinator', 'reportRetention', { ...queueId, ...report })),
-    async refreshQueue(topic, queueId, keepsPosition) {
-      return (await call('QueueCoordinator', 'refresh', { ...queueId, topic, keepsPosition })).waitingCount
+    async refreshQueue(topic, queueId, keepsPosition, needsReport) {
+      return (await call('QueueCoordinator', 'refresh', { ...queueId, topic, keepsPosition, needsReport })).waitingCount
     },
     changeSharedQueue({ group, topic, topicId }, request) {
       const [initialFilter, filter] = [request.initialFilter, request.filter].map((given) => given && { conditions: [...given] })

@@ -9,11 +9,11 @@ const leader = { epoch: 1 }
 const done = (offset: number) => [{ offset, attempt: 1, outcome: { kind: 'done' } }] as const
 
 /** Returns a queue whose only job was acknowledged in a round that requested `LEASE`, and that has since got a second record. */
-function requested(prepare?: (queue: Played) => unknown): Played {
+function requested(prepare?: (queue: Played) => unknown, wanted = LEASE): Played {
   const queue = new Played(1)
   queue.work('a', 1, [], { leader })
   prepare?.(queue)
-  queue.work('a', 0, done(0), { leader, advance: { wanted: LEASE } })
+  queue.work('a', 0, done(0), { leader, advance: { wanted } })
   queue.count = 2
   return queue
 }
@@ -47,6 +47,22 @@ describe('an advance lease', () => {
     const round = { leader: { epoch: 2, inherited: { epoch: 1, upTo: 1 } }, advance: USED }
     expect(queue.work(worker, 1, [], round).leased).toMatchObject([{ offset: 1, attempt }])
     expect(queue.work('a', 0, done(1), round).errors).toMatchObject([{ code: 'INVALID_RECORD_STATE' }])
+  })
+
+  it('uses no attempt of the next record if it is void', () => {
+    const queue = requested()
+    queue.wanted.attemptsMax = 2
+    const round = { leader: { epoch: 2, inherited: { epoch: 1, upTo: 1 } }, advance: USED }
+    expect(queue.work('a', 1, [], round).leased).toMatchObject([{ attempt: 2, isLast: false }])
+  })
+
+  it('does not isolate its job if it expires after a coordinator failover', () => {
+    const queue = requested(undefined, { ...LEASE, attemptsMax: 1 })
+    queue.reload()
+    queue.state.restartLeases(queue.nowMs)
+    queue.work('b', 0, [], { leader, advance: USED })
+    queue.nowMs += LEASE.leaseMs
+    expect(queue.work('b', 1, [], { leader }).leased).toMatchObject([{ attempt: 2, isSuspect: false }])
   })
 
   it('does not block a leader of an earlier version', () => {

@@ -5,6 +5,7 @@ import { openAdvanceLease } from '../../../broker/queues/state/advance-lease.ts'
 import type { AddOptions } from '../../../client/index.ts'
 import { between, pick, streamOf } from '../../support/random.ts'
 import { openQueue } from '../pipelines/jobs/outcome.ts'
+import { finalCodeOf } from '../pipelines/jobs/workers.ts'
 import { Jobs, STATE } from './job-fixture.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
@@ -122,9 +123,84 @@ describe('a job that the leader has delivered but not reported', () => {
       expect(await s.cluster.run(request(s, f, id))).toMatchObject(expected)
     }),
   )
+
+  it.each<[string, (s: Scenario) => Promise<unknown>, unknown]>([
+    ['purge', (s) => s.admin.queues.purge(QUEUE), 'done'],
+    ['reset', (s) => s.admin.queues.reset(QUEUE, 'latest'), 'NON_EMPTY_GROUP'],
+  ])('survives a %s while the leader stays slow', (_, request, expected) =>
+    playLeased(async (s, f) => {
+      const { id, rounds } = await f.startUnreported()
+      s.cluster.time.after(2500, () => rounds.release())
+      expect(await s.cluster.run(request(s).then(() => 'done', finalCodeOf))).toBe(expected)
+      f.slow.resolve()
+      expect(await f.jobs.result(id)).toBe('slow')
+    }),
+  )
+
+  it('is reported by a new leader to which no worker has connected', () =>
+    playLeased(async (s, f) => {
+      const { id } = await f.startUnreported()
+      f.worker.kill()
+      s.leader.kill()
+      await s.advance(3000)
+      expect(await s.cluster.run(f.queue.status(id))).toMatchObject({ state: 'running', attempts: 1 })
+      await s.advance(LEASE_MS + 2000)
+      await s.cluster.run(s.admin.queues.delete(QUEUE))
+    }))
+
+  it('can report progress, and be acknowledged in a transaction', () =>
+    playLeased(async (s, f) => {
+      f.worker.kill()
+      await s.advance(500)
+      const jobs = f.queue.receive({ max: 4 })[Symbol.asyncIterator]()
+      const nextUnreported = async () => {
+        for (;;) {
+          const [next, id] = await Promise.all([jobs.next(), f.queue.add('job')])
+          if (next.done === true) throw new Error('the worker has stopped')
+          if (f.lease?.offset === Number(next.value.offset)) return { id, job: next.value }
+          await next.value.ack('done')
+        }
+      }
+      const first = await s.cluster.run(nextUnreported(), 5000)
+      await s.cluster.run(f.jobs.app.tm.transaction(async (tx) => tx.ack(first.job)))
+      expect(await f.jobs.result(first.id)).toBeUndefined()
+      const second = await s.cluster.run(nextUnreported(), 5000)
+      second.job.progress(50)
+      await s.advance(600)
+      expect(await s.cluster.run(f.queue.status(second.id))).toMatchObject({ state: 'running', progress: 50 })
+    }))
 })
 
 describe('an advance lease', () => {
+  it('does not prevent deleting the queue as soon as its worker has stopped', () =>
+    playLeased(async (s, f) => {
+      s.holdCalls(s.leader.nodeId, 'QueueCoordinator/Decide', 'answered to')
+      f.worker.kill()
+      await s.until('the lease ends', () => f.lease === undefined)
+      await s.cluster.run(s.admin.queues.delete(QUEUE))
+    }))
+
+  it('does not prevent deleting the queue after its worker and all nodes have crashed', () =>
+    playLeased(async (s, f) => {
+      f.worker.kill()
+      for (const node of s.cluster.nodes) node.kill()
+      for (const node of s.cluster.nodes) node.start()
+      await s.until('the lease is loaded', () => f.lease !== undefined)
+      await s.cluster.run(s.admin.queues.delete(QUEUE))
+    }))
+
+  it('is not used while the group is paused', () =>
+    playLeased(async (s, f) => {
+      await s.cluster.run(s.admin.groups.pause('g'))
+      const id = await f.jobs.add('job')
+      expect(f.lease).toBeDefined()
+      await s.advance(500)
+      expect(f.started).toEqual([])
+      await s.cluster.run(s.admin.groups.resume('g'))
+      await f.jobs.result(id)
+      expect(f.started).toEqual(['a job 1'])
+    }))
+
   it('does not deliver an uncommitted record, and leaves its offset to the next job', () =>
     playLeased(async (s, f) => {
       const { leader, followers } = s

@@ -77,10 +77,10 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
     releaseHolds: handle(same, (_, { queues }, request: ReleaseHoldsRequest) => queues.holds.releaseInShard(request), same),
     refresh: handle(
       same,
-      async (_, { queues }, { topic, keepsPosition, ...place }: RefreshQueueRequest) => {
+      async (_, { queues }, { topic, keepsPosition, needsReport, ...place }: RefreshQueueRequest) => {
         // The caller may have just raised the feature level, below which the leader does not read the shared state.
         if (keepsPosition !== true && !hasPolicies(broker)) await broker.catchUp.sync()
-        return queues.refresh(topic, place, keepsPosition)
+        return queues.refresh(topic, place, keepsPosition, needsReport)
       },
       (waitingCount) => ({ waitingCount }),
     ),

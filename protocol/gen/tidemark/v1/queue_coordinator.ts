@@ -492,7 +492,11 @@ export interface RefreshQueueRequest {
   topicId: string;
   partition: number;
   /** Keep the cached position, and only check for available jobs. Sent when a transaction has ended. */
-  keepsPosition?: boolean | undefined;
+  keepsPosition?:
+    | boolean
+    | undefined;
+  /** Report on the queue's advance lease, even if the leader has no worker requests. */
+  needsReport?: boolean | undefined;
 }
 
 /** Confirms that the partition leader has discarded its cached position of the queue. */
@@ -3934,7 +3938,7 @@ export const ReportRetentionResponse: MessageFns<ReportRetentionResponse> = {
 };
 
 function createBaseRefreshQueueRequest(): RefreshQueueRequest {
-  return { group: "", topic: "", topicId: "", partition: 0, keepsPosition: undefined };
+  return { group: "", topic: "", topicId: "", partition: 0, keepsPosition: undefined, needsReport: undefined };
 }
 
 export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
@@ -3953,6 +3957,9 @@ export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
     }
     if (message.keepsPosition !== undefined) {
       writer.uint32(40).bool(message.keepsPosition);
+    }
+    if (message.needsReport !== undefined) {
+      writer.uint32(48).bool(message.needsReport);
     }
     return writer;
   },
@@ -4008,6 +4015,14 @@ export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
             }
 
             message.keepsPosition = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.needsReport = reader.bool();
             continue;
           }
         }
