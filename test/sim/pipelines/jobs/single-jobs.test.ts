@@ -5,7 +5,7 @@ import { runSingleJobs } from './run.ts'
 
 it('jobs that arrive one at a time agree with the model', async () => {
   const counts: Counts = {}
-  for (const seed of [1, 2, 91]) {
+  for (const seed of [3, 6, 91]) {
     const result = await runSingleJobs(seed)
     expect(result.failure).toBeUndefined()
     addCounts(counts, result.counts)
