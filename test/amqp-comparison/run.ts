@@ -130,6 +130,7 @@ export class Run {
         return channel.ack({ fields: { deliveryTag: 9999 } } as Message)
       case 'recover':
       case 'nackAll':
+        if (mayBeReordered(unacked)) return 'skipped'
         unacked.length = 0
         return channel[operation.op]()
       case 'transaction':
@@ -208,6 +209,12 @@ export class Run {
   #record(event: string, details: unknown): void {
     this.#events.push(`${event} ${JSON.stringify(details, normalize)}`)
   }
+}
+
+/** A listed difference: RabbitMQ redelivers the messages of `basic.get` first, even if a consumer holds an older, redelivered one. */
+function mayBeReordered(unacked: readonly Message[]): boolean {
+  const consumed = unacked.filter(({ fields }) => fields.consumerTag !== undefined)
+  return consumed.length < unacked.length && consumed.some(({ fields }) => fields.redelivered)
 }
 
 /** Sorts the keys of tables, prints bodies as text, and hides the time in `x-death`. */
