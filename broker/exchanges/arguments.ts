@@ -1,4 +1,5 @@
 /** Validates and compares the arguments of declarations. An unknown argument is refused if it starts with `x-`, and else ignored. Pure. */
+import { isUtf8 } from 'node:buffer'
 import { DELAY_MAX_MS } from '../../protocol/delays.ts'
 import { integerOf, isSameField, scalarText, textOf } from './fields.ts'
 import type { FieldTable, FieldValue } from './message.ts'
@@ -15,7 +16,10 @@ interface Rule {
 
 type Rules = ReadonlyMap<string, Rule>
 
-const NAME: Rule = { expected: 'a name', accepts: ({ type, value }) => type === 'S' && value.length <= SHORT_STRING_BYTES_MAX }
+const NAME: Rule = {
+  expected: 'a name in UTF-8',
+  accepts: ({ type, value }) => type === 'S' && value.length <= SHORT_STRING_BYTES_MAX && isUtf8(value),
+}
 /** Tunes RabbitMQ's storage or replication, and does not affect clients. */
 const HINT: Rule = { expected: '', accepts: () => true }
 

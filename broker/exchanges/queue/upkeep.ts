@@ -49,6 +49,14 @@ export class Upkeep {
     return this.#reviews.add(undefined)
   }
 
+  /**
+   * Requeues the messages that stopped nodes held in a durable queue, without waiting for a tick. Otherwise a client that reconnects after a
+   * restart would find them missing. Never rejects, because the next tick repeats and reports a failure.
+   */
+  async recoverNow(): Promise<void> {
+    if (this.#queue.stored.node === undefined) await this.#recover().catch(() => {})
+  }
+
   /** Finds the work that no node has announced, such as the records of other protocols. Never rejects. */
   async tick(): Promise<void> {
     if (this.#isTicking) return
@@ -85,16 +93,20 @@ export class Upkeep {
 
   async #review(): Promise<number> {
     const { options, broker } = this.#queue
+    await this.recoverNow()
     this.#reviewedAtMs = this.#nowMs
     let count = await this.#store.countReady()
     if (count > 0 && (await this.#expire())) count = await this.#store.countReady()
     if (options.rejectsPublish || count <= options.lengthMax) return count
+    let { lengthMax } = options
     if (this.#hasConsumers) {
       await sleep(CONSUMER_GRACE_MS, broker.runtime.timers)
+      // A message that a consumer has credit for is not excess, however long its lease takes.
+      lengthMax += this.#queue.dispatcher.credit
       count = Math.min(count, await this.#store.countReady())
     }
-    while (count > options.lengthMax) {
-      const excess = await this.#leases.take(count - options.lengthMax)
+    while (count > lengthMax) {
+      const excess = await this.#leases.take(count - lengthMax)
       if (excess.length === 0) break
       await Promise.all(excess.map(({ lease, message }) => this.#queue.drop(lease, message, 'maxlen')))
       count = Math.min(count - excess.length, await this.#store.countReady())

@@ -8,6 +8,7 @@ import { Consumers } from './consumers.ts'
 import { changeBinding, declareExchange, deleteExchange } from './declare-exchanges.ts'
 import { declareQueue, deleteQueue, purgeQueue } from './declare-queues.ts'
 import { Deliveries } from './deliveries.ts'
+import { THROTTLE_MAX_MS } from './flow.ts'
 import { Publisher } from './publisher.ts'
 import type { Scope } from './scope.ts'
 import { Transaction } from './transaction.ts'
@@ -87,9 +88,8 @@ export class SessionChannel implements types.Channel {
 
   get(name: string, noAck: boolean): ReturnType<types.Channel['get']> {
     return this.#run(async () => {
-      const { broker, context, node } = this.#scope
-      const throttleMs = broker.quotas.waitMs('consumer_byte_rate', context)
-      if (throttleMs > 0) await sleep(throttleMs, broker.runtime.timers, context.signal)
+      const { broker, node } = this.#scope
+      await this.#awaitConsumeQuota()
       const queue = this.#scope.queue('read', name)
       this.#scope.authorizeGroup('read', queue.stored)
       if (!noAck && queue.options.deadLetterExchange !== undefined && node.usage.retainedBytes > 2 * messageBytesMax(broker))
@@ -156,6 +156,17 @@ export class SessionChannel implements types.Channel {
       .then(method)
     this.#running = result
     return result
+  }
+
+  /** Rejects if the channel is closing, because its deliveries are requeued only after this wait. */
+  async #awaitConsumeQuota(): Promise<void> {
+    const { broker, context } = this.#scope
+    for (;;) {
+      const waitMs = broker.quotas.waitMs('consumer_byte_rate', context)
+      if (waitMs === 0) return
+      if (this.#closing !== undefined) throw new ExchangeError('CONNECTION_FORCED', 'the channel was closed during a throttled basic.get')
+      await sleep(Math.min(waitMs, THROTTLE_MAX_MS), broker.runtime.timers, context.signal)
+    }
   }
 
   async #flush(): Promise<void> {

@@ -77,6 +77,7 @@ export class Consumers {
     this.#byTag.set(tag, { queue, consumer, entry })
     node.consumerIds.add(id)
     await node.topology.add(entry)
+    await queue.upkeep?.recoverNow()
     if (this.#isStopped) return
     started(tag)
     queue.dispatcher.add(consumer)

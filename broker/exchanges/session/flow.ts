@@ -5,7 +5,7 @@ import type { QueueHost } from '../queue/live-queue.ts'
 
 const UNWRITTEN_BYTES_MAX = 16 * 1024 * 1024
 /** A throttled session checks its quota at least this often, because the quota can change. */
-const THROTTLE_MAX_MS = 1000
+export const THROTTLE_MAX_MS = 1000
 
 type Rate = 'producer_byte_rate' | 'consumer_byte_rate'
 

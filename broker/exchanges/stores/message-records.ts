@@ -12,6 +12,10 @@ import type { QueuedMessage } from './store.ts'
 
 const ENVELOPE_HEADER = 'tidemark-amqp'
 const PERSISTENT = 2
+/** Properties must fit into one frame of 128 KiB, or strict clients disconnect at every delivery. This leaves room for `x-death`. */
+const FOREIGN_HEADER_BYTES_MAX = 120 * 1024
+/** The two lengths and the type letter of a table entry. */
+const ENTRY_OVERHEAD_BYTES = 6
 
 /** Copies the scalar headers as text for other protocols, except for those that would control the queue engine. */
 export function recordOf(message: QueuedMessage, nowMs: number): NewRecord {
@@ -44,9 +48,14 @@ export function messageOf({ value, headers }: RecordView, queue: string): Queued
   const message = envelope ? parseEnvelope(envelope, body) : undefined
   if (message !== undefined) return message
   const table = new Map<string, FieldValue>()
-  for (const [name, bytes] of headers)
-    if (Buffer.byteLength(name) <= SHORT_STRING_BYTES_MAX)
-      table.set(name, bytes === null ? { type: 'V', value: null } : { type: isUtf8(bytes) ? 'S' : 'x', value: bytes })
+  let freeBytes = FOREIGN_HEADER_BYTES_MAX
+  for (const [name, bytes] of headers) {
+    const nameBytes = Buffer.byteLength(name)
+    const entryBytes = ENTRY_OVERHEAD_BYTES + nameBytes + (bytes?.length ?? 0)
+    if (nameBytes > SHORT_STRING_BYTES_MAX || entryBytes > freeBytes) continue
+    freeBytes -= entryBytes
+    table.set(name, bytes === null ? { type: 'V', value: null } : { type: isUtf8(bytes) ? 'S' : 'x', value: bytes })
+  }
   const properties = encodeProperties({ headers: table, deliveryMode: PERSISTENT })
   return { exchange: '', routingKey: queue, properties, body, ttlMs: undefined, delayMs: 0, path: [] }
 }

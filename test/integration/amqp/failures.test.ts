@@ -59,6 +59,35 @@ it('after a restart, dead-letters without a connection, and keeps a durable auto
   expect(await (await channelTo(cluster)).checkQueue('due')).toMatchObject({ consumerCount: 0 })
 })
 
+it('after a restart, unacknowledged messages are back before a queue is counted or consumed', async () => {
+  const cluster = await OPEN_NODE.deploy()
+  const before = await channelTo(cluster)
+  for (const queue of ['counted', 'consumed']) {
+    await before.assertQueue(queue)
+    await send(before, queue, ['held'])
+    await before.get(queue)
+  }
+  await send(before, 'consumed', ['ready'])
+  await cluster.restart()
+  const messages = await collect(await channelTo(cluster), 'consumed')
+  await expect.soft((await channelTo(cluster)).deleteQueue('counted', { ifEmpty: true })).rejects.toThrow('not empty')
+  await expect.poll(() => messages.length).toBe(2)
+  expect(bodiesOf(messages)).toEqual(['held*', 'ready'])
+})
+
+it('a length limit drops no message of a burst that a consumer on the leader has credit for', async () => {
+  const cluster = await SECURED_CLUSTER.deploy()
+  const channel = await channelTo(cluster)
+  await channel.assertQueue('dropped', { durable: false })
+  await channel.assertQueue('short', { maxLength: 1, ...deadLettersTo('dropped') })
+  const dropped = await collect(channel, 'dropped')
+  const received = await collect(await channelTo(cluster, { node: await cluster.leaderOf('short') }), 'short', { consumerTag: 'a' })
+  // The deliveries fit into the send buffer, so the consumer stays ready.
+  await send(channel, 'short', numbered(12_000))
+  await expect.poll(() => received.length + dropped.length).toBe(12_000)
+  expect(dropped.length).toBe(0)
+})
+
 it('a restore point has the durable queues, their bindings and their unacknowledged messages', async () => {
   const options = new Bucket().options()
   const lost = await OPEN_NODE.deploy(options)

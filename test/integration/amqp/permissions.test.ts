@@ -87,3 +87,22 @@ it('blocks a publisher and pauses a consumer until their quota allows more', asy
   await send(publisher, 'dan', ['unblocked'])
   await expect.poll(() => messages.length).toBe(3)
 })
+
+it.each(['raised', 'revoked'])('a throttled basic.get ends when its quota or token is %s', async (name) => {
+  const { quotas, users } = cluster().admin.admin
+  await quotas.set({ user: name }, { consume: 1024 })
+  const connection = await amqpTo(cluster(), { user: await owning(name) })
+  const channel = await connection.createConfirmChannel()
+  await channel.assertQueue(name, { durable: false })
+  await send(channel, name, ['x'.repeat(500_000), 'next'])
+  await channel.get(name)
+  const result = channel.get(name).then(
+    (message) => bodiesOf([message as Message]),
+    () => 'closed',
+  )
+  // The reply shows that the node has read the `basic.get`.
+  await connection.createChannel()
+  await (name === 'raised' ? quotas.set({ user: name }, { consume: '1GiB' }) : users.deleteToken(name, 'test'))
+  expect(await result).toEqual(name === 'raised' ? ['next'] : 'closed')
+  expect(await readyIn(await channelTo(cluster()), name)).toBe(name === 'raised' ? 0 : 2)
+})

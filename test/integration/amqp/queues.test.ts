@@ -1,10 +1,11 @@
 /** Exchanges and queues. On three nodes, the two channels of a test use different nodes. */
 import type { Message } from 'amqplib'
 import { describe, expect, it } from 'vitest'
-import { MESSAGE_BYTES_MAX } from '../../../broker/exchanges/message.ts'
+import { type FieldTable, MESSAGE_BYTES_MAX } from '../../../broker/exchanges/message.ts'
+import { decodeProperties } from '../../../broker/exchanges/operations/field-codec.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { eventually, shareCluster, TOPOLOGIES } from '../topologies.ts'
-import { amqpTo } from './amqp-support.ts'
+import { amqpTo, method, RawClient } from './amqp-support.ts'
 import { bodiesOf, channelTo, collect, deadLettersTo, drain, numbered, readyIn, send, tx } from './channel-support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
@@ -61,6 +62,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       await send(channel, queue, ['c'], { expiration: 10 })
       await expect.poll(() => bodiesOf(letters)).toEqual(['a', 'b', 'c'])
       expect(letters.map(({ properties }) => properties.headers?.['x-first-death-reason'])).toEqual(['maxlen', 'delivery_limit', 'expired'])
+    })
+
+    it('keeps the CC header of a dead letter, but routes it by the dead-letter key alone', async () => {
+      const { channel, queue, dead } = await declare()
+      const { queue: copies } = await channel.assertQueue('', { exclusive: true })
+      await send(channel, queue, ['a'], { CC: [copies] })
+      channel.reject((await channel.get(queue)) as Message, false)
+      expect(await channel.get(dead)).toMatchObject({ properties: { headers: { CC: [copies] } } })
+      expect(await drain(channel, copies)).toEqual(['a'])
     })
 
     it('refuses messages beyond the limit with reject-publish', async () => {
@@ -139,6 +149,25 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await eventually(() => expect(cluster().tm.admin.describeTopic('unused')).rejects.toMatchObject({ code: 'UNKNOWN_TOPIC' }))
   })
 
+  it('clears the global prefetch limit when a per-consumer limit is set', async () => {
+    const channel = await channelTo(cluster())
+    const { queue } = await channel.assertQueue('', { exclusive: true })
+    await send(channel, queue, numbered(4))
+    await channel.prefetch(1, true)
+    await channel.prefetch(3)
+    await collect(channel, queue)
+    expect(await readyIn(channel, queue)).toBe(1)
+  })
+
+  it('checks the exchange of a binding before the lock of its queue', async () => {
+    const open = () => channelTo(cluster())
+    const { queue } = await (await open()).assertQueue('', { exclusive: true })
+    await expect.soft((await open()).bindQueue(queue, 'missing', '')).rejects.toThrow('404 (NOT-FOUND)')
+    await expect.soft((await open()).unbindQueue(queue, 'missing', '')).resolves.toEqual({})
+    for (const change of ['bindQueue', 'unbindQueue'] as const)
+      await expect((await open())[change](queue, 'amq.direct', '')).rejects.toThrow('405 (RESOURCE-LOCKED)')
+  })
+
   it('delivers direct replies in order', async () => {
     const [client, server] = await channels()
     await server.assertQueue('rpc', { exclusive: true })
@@ -167,6 +196,27 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect(tm.admin.growTopic('shared', 2)).rejects.toThrow('one partition')
     await tm.admin.deleteTopic('shared')
     await eventually(() => expect(check('shared')).rejects.toThrow('404'))
+  })
+
+  it("omits the headers of another protocol's record that do not fit into a frame", async () => {
+    await (await channelTo(cluster())).assertQueue('wide')
+    await using producer = cluster().tm.producer()
+    const large = 'x'.repeat(100_000)
+    await producer.send('wide', { value: 'a', headers: { first: large, second: large, city: 'Oslo' } })
+    // Unlike amqplib, this client enforces `frame_max`.
+    const client = RawClient.open(cluster()).send(method({ is: 'basic.get', reserved: 0, name: 'wide', noAck: true }))
+    const { headers } = decodeProperties((await client.next('content header')).properties)
+    expect(headers?.keys().toArray()).toEqual(['first', 'city'])
+  })
+
+  it('refuses a dead-letter routing key that is not UTF-8', async () => {
+    const table: FieldTable = new Map([
+      ['x-dead-letter-exchange', { type: 'S', value: Buffer.from('amq.fanout') }],
+      ['x-dead-letter-routing-key', { type: 'S', value: Buffer.alloc(100, 0xff) }],
+    ])
+    const flags = { passive: false, durable: false, exclusive: true, autoDelete: false, noWait: false }
+    const client = RawClient.open(cluster()).send(method({ is: 'queue.declare', reserved: 0, name: '', ...flags, arguments: table }))
+    await expect(client.next('queue.declare-ok')).rejects.toThrow(/x-dead-letter-routing-key.*UTF-8/)
   })
 
   it('refuses an unsupported argument, and a topic that could lose messages', async () => {
