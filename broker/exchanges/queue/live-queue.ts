@@ -1,4 +1,5 @@
 /** This node's handle on a queue, which all its sessions share. The queue's *home* is its partition leader, or the node that has it in memory. */
+import { consumersOf } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { QueueHomeResponse } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
@@ -6,7 +7,7 @@ import { NODE_ACCESS } from '../../access/access.ts'
 import { accessOfOwner, isOwnerDeleted } from '../../access/owner-access.ts'
 import type { TaskSubject } from '../../limits/failing-tasks.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import type { RoutedCall } from '../../records/router.ts'
+import type { Caller, RoutedCall } from '../../records/router.ts'
 import { type QueueOptions, queueOptionsOf } from '../arguments.ts'
 import { Batcher } from '../batcher.ts'
 import { argumentsOf } from '../fields.ts'
@@ -23,6 +24,10 @@ import { Dispatcher } from './dispatcher.ts'
 import { type Lease, Leases, type Taken } from './leases.ts'
 import { type DeathReason, expiryOf, type QueueParts } from './queue-parts.ts'
 import { Upkeep } from './upkeep.ts'
+
+const UNLIMITED_CREDIT = 2 ** 40
+/** Shorter than the timeout of the review that waits for it. */
+const CREDIT_TIMEOUT_MS = CALL_TIMEOUT_MS / 3
 
 export interface QueueHost {
   readonly broker: ExchangeDeps
@@ -130,8 +135,17 @@ export class LiveQueue implements QueueParts {
     return lease.holder.settle(lease, 'ack')
   }
 
-  /** Runs a call on this node, which must be the home. */
+  async credit(): Promise<number> {
+    const { view, router } = this.broker
+    const nodeIds = new Set(consumersOf(view.image, this.stored.resource).flatMap(({ node }) => node?.nodeId ?? []))
+    const call = this.#routed({ $case: 'credit', value: true })
+    const responses = await Promise.allSettled(Array.from(nodeIds, (nodeId) => router.toNode(this.#caller, nodeId, call)))
+    return responses.reduce((sum, response) => sum + (response.status === 'fulfilled' ? response.value.count : 0), 0)
+  }
+
+  /** Runs a call on this node, which must be the home unless the call is `credit`. */
   async serve({ $case, value }: HomeCall): Promise<QueueHomeResponse> {
+    if ($case === 'credit') return { count: Math.min(this.dispatcher.credit, UNLIMITED_CREDIT), leased: [] }
     const { upkeep, store } = this
     if (upkeep === undefined) throw new TidemarkError('NOT_LEADER', `this node is not the home of ${this.subject.name}`)
     if ($case === 'review') {
@@ -165,10 +179,7 @@ export class LiveQueue implements QueueParts {
     const messages = appends.map(({ message }) => message)
     let results: AppendResult[]
     try {
-      // A review could wait for a dead letter that is behind this batch, so count without one.
-      const room = rejectsPublish
-        ? lengthMax - (await this.#callHome({ $case: 'count', value: true })).count + this.dispatcher.credit
-        : messages.length
+      const room = rejectsPublish ? await this.#roomFor(messages.length) : messages.length
       results = await this.store.append(messages.slice(0, Math.max(0, room)))
     } catch (error) {
       results = messages.map(() => TidemarkError.from(error))
@@ -178,6 +189,13 @@ export class LiveQueue implements QueueParts {
     for (const [at, { done }] of appends.entries()) done(this.#isDeleted ? 'stored' : (results[at] ?? 'full'))
     const mayExpire = deadLetterExchange !== undefined && messages.some((message) => Number.isFinite(message.ttlMs ?? ttlMs))
     if (mayExpire || (Number.isFinite(lengthMax) && !rejectsPublish)) this.reviewSoon()
+  }
+
+  /** The number of messages that the length limit admits. Asks the consumers only if the queue itself has less room than `wanted`. */
+  async #roomFor(wanted: number): Promise<number> {
+    // A review could wait for a dead letter that is behind this batch, so count without one.
+    const room = this.options.lengthMax - (await this.#callHome({ $case: 'count', value: true })).count
+    return room >= wanted ? room : room + (await this.credit())
   }
 
   /** Returns whether any queue has stored the dead letter. */
@@ -209,19 +227,27 @@ export class LiveQueue implements QueueParts {
   async #callHome(call: HomeCall, retryMs = 2 * this.broker.router.failoverMs): Promise<QueueHomeResponse> {
     const { router } = this.broker
     const { resource, id, node } = this.stored
-    const caller = { access: NODE_ACCESS, signal: this.signal }
-    const routed: RoutedCall<QueueHomeResponse, RemoteExchanges> = {
-      kind: 'idempotent',
-      timeoutMs: CALL_TIMEOUT_MS,
-      local: () => this.serve(call),
-      remote: (home) => home.callQueueHome({ resource, id, call }),
-    }
+    const [caller, routed] = [this.#caller, this.#routed(call)]
     try {
       if (node === undefined) return await router.toLeader(caller, { topic: resource, topicId: id, partition: 0 }, { ...routed, retryMs })
       return await router.retry(caller, retryMs, () => router.toNode(caller, node.nodeId, routed))
     } catch (error) {
       this.signal.throwIfAborted()
       throw error
+    }
+  }
+
+  get #caller(): Caller {
+    return { access: NODE_ACCESS, signal: this.signal }
+  }
+
+  #routed(call: HomeCall): RoutedCall<QueueHomeResponse, RemoteExchanges> {
+    const { resource, id } = this.stored
+    return {
+      kind: 'idempotent',
+      timeoutMs: call.$case === 'credit' ? CREDIT_TIMEOUT_MS : CALL_TIMEOUT_MS,
+      local: () => this.serve(call),
+      remote: (node) => node.callQueueHome({ resource, id, call }),
     }
   }
 }

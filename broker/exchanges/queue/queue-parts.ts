@@ -18,8 +18,8 @@ export interface QueueParts {
   readonly subject: TaskSubject
   /** Aborts when the queue is deleted or the node stops. */
   readonly signal: AbortSignal
-  /** `credit` is the number of messages that this node's consumers can take now. */
-  readonly dispatcher: { readonly credit: number }
+  /** The number of messages that the consumers on all reachable nodes can take now. */
+  credit(): Promise<number>
   /** Dead-letters or discards a message, which may be omitted if there is no dead-letter exchange. Never rejects. */
   drop(lease: Lease, message: QueuedMessage | undefined, reason: DeathReason): Promise<void>
 }

@@ -102,7 +102,7 @@ export class Upkeep {
     if (this.#hasConsumers) {
       await sleep(CONSUMER_GRACE_MS, broker.runtime.timers)
       // A message that a consumer has credit for is not excess, however long its lease takes.
-      lengthMax += this.#queue.dispatcher.credit
+      lengthMax += await this.#queue.credit()
       count = Math.min(count, await this.#store.countReady())
     }
     while (count > lengthMax) {

@@ -48,14 +48,19 @@ export function messageOf({ value, headers }: RecordView, queue: string): Queued
   const message = envelope ? parseEnvelope(envelope, body) : undefined
   if (message !== undefined) return message
   const table = new Map<string, FieldValue>()
+  let omittedCount = 0
   let freeBytes = FOREIGN_HEADER_BYTES_MAX
   for (const [name, bytes] of headers) {
     const nameBytes = Buffer.byteLength(name)
     const entryBytes = ENTRY_OVERHEAD_BYTES + nameBytes + (bytes?.length ?? 0)
-    if (nameBytes > SHORT_STRING_BYTES_MAX || entryBytes > freeBytes) continue
+    if (nameBytes > SHORT_STRING_BYTES_MAX || entryBytes > freeBytes) {
+      omittedCount++
+      continue
+    }
     freeBytes -= entryBytes
     table.set(name, bytes === null ? { type: 'V', value: null } : { type: isUtf8(bytes) ? 'S' : 'x', value: bytes })
   }
+  if (omittedCount > 0) table.set('x-omitted-headers', { type: 'I', value: omittedCount })
   const properties = encodeProperties({ headers: table, deliveryMode: PERSISTENT })
   return { exchange: '', routingKey: queue, properties, body, ttlMs: undefined, delayMs: 0, path: [] }
 }

@@ -75,17 +75,25 @@ it('after a restart, unacknowledged messages are back before a queue is counted 
   expect(bodiesOf(messages)).toEqual(['held*', 'ready'])
 })
 
-it('a length limit drops no message of a burst that a consumer on the leader has credit for', async () => {
+it('a length limit drops and refuses no message of a burst that a consumer on any node has credit for', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   const channel = await channelTo(cluster)
   await channel.assertQueue('dropped', { durable: false })
   await channel.assertQueue('short', { maxLength: 1, ...deadLettersTo('dropped') })
+  await channel.assertQueue('strict', { maxLength: 1, arguments: { 'x-overflow': 'reject-publish' } })
   const dropped = await collect(channel, 'dropped')
-  const received = await collect(await channelTo(cluster, { node: await cluster.leaderOf('short') }), 'short', { consumerTag: 'a' })
-  // The deliveries fit into the send buffer, so the consumer stays ready.
-  await send(channel, 'short', numbered(12_000))
-  await expect.poll(() => received.length + dropped.length).toBe(12_000)
-  expect(dropped.length).toBe(0)
+  for (const node of cluster.nodes) {
+    const consumer = await channelTo(cluster, { node })
+    const received = await collect(consumer, 'short', { consumerTag: 'a', noAck: true })
+    const accepted = await collect(consumer, 'strict', { noAck: true })
+    // The deliveries fit into the send buffer, so the consumer stays ready.
+    await send(channel, 'short', numbered(12_000))
+    await expect.poll(() => received.length + dropped.length).toBe(12_000)
+    expect(dropped.length).toBe(0)
+    await send(channel, 'strict', numbered(20))
+    await expect.poll(() => accepted.length).toBe(20)
+    await consumer.close()
+  }
 })
 
 it('a restore point has the durable queues, their bindings and their unacknowledged messages', async () => {

@@ -206,7 +206,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     // Unlike amqplib, this client enforces `frame_max`.
     const client = RawClient.open(cluster()).send(method({ is: 'basic.get', reserved: 0, name: 'wide', noAck: true }))
     const { headers } = decodeProperties((await client.next('content header')).properties)
-    expect(headers?.keys().toArray()).toEqual(['first', 'city'])
+    expect(headers?.keys().toArray()).toEqual(['first', 'city', 'x-omitted-headers'])
+    expect(headers?.get('x-omitted-headers')?.value).toBe(1)
   })
 
   it('refuses a dead-letter routing key that is not UTF-8', async () => {

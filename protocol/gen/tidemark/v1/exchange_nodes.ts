@@ -29,7 +29,9 @@ export interface QueueHomeRequest {
   /** Purges a temporary queue. */
   { $case: "purge"; value: boolean } | //
   /** Counts the ready messages without a review. */
-  { $case: "count"; value: boolean } | undefined;
+  { $case: "count"; value: boolean } | //
+  /** Counts the messages that the node's consumers can take now. Any node serves this call. */
+  { $case: "credit"; value: boolean } | undefined;
 }
 
 /** The result of CallQueueHome. */
@@ -214,6 +216,9 @@ export const QueueHomeRequest: MessageFns<QueueHomeRequest> = {
       case "count":
         writer.uint32(56).bool(message.call.value);
         break;
+      case "credit":
+        writer.uint32(64).bool(message.call.value);
+        break;
     }
     return writer;
   },
@@ -285,6 +290,14 @@ export const QueueHomeRequest: MessageFns<QueueHomeRequest> = {
             }
 
             message.call = { $case: "count", value: reader.bool() };
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.call = { $case: "credit", value: reader.bool() };
             continue;
           }
         }
