@@ -4,6 +4,7 @@
  * Reading a record reads its whole batch, whose other records may be due later or go to other partitions. One pass in log order therefore
  * reads the next records of all target partitions. The cache counts towards `limits.read_memory`, and can be evicted at any time.
  */
+import { TidemarkError } from '../../protocol/errors.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
 import type { DueRecord, FirstRecords, MoverHost } from './partition-mover.ts'
 
@@ -54,7 +55,10 @@ export class DueCache {
 
   /** Like `MoverHost.readFirst`. The records stay cached until `delete`. */
   async readFirst(offsets: readonly number[]): Promise<FirstRecords> {
+    // A running pass may have selected its records before this partition needed any.
+    if (this.#filling !== undefined && !this.#records.has(offsets[0] as number)) await this.#filling
     if (!this.#records.has(offsets[0] as number)) await (this.#filling ??= this.#fill().finally(() => (this.#filling = undefined)))
+    if (this.#isClosed) throw new TidemarkError('NOT_LEADER', 'this node no longer delivers these delayed records')
     const missingAt = offsets.findIndex((offset) => !this.#records.has(offset))
     if (missingAt === 0) return this.#parts.log.readFirst(offsets)
     const records = offsets.slice(0, missingAt < 0 ? undefined : missingAt).map((offset) => this.#records.get(offset) as DueRecord)

@@ -173,6 +173,7 @@ export class PartitionMover {
         attempt = -1
         this.#error.clear()
       } catch (error) {
+        this.#isRepeating = true
         this.#error.failed(TidemarkError.from(error))
         this.#logFailure(error)
         await this.#host.pause(Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** attempt))
@@ -205,17 +206,21 @@ export class PartitionMover {
     const offsets = records.map(({ offset }) => offset)
     const move = { topicId: this.#topicId, partition: this.#partition, producerId: producer.id, baseSequence: producer.sequence, offsets }
     const offset = await this.#host.begin(move)
-    this.#advance(candidates.indexOf(offsets.at(-1) as number) + 1)
+    this.#advance(candidates.indexOf(offsets.at(-1) as number) + 1, new Set(offsets))
     this.#producer = { id: producer.id, sequence: sequenceAfter(producer.sequence, offsets.length) }
     // Once the batch is in `#openMoves`, `#moveAll` retries it after any failure until it has ended.
     this.#openMoves.push({ offset, move })
     await this.#completeMove({ offset, move }, records)
+    this.#source.cache.delete(offsets)
     this.#openMoves.shift()
   }
 
-  /** Copies the list only when half of it is done, because it can have millions of offsets. It is empty when all are done. */
-  #advance(count: number): void {
-    this.#source.cache.delete(this.#queued(count))
+  /**
+   * Copies the list only when half of it is done, because it can have millions of offsets. It is empty when all are done. The `moving`
+   * records stay cached, because a failed write would otherwise cost a pass over the log.
+   */
+  #advance(count: number, moving?: ReadonlySet<number>): void {
+    this.#source.cache.delete(this.#queued(count).filter((offset) => moving?.has(offset) !== true))
     this.#next += count
     if (this.#next * 2 < this.#offsets.length) return
     this.#offsets = this.#offsets.slice(this.#next)

@@ -1,14 +1,30 @@
 /** The cost of delivering many delayed records that are due at once. */
+import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
+import { Router } from '../../../broker/records/router.ts'
 import { PartitionLog } from '../../../log/partition-log.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
 import { streamOf } from '../../support/random.ts'
-import { TOPOLOGIES } from '../topologies.ts'
+import { OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 
 const COUNT = 4000
 const HOUR_MS = 3_600_000
 
-describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+/** Fails the first write to each partition of the topic, at different times, as when its leaders move. */
+function failFirstWrites(topic: string) {
+  const toLeader = Reflect.get(Router.prototype, 'toLeader')
+  const failed = new Set<number>()
+  return vi.spyOn(Router.prototype, 'toLeader').mockImplementation(async function (this: Router<never>, caller, target, call) {
+    if (target.topic !== topic || failed.has(target.partition)) return toLeader.call(this, caller, target, call)
+    await setTimeout(50 * failed.add(target.partition).size)
+    throw new TidemarkError('NOT_LEADER')
+  })
+}
+
+const CASES = [...TOPOLOGIES.map((topology) => ({ ...topology, fails: false })), { ...OPEN_NODE, name: 'after failed writes', fails: true }]
+
+describe.each(CASES)('$name', ({ deploy, fails }) => {
   it('delivers records with random due times to many partitions in due order, and reads each only a few times', async () => {
     const cluster = await deploy()
     const { tm } = cluster
@@ -19,6 +35,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       return { key: `user-${at}`, value: `${dueMs}${padding}`, deliverAt: new Date(dueMs) }
     })
     await tm.producer().send('mails', records)
+    using _ = fails ? failFirstWrites('mails') : undefined
     using read = vi.spyOn(PartitionLog.prototype, 'read')
     await cluster.restart(() => {
       for (const node of cluster.nodes) node.aheadMs = 3 * HOUR_MS
