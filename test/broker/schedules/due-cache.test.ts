@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import { ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { DueCache } from '../../../broker/schedules/due-cache.ts'
-import type { DueRecord } from '../../../broker/schedules/partition-mover.ts'
+import type { DueRecord, MoverHost } from '../../../broker/schedules/partition-mover.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 
 it('partitions that start to deliver during a pass over the log share the next pass', async () => {
@@ -29,7 +29,7 @@ it('partitions that start to deliver during a pass over the log share the next p
 
 it('does not read the log after its coordinator has moved', async () => {
   const time = new VirtualTime()
-  const readFirst = vi.fn(async () => ({ records: [], count: 1 }))
+  const readFirst = vi.fn<MoverHost['readFirst']>(async () => ({ records: [], count: 1 }))
   const memory = new ReadMemory(1 << 28, { clock: time, timers: time })
   const cache = new DueCache({ log: { readFirst, pause: async () => {} }, memory, upcoming: () => [0] })
   const reading = cache.readFirst([0])
