@@ -109,8 +109,8 @@ async function openKafka(broker: () => Broker | undefined, log: Log): Promise<Pr
 }
 
 async function openAmqp(broker: () => Broker | undefined, log: Log): Promise<ProtocolServer> {
-  const { AmqpServer } = await import('./amqp/amqp-server.ts')
-  return new AmqpServer(started(broker), log)
+  const [{ SessionServer }, { AmqpConnection }] = await Promise.all([import('./session-server.ts'), import('./amqp/connection.ts')])
+  return new SessionServer('AMQP', started(broker), log, (options) => new AmqpConnection(options))
 }
 
 function started(broker: () => Broker | undefined): Broker {

@@ -9,7 +9,7 @@ import type { Log, Timer } from '../../../runtime/runtime.ts'
 import type { Broker } from '../../broker.ts'
 import { openSession } from '../../exchanges/operations/open-session.ts'
 import { ConnectionContext } from '../connection-context.ts'
-import type { ReceiveBudget } from '../receive-budget.ts'
+import type { ConnectionOptions } from '../session-server.ts'
 import { AmqpChannel, type ChannelHost } from './channel.ts'
 import { AmqpError, truncated } from './errors.ts'
 import { type Frame, FrameDecoder, type Payload, PROTOCOL_HEADER } from './frames.ts'
@@ -29,15 +29,6 @@ const BLOCKED_NOTICE_MS = 1000
 
 /** How long a client has to read the last frames. */
 const CLOSE_GRACE_MS = 1000
-
-export interface ConnectionOptions {
-  readonly broker: Broker
-  /** The rate-limited log for events that clients cause. */
-  readonly log: Log
-  readonly socket: net.Socket
-  readonly listenerIndex: number
-  readonly readBudget: ReceiveBudget
-}
 
 export class AmqpConnection {
   readonly #broker: Broker

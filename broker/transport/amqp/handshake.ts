@@ -1,9 +1,9 @@
 /** The content of the handshake: capabilities, authentication and limits. */
-import { TidemarkError } from '../../../protocol/errors.ts'
-import { type Access, TOKEN_USER } from '../../access/access.ts'
+import type { Access } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
 import type { FieldTable, FieldValue } from '../../exchanges/message.ts'
 import { FieldReader } from '../../exchanges/operations/field-codec.ts'
+import { admit, authorizationOf } from '../session-login.ts'
 import { AmqpError } from './errors.ts'
 import { FRAME_BYTES_MAX, FRAME_BYTES_MIN } from './frames.ts'
 import type { Method } from './methods.ts'
@@ -59,22 +59,7 @@ export function startMethod(guard: Guard | undefined, peer: string): Method {
 }
 
 export async function authenticate(guard: Guard, peer: string, startOk: Method<'connection.start-ok'>): Promise<Access> {
-  try {
-    return await guard.admit(peer, authorizationOf(startOk, guard.control.allowsAnonymous))
-  } catch (error) {
-    const isRefused = TidemarkError.is(error) && (error.code === 'UNAUTHENTICATED' || error.code === 'TLS_REQUIRED')
-    throw isRefused ? new AmqpError('ACCESS_REFUSED', error.message) : error
-  }
-}
-
-/** Returns the credentials in the form of an `authorization` header. Without any, the client certificate applies. */
-function authorizationOf(startOk: Method<'connection.start-ok'>, allowsAnonymous: boolean): string | undefined {
-  if (startOk.mechanism === 'EXTERNAL') return undefined
-  const [user, password] = credentialsOf(startOk)
-  if (!user || !password) throw new AmqpError('ACCESS_REFUSED', 'expected a user name and a password')
-  // Clients send these if the URL has no credentials.
-  if (allowsAnonymous && user === 'guest' && password === 'guest') return undefined
-  return user === TOKEN_USER ? `Bearer ${password}` : `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`
+  return admit(guard, peer, startOk.mechanism === 'EXTERNAL' ? undefined : authorizationOf(guard, credentialsOf(startOk)))
 }
 
 function credentialsOf({ mechanism, response }: Method<'connection.start-ok'>): (string | undefined)[] {

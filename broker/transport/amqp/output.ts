@@ -1,49 +1,29 @@
-/** The sending side of a connection: combines the frames of one turn into one write, and counts unsent bytes as response memory. */
+/** The sending side of a connection: combines the frames of one turn into one write. */
 import type net from 'node:net'
 import type { Broker } from '../../broker.ts'
 import type { Message } from '../../exchanges/message.ts'
 import { FieldWriter } from '../../exchanges/operations/field-codec.ts'
-import { SendWatchdog } from '../send-watchdog.ts'
-import { AmqpError } from './errors.ts'
+import { SendBuffer, type SendEvents } from '../send-buffer.ts'
 import { encodeContentHeader, FRAME_BYTES_MAX, FRAME_OVERHEAD_BYTES, FRAME_TYPES, writeFrame } from './frames.ts'
 import { encodeMethod, type Method } from './methods.ts'
 
 const WRITE_BYTES = 64 * 1024
 
-/** Deliveries pause at this many unsent bytes, and reading pauses at this many bytes of unsent replies. */
-const UNSENT_BYTES_MAX = 1024 * 1024
-
-export interface OutputEvents {
-  /** Whether there is memory for more deliveries has changed. */
-  writable(isWritable: boolean): void
-  /** The socket has sent some bytes. */
-  sent(): void
-  failed(error: AmqpError): void
-}
-
 export class Output {
   frameMax: number = FRAME_BYTES_MAX
   readonly #socket: net.Socket
   readonly #broker: Broker
-  readonly #events: OutputEvents
-  readonly #watchdog: SendWatchdog
+  readonly #buffer: SendBuffer
   #batch: { readonly writer: FieldWriter; replyBytes: number } | undefined
-  #unsentBytes = 0
-  #unsentReplyBytes = 0
-  #isWritable = true
 
-  constructor(socket: net.Socket, broker: Broker, events: OutputEvents) {
+  constructor(socket: net.Socket, broker: Broker, events: SendEvents) {
     this.#socket = socket
     this.#broker = broker
-    this.#events = events
-    this.#watchdog = new SendWatchdog(socket, broker.runtime.timers, ({ message }) =>
-      events.failed(new AmqpError('CONNECTION_FORCED', message)),
-    )
+    this.#buffer = new SendBuffer(socket, broker, events)
   }
 
-  /** Deliveries do not count, because a synchronous client reads them only after it has sent its own frames. */
   get hasTooManyReplies(): boolean {
-    return this.#unsentReplyBytes >= UNSENT_BYTES_MAX
+    return this.#buffer.hasTooManyReplies
   }
 
   send(channel: number, method: Method, message?: Message): void {
@@ -78,27 +58,6 @@ export class Output {
     this.#batch = undefined
     if (batch === undefined || !this.#socket.writable) return
     const { writer, replyBytes } = batch
-    const { responseMemory } = this.#broker
-    responseMemory.take(writer.length)
-    this.#unsentBytes += writer.length
-    this.#unsentReplyBytes += replyBytes
-    // The callback also runs if the socket is destroyed.
-    this.#socket.write(writer.finish(), () => {
-      responseMemory.release(writer.length)
-      this.#unsentBytes -= writer.length
-      this.#unsentReplyBytes -= replyBytes
-      this.#watchdog.stop()
-      if (this.hasTooManyReplies) this.#watchdog.start()
-      if (this.#unsentBytes === 0) this.#setWritable(true)
-      this.#events.sent()
-    })
-    if (this.hasTooManyReplies) this.#watchdog.start()
-    if (this.#unsentBytes >= UNSENT_BYTES_MAX || responseMemory.isFull) this.#setWritable(false)
-  }
-
-  #setWritable(isWritable: boolean): void {
-    if (isWritable === this.#isWritable) return
-    this.#isWritable = isWritable
-    this.#events.writable(isWritable)
+    this.#buffer.add(writer.length, replyBytes, (sent) => this.#socket.write(writer.finish(), sent))
   }
 }

@@ -1,0 +1,44 @@
+/** Serves the connections of a protocol that uses the exchanges: AMQP or STOMP. */
+import type net from 'node:net'
+import type { Log } from '../../runtime/runtime.ts'
+import type { Broker } from '../broker.ts'
+import { OpenConnections } from './open-connections.ts'
+import { ReceiveBudget } from './receive-budget.ts'
+
+export interface ConnectionOptions {
+  readonly broker: Broker
+  /** The rate-limited log for events that clients cause. */
+  readonly log: Log
+  readonly socket: net.Socket
+  readonly listenerIndex: number
+  readonly readBudget: ReceiveBudget
+}
+
+/** `Detail` is what the caller of `inject` knows about a connection, such as its upgrade request. */
+export class SessionServer<Detail> {
+  readonly #serve: (options: ConnectionOptions, detail?: Detail) => unknown
+  readonly #broker: Broker
+  readonly #log: Log
+  readonly #readBudget: ReceiveBudget
+  readonly #connections: OpenConnections
+
+  constructor(protocol: string, broker: Broker, log: Log, serve: (options: ConnectionOptions, detail?: Detail) => unknown) {
+    const { config, runtime } = broker
+    this.#broker = broker
+    this.#log = log
+    this.#serve = serve
+    this.#connections = new OpenConnections(runtime.timers)
+    this.#readBudget = new ReceiveBudget(`bytes of ${protocol} messages being read`, config.limits.produceInflightBytesMax, runtime)
+  }
+
+  inject(socket: net.Socket, listenerIndex: number, detail?: Detail): void {
+    // The client may have disconnected while this module was loading.
+    if (socket.destroyed) return
+    this.#connections.add(socket)
+    this.#serve({ broker: this.#broker, log: this.#log, socket, listenerIndex, readBudget: this.#readBudget }, detail)
+  }
+
+  drain(graceMs: number): Promise<void> {
+    return this.#connections.drain(graceMs)
+  }
+}
