@@ -30,7 +30,7 @@ class NodeSession implements Session, OpenSession {
   readonly #scope: Scope
   readonly #events: SessionEvents
   readonly #channels = new Set<SessionChannel>()
-  readonly #unwatch: (() => void) | undefined
+  #unwatch: (() => void) | undefined
   #closing: Promise<void> | undefined
 
   constructor(node: Exchanges, context: RequestContext, virtualHost: string, events: SessionEvents) {
@@ -38,7 +38,7 @@ class NodeSession implements Session, OpenSession {
     this.#scope = new Scope(node, context, virtualHost, flow)
     this.#events = events
     node.sessions.set(this.#scope.id, this)
-    this.#unwatch = node.broker.guard?.whenEnded(context.access, (error) => this.fail(error))
+    this.renewLogin()
   }
 
   openChannel(events: ChannelEvents): Channel {
@@ -50,6 +50,12 @@ class NodeSession implements Session, OpenSession {
   setWritable(isWritable: boolean): void {
     this.#scope.flow.isWritable = isWritable
     if (isWritable) this.#wake()
+  }
+
+  renewLogin(): void {
+    const { broker, context } = this.#scope
+    this.#unwatch?.()
+    this.#unwatch = broker.guard?.whenEnded(context.access, (error) => this.fail(error))
   }
 
   authorize(): void {

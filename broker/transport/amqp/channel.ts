@@ -32,6 +32,8 @@ export class AmqpChannel {
   #lastQueue: string | undefined
   /** The last method without a reply, to which a later failure is attributed. */
   #lastAsynchronous: MethodName | undefined
+  /** Collects the consumers that are cancelled during `queue.delete`. As in RabbitMQ, their notifications follow the reply. */
+  #cancelledTags: string[] | undefined
   /** Set when the node has sent `channel.close`. Resolves when the deliveries have been requeued. */
   #closing: Promise<void> | undefined
 
@@ -41,7 +43,7 @@ export class AmqpChannel {
     this.#channel = host.session.openChannel({
       deliver: (consumerTag, delivery) => this.#send({ is: 'basic.deliver', consumerTag, ...fieldsOf(delivery) }, delivery.message),
       returned: (message) => this.#send({ ...NO_ROUTE, ...message }, message),
-      cancelled: (consumerTag) => host.client.acceptsCancel && this.#send({ is: 'basic.cancel', consumerTag, noWait: true }),
+      cancelled: (consumerTag) => this.#notifyCancelled(consumerTag),
       failed: (error) => this.#fail(error, this.#lastAsynchronous),
     })
     this.#send({ is: 'channel.open-ok', reserved: 0 })
@@ -134,6 +136,8 @@ export class AmqpChannel {
       case 'tx.rollback':
         channel.rollback()
         return reply({ is: 'tx.rollback-ok' })
+      case 'queue.delete':
+        return this.#deleteQueue(method, reply)
       default:
         return reply(await this.#changeTopology(method))
     }
@@ -163,11 +167,21 @@ export class AmqpChannel {
       }
       case 'queue.purge':
         return { is: 'queue.purge-ok', messageCount: await channel.purgeQueue(this.#queue(method.name)) }
-      case 'queue.delete':
-        return { is: 'queue.delete-ok', messageCount: await channel.deleteQueue(this.#queue(method.name), method) }
       default:
         throw new AmqpError('COMMAND_INVALID', `${method.is} is not valid on channel ${this.#number}`)
     }
+  }
+
+  async #deleteQueue(method: Method<'queue.delete'>, reply: (response: Method) => void): Promise<void> {
+    const tags: string[] = (this.#cancelledTags = [])
+    reply({ is: 'queue.delete-ok', messageCount: await this.#channel.deleteQueue(this.#queue(method.name), method) })
+    this.#cancelledTags = undefined
+    for (const tag of tags) this.#notifyCancelled(tag)
+  }
+
+  #notifyCancelled(consumerTag: string): void {
+    if (this.#cancelledTags !== undefined) this.#cancelledTags.push(consumerTag)
+    else if (this.#host.client.acceptsCancel) this.#send({ is: 'basic.cancel', consumerTag, noWait: true })
   }
 
   /** If both the queue name and the routing key are empty, both are the name of the last declared queue. */

@@ -13,7 +13,7 @@ import type { ConnectionOptions } from '../session-server.ts'
 import { AmqpChannel, type ChannelHost } from './channel.ts'
 import { AmqpError, truncated } from './errors.ts'
 import { type Frame, FrameDecoder, type Payload, PROTOCOL_HEADER } from './frames.ts'
-import { authenticate, frameMaxOf, startMethod, TUNE, traitsOf } from './handshake.ts'
+import { authenticate, frameMaxOf, type Reauthenticate, startMethod, TUNE, traitsOf } from './handshake.ts'
 import { IncomingMessages } from './incoming-messages.ts'
 import { closeMethod, type Method, type MethodName } from './methods.ts'
 import { Output } from './output.ts'
@@ -44,6 +44,8 @@ export class AmqpConnection {
   /** The index in `LIFECYCLE` of the next expected frame. */
   #stage = 0
   #client = traitsOf(new Map())
+  /** Undefined if authentication is off. */
+  #reauthenticate: Reauthenticate | undefined
   /** Set when the handshake is complete. */
   #host: ChannelHost | undefined
   /** A frame that has been received but cannot be handled yet. */
@@ -134,8 +136,7 @@ export class AmqpConnection {
 
   async #advance(payload: Payload): Promise<void> {
     if (payload.is === 'connection.close') return this.#close({ is: 'connection.close-ok' })
-    if (payload.is === 'connection.update-secret')
-      throw new AmqpError('NOT_IMPLEMENTED', `${payload.is} is not supported: reconnect with the new secret`)
+    if (payload.is === 'connection.update-secret' && this.#host !== undefined) return this.#updateSecret(this.#host, payload.secret)
     const expected = LIFECYCLE[this.#stage++]
     if (payload.is !== expected) throw new AmqpError('COMMAND_INVALID', `expected ${expected} on channel 0, but received ${payload.is}`)
     const { guard } = this.#broker
@@ -148,7 +149,7 @@ export class AmqpConnection {
       case 'connection.start-ok':
         this.#client = traitsOf(payload.properties)
         this.#context.clientId = this.#client.name && truncated(this.#client.name)
-        if (guard !== undefined) this.#context.access = await authenticate(guard, this.#context.peer, payload)
+        if (guard !== undefined) this.#reauthenticate = await authenticate(guard, this.#context, payload)
         return this.#output.send(0, TUNE)
       case 'connection.tune-ok':
         this.#frames.frameMax = this.#output.frameMax = frameMaxOf(payload)
@@ -174,6 +175,13 @@ export class AmqpConnection {
       closed: (number) => this.#channels.delete(number),
     }
     this.#output.send(0, { is: 'connection.open-ok', reserved: '' })
+  }
+
+  async #updateSecret({ session }: ChannelHost, secret: Buffer): Promise<void> {
+    if (this.#reauthenticate !== undefined) this.#context.access = await this.#reauthenticate(secret.toString())
+    if (this.#isClosing) return
+    session.renewLogin()
+    this.#output.send(0, { is: 'connection.update-secret-ok' })
   }
 
   /** Sends two heartbeats per interval, and closes the connection after two intervals of silence while it was being read. */

@@ -1,8 +1,10 @@
 /** The content of the handshake: capabilities, authentication and limits. */
 import type { Access } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
+import { textField, textOf } from '../../exchanges/fields.ts'
 import type { FieldTable, FieldValue } from '../../exchanges/message.ts'
 import { FieldReader } from '../../exchanges/operations/field-codec.ts'
+import type { ConnectionContext } from '../connection-context.ts'
 import { admit, authorizationOf } from '../session-login.ts'
 import { AmqpError } from './errors.ts'
 import { FRAME_BYTES_MAX, FRAME_BYTES_MIN } from './frames.ts'
@@ -22,9 +24,9 @@ const CAPABILITIES = [
 ]
 
 const SERVER_PROPERTIES = new Map<string, FieldValue>([
-  ['product', { type: 'S', value: Buffer.from('tidemark') }],
+  ['product', textField('tidemark')],
   // Clients select features by RabbitMQ's version numbers.
-  ['version', { type: 'S', value: Buffer.from('4.2.0') }],
+  ['version', textField('4.2.0')],
   ['capabilities', { type: 'F', value: new Map(CAPABILITIES.map((name) => [name, { type: 't', value: true }])) }],
 ])
 
@@ -43,10 +45,10 @@ export function traitsOf(properties: FieldTable): ClientTraits {
   const capabilities = properties.get('capabilities')
   const has = (name: string): boolean => capabilities?.type === 'F' && capabilities.value.get(name)?.value === true
   return {
-    name: textIn(properties, 'connection_name'),
+    name: textOf(properties.get('connection_name')),
     acceptsBlocked: has('connection.blocked'),
     acceptsCancel: has('consumer_cancel_notify'),
-    hasChannelPrefetch: textIn(properties, 'product') === 'py-amqp',
+    hasChannelPrefetch: textOf(properties.get('product')) === 'py-amqp',
   }
 }
 
@@ -58,15 +60,30 @@ export function startMethod(guard: Guard | undefined, peer: string): Method {
   return { is: 'connection.start', major: 0, minor: 9, properties: SERVER_PROPERTIES, mechanisms, locales: Buffer.from('en_US') }
 }
 
-export async function authenticate(guard: Guard, peer: string, startOk: Method<'connection.start-ok'>): Promise<Access> {
-  return admit(guard, peer, startOk.mechanism === 'EXTERNAL' ? undefined : authorizationOf(guard, credentialsOf(startOk)))
+/** Authenticates the same user with a new password or token. */
+export type Reauthenticate = (secret: string) => Promise<Access>
+
+/** Sets the permissions of `context`. */
+export async function authenticate(
+  guard: Guard,
+  context: ConnectionContext,
+  startOk: Method<'connection.start-ok'>,
+): Promise<Reauthenticate> {
+  const credentials = startOk.mechanism === 'EXTERNAL' ? undefined : credentialsOf(startOk)
+  context.access = await admit(guard, context.peer, credentials && authorizationOf(guard, credentials))
+  const [user, { principal }] = [credentials?.[0], context.access]
+  return async (secret) => {
+    const access = await admit(guard, context.peer, authorizationOf(guard, [user, secret]))
+    if (access.principal === principal) return access
+    throw new AmqpError('ACCESS_REFUSED', `the new secret belongs to ${access.principal}, but the connection to ${principal}`)
+  }
 }
 
 function credentialsOf({ mechanism, response }: Method<'connection.start-ok'>): (string | undefined)[] {
   if (mechanism === 'PLAIN') return response.toString().split('\0').slice(1)
   if (mechanism !== 'AMQPLAIN') throw new AmqpError('ACCESS_REFUSED', `use the mechanism PLAIN, AMQPLAIN or EXTERNAL, not ${mechanism}`)
   const table = new FieldReader(response).entries()
-  return [textIn(table, 'LOGIN'), textIn(table, 'PASSWORD')]
+  return [textOf(table.get('LOGIN')), textOf(table.get('PASSWORD'))]
 }
 
 /** Returns the maximum frame size that the client has chosen. */
@@ -74,9 +91,4 @@ export function frameMaxOf(tuneOk: Method<'connection.tune-ok'>): number {
   const frameMax = tuneOk.frameMax || FRAME_BYTES_MAX
   if (frameMax >= FRAME_BYTES_MIN && frameMax <= FRAME_BYTES_MAX) return frameMax
   throw new AmqpError('NOT_ALLOWED', `frame_max is ${frameMax}, expected ${FRAME_BYTES_MIN} to ${FRAME_BYTES_MAX}`)
-}
-
-function textIn(table: FieldTable, name: string): string | undefined {
-  const field = table.get(name)
-  return field?.type === 'S' ? field.value.toString() : undefined
 }

@@ -25,6 +25,7 @@ export const METHODS = {
   'connection.blocked': [10, 60, { reason: text }],
   'connection.unblocked': [10, 61, {}],
   'connection.update-secret': [10, 70, { secret: 'longString', reason: text }],
+  'connection.update-secret-ok': [10, 71, {}],
   'channel.open': [20, 10, { reserved: text }],
   'channel.open-ok': [20, 11, { reserved: 'long' }],
   'channel.flow': [20, 20, { active: 'bit' }],

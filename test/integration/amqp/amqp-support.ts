@@ -3,6 +3,7 @@ import net from 'node:net'
 import tls from 'node:tls'
 import { type ChannelModel, connect } from 'amqplib'
 import { onTestFinished } from 'vitest'
+import type { FieldTable } from '../../../broker/exchanges/message.ts'
 import { FieldWriter } from '../../../broker/exchanges/operations/field-codec.ts'
 import {
   encodeContentHeader,
@@ -47,6 +48,10 @@ export function publishHead(bodyBytes: number, channel = 1, properties: Buffer =
   return Buffer.concat([method(PUBLISH, channel), frame(FRAME_TYPES.header, encodeContentHeader(bodyBytes, properties), channel)])
 }
 
+const CLIENT_PROPERTIES: FieldTable = new Map([
+  ['capabilities', { type: 'F', value: new Map([['consumer_cancel_notify', { type: 't', value: true }]]) }],
+])
+
 /** Reads its socket only during `next`. */
 export class RawClient {
   readonly socket: net.Socket
@@ -66,7 +71,7 @@ export class RawClient {
     const response = Buffer.from(`\0token\0${cluster.user?.token}`)
     return new RawClient(cluster).send(
       PROTOCOL_HEADER,
-      method({ is: 'connection.start-ok', properties: new Map(), mechanism: 'PLAIN', response, locale: '' }, 0),
+      method({ is: 'connection.start-ok', properties: CLIENT_PROPERTIES, mechanism: 'PLAIN', response, locale: '' }, 0),
       method({ is: 'connection.tune-ok', channelMax: 0, frameMax: 0, heartbeat: 0, ...tune }, 0),
       method({ is: 'connection.open', virtualHost: '/', reserved: '', insist: false }, 0),
       method({ is: 'channel.open', reserved: '' }),

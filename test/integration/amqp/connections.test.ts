@@ -2,18 +2,20 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { type ChannelModel, credentials, type Message } from 'amqplib'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { PROTOCOL_HEADER } from '../../../broker/transport/amqp/frames.ts'
 import { ADMIN, guardedNodes } from '../auth/auth-support.ts'
-import type { TestNode } from '../cluster-support.ts'
+import { clusterOf, type TestNode } from '../cluster-support.ts'
 import { certificate, giveCertificate } from '../tls-support.ts'
-import { Deployment, shareCluster, TOPOLOGIES } from '../topologies.ts'
+import { Deployment, eventually, shareCluster, TOPOLOGIES } from '../topologies.ts'
 import { amqpAt, amqpTo, body, method, publishHead, RawClient } from './amqp-support.ts'
+import { channelTo, readyIn, send } from './channel-support.ts'
 
 const MIB = 1024 * 1024
 
 const closeOf = (connection: ChannelModel): Promise<string> =>
   new Promise((resolve) => connection.on('close', (error) => resolve(String(error))))
+const updateSecret = (secret: string): Buffer => method({ is: 'connection.update-secret', secret: Buffer.from(secret), reason: '' }, 0)
 const consume = (name: string): Buffer =>
   method({
     is: 'basic.consume',
@@ -46,6 +48,35 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('splits a body at the frame_max of the client', async () => {
     const client = RawClient.open(cluster(), { frameMax: 4096 }).send(publishHead(5000), body(2500), body(2500))
     expect((await client.next('content body')).bytes.length).toBe(4088)
+  })
+
+  it('sends a content header whole even if it exceeds the frame_max of the client, as RabbitMQ does', async () => {
+    const channel = await channelTo(cluster())
+    await channel.assertQueue('headers')
+    await send(channel, 'headers', ['a'], { headers: { large: 'x'.repeat(20_000) } })
+    const client = RawClient.open(cluster(), { frameMax: 8192 }).send(
+      method({ is: 'basic.get', reserved: 0, name: 'headers', noAck: true }),
+    )
+    const { properties } = await client.next('content header')
+    expect(properties.length).toBeGreaterThan(20_000)
+    expect(await client.send(publishHead(0, 1, properties)).error()).toMatch(/^501 .*frame_max of 8192/)
+  })
+
+  it('accepts a secret update only after the handshake', async () => {
+    const secret = cluster().user?.token ?? 'anything'
+    await (await amqpTo(cluster())).updateSecret(Buffer.from(secret), '')
+    expect(await new RawClient(cluster()).send(PROTOCOL_HEADER, updateSecret(secret)).error()).toMatch(
+      /^503 .*expected connection.start-ok/,
+    )
+  })
+
+  it('confirms the deletion of a queue before it cancels the consumers of the same channel', async () => {
+    await (await channelTo(cluster())).assertQueue('deleted')
+    const remove = method({ is: 'queue.delete', reserved: 0, name: 'deleted', ifUnused: false, ifEmpty: false, noWait: false })
+    const client = RawClient.open(cluster()).send(consume('deleted'), remove)
+    const { consumerTag } = await client.next('basic.consume-ok')
+    await client.next('queue.delete-ok')
+    expect(await client.next('basic.cancel')).toMatchObject({ consumerTag })
   })
 
   it('stores unconfirmed messages before it acknowledges the end of the connection', async () => {
@@ -91,6 +122,28 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const closed = closeOf(await amqpTo(cluster(), { user: await cluster().createUser('revoked') }))
     await cluster().admin.admin.users.deleteToken('revoked', 'test')
     expect(await closed).toContain('320')
+  })
+
+  it('depends only on the new token after a secret update', async () => {
+    const { users } = cluster().admin.admin
+    const user = await cluster().createUser('renewed', [{ operation: 'all', topic: '*' }])
+    const token = await users.createToken('renewed', 'next')
+    await cluster().untilInSync()
+    const connection = await amqpTo(cluster(), { user })
+    const closed = closeOf(connection)
+    const channel = await connection.createChannel()
+    await connection.updateSecret(Buffer.from(token), 'rotation')
+    await users.deleteToken('renewed', 'test')
+    await cluster().untilInSync()
+    await channel.checkExchange('amq.direct')
+    await users.deleteToken('renewed', 'next')
+    expect(await closed).toContain('320')
+  })
+
+  it('refuses a secret update with an invalid token, or with that of another user', async () => {
+    const { token } = await cluster().createUser('other')
+    expect(await RawClient.open(cluster()).send(updateSecret('wrong')).error()).toMatch(/^403 .*token/)
+    expect(await RawClient.open(cluster()).send(updateSecret(token)).error()).toMatch(/^403 .*belongs to User:other/)
   })
 
   it('reports that a quota blocks the connection', async () => {
@@ -140,6 +193,18 @@ it('counts connections, and closes them when the node stops', async () => {
   expect(await closed).toContain('320')
 })
 
+it.each(['connectionsMax', 'connectionsPerAddressMax'])('refuses connections beyond %s until one closes', async (limit) => {
+  const [node] = (await clusterOf(1)) as [TestNode]
+  node.limits = { [limit]: 2 }
+  await node.start()
+  const connect = () => amqpAt(`amqp://${node.address}`)
+  const [first, second] = [await connect(), await connect()]
+  await expect(connect()).rejects.toThrow(/Socket closed|ECONNRESET|EPIPE/)
+  await first.createChannel()
+  await second.close()
+  await eventually(async () => void (await connect()))
+})
+
 it('disconnects a stalled publisher whose memory another one needs', async () => {
   const cluster = await Deployment.open({ limits: { produceInflightBytesMax: MIB } })
   const stalled = RawClient.open(cluster).send(method({ is: 'channel.open', reserved: '' }, 2), publishHead(MIB), publishHead(0, 2))
@@ -161,4 +226,28 @@ it('pauses deliveries to a client that does not read them', async () => {
   expect((await channel.checkQueue('unread')).messageCount).toBeGreaterThan(8)
   for (let count = 0; count < 48; count++)
     client.send(method({ is: 'basic.ack', tag: (await client.next('basic.deliver')).tag, multiple: false }))
+})
+
+it('stops reading from a client that reads no replies, and disconnects it after a minute', async () => {
+  const cluster = await Deployment.open()
+  const channel = await channelTo(cluster)
+  for (const queue of ['held', 'untouched']) {
+    await channel.assertQueue(queue)
+    await send(channel, queue, ['a'])
+  }
+  const client = RawClient.open(cluster).send(consume('held'))
+  await client.next('basic.deliver')
+  const redelivery = Promise.withResolvers()
+  await channel.consume('held', redelivery.resolve)
+  const realTimeout = setTimeout
+  const shortened = vi
+    .spyOn(globalThis, 'setTimeout')
+    .mockImplementation((run, ms, ...rest) => realTimeout(run, ms === 60_000 ? 2000 : ms, ...rest))
+  onTestFinished(() => shortened.mockRestore())
+  // The node returns each of these messages.
+  for (let count = 0; count < 500; count++) client.send(publishHead(100_000), body(100_000))
+  client.send(method({ is: 'basic.get', reserved: 0, name: 'untouched', noAck: true }))
+  expect(await redelivery.promise).toMatchObject({ fields: { redelivered: true } })
+  shortened.mockRestore()
+  expect(await readyIn(channel, 'untouched')).toBe(1)
 })

@@ -31,7 +31,6 @@ const CONNECTION_ERRORS: [string, ...Buffer[]][] = [
   ['540 NOT_IMPLEMENTED - method 1 of class 99', frame(1, hex('0063 0001'))],
   ['540 NOT_IMPLEMENTED - the immediate flag', method({ ...PUBLISH, immediate: true })],
   ['540 NOT_IMPLEMENTED - a prefetch size', method({ is: 'basic.qos', prefetchSize: 1, prefetchCount: 0, global: false })],
-  ['540 NOT_IMPLEMENTED - connection.update-secret', method({ is: 'connection.update-secret', secret: hex(''), reason: '' }, 0)],
 ]
 
 const CHANNEL_ERRORS: [string, ...Buffer[]][] = [
