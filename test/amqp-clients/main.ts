@@ -1,28 +1,27 @@
 /**
- * Installs unmodified AMQP clients, and tests them against three nodes with TLS and ACLs. Needs Python with pip.
+ * Installs unmodified AMQP clients, and tests their features on one node and on three nodes with TLS and ACLs. Then kills their workers
+ * and each of the three nodes. Needs Python with pip, and Java 17 with Maven.
  *
- *   node scripts/run.mjs test/amqp-clients/main.ts [pika] [celery] [celery-oldest] [amqplib]
+ *   node scripts/run.mjs test/amqp-clients/main.ts [--quick] [CLIENT...]
  *
+ * `--quick` tests amqplib, pika and Celery on three nodes, and crashes only with amqplib.
  * The first failure ends the run with status 1, and keeps the nodes' logs.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { flagsOf, knownOf } from '../../scripts/flags.ts'
-import { installed, pipInstall, pythonCommand } from '../kafka-clients/install.ts'
+import { installed } from '../kafka-clients/install.ts'
 import { Program } from '../kafka-clients/program.ts'
-import { startAmqpCluster } from '../support/amqp-servers.ts'
+import { startAmqpCluster, startAmqpNode } from '../support/amqp-servers.ts'
 import { caFileIn } from '../support/secured-cluster.ts'
-import { checkNodeCrashes } from './node-crashes.ts'
+import { amqplib, CLIENTS, QUICK_CLIENTS } from './clients.ts'
+import { checkCrashes } from './crashes.ts'
 
-const CLIENTS = {
-  pika: { program: 'run_pika.py', packages: ['pika==1.3.2'] },
-  celery: { program: 'run_celery.py', packages: ['celery==5.7.0', 'kombu==5.7.0', 'amqp==5.4.2'] },
-  'celery-oldest': { program: 'run_celery.py', packages: ['celery==5.4.0', 'kombu==5.4.2', 'amqp==5.2.0'] },
-}
-
-const { positionals: names } = flagsOf({ allowPositionals: true, options: {} })
-knownOf('client', names, [...Object.keys(CLIENTS), 'amqplib'])
+const { positionals: names, values } = flagsOf({ allowPositionals: true, options: { quick: { type: 'boolean', default: false } } })
+const clients = values.quick ? QUICK_CLIENTS : CLIENTS
+const known = clients.map(({ name }) => name)
+knownOf('client', names, known)
 
 const directory = mkdtempSync(join(tmpdir(), 'tidemark-amqp-clients-'))
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
@@ -31,14 +30,20 @@ process.on('exit', (status) => {
   else console.log(`the data and the logs are in ${directory}`)
 })
 
-const { nodes, urls } = await startAmqpCluster(directory)
-const environment = ['env', `AMQP_URL=${urls[0]}`, `WORKER_URL=${urls.at(-1)}`, `SSL_CERT_FILE=${caFileIn(directory)}`]
-for (const [name, { program, packages }] of Object.entries(CLIENTS)) {
+const cluster = await startAmqpCluster(directory)
+const topologies = { ...(!values.quick && { 'one node': [await startAmqpNode(directory)] }), 'three secured nodes': cluster.urls }
+const crashCommands = new Map<string, readonly string[]>()
+for (const client of clients) {
+  const { name, version } = client
   if (names.length > 0 && !names.includes(name)) continue
-  const version = packages.join(' ')
-  const path = await installed({ name: `amqp-${name}`, version, install: (target) => pipInstall(target, ...packages) })
-  const checks = await new Program([...environment, ...pythonCommand(path)], join(import.meta.dirname, program)).done()
-  console.log(`${version} passed: ${checks.join(', ')}`)
+  const program = await client.prepare(await installed({ ...client, name: `amqp-${name}` }), caFileIn(directory))
+  // Two versions of a client use the same queue names.
+  const virtualHost = name.endsWith('-oldest') ? '/oldest' : ''
+  const commandFor = (urls: readonly string[]) => ['env', `AMQP_URLS=${urls.map((url) => url + virtualHost).join(' ')}`, ...program]
+  console.log(`${name} (${version})`)
+  for (const [topology, urls] of Object.entries(topologies))
+    console.log(`  passed on ${topology}: ${(await new Program(commandFor(urls), 'check').done()).join(', ')}`)
+  if (!values.quick || client === amqplib) crashCommands.set(name, commandFor(cluster.urls))
 }
-if (names.length === 0 || names.includes('amqplib')) console.log(`amqplib passed: ${await checkNodeCrashes(nodes, urls)}`)
+await checkCrashes(cluster.nodes, crashCommands)
 process.exit(0)

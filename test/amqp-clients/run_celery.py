@@ -1,20 +1,21 @@
-"""Checks Celery against the broker at AMQP_URL. The worker is a child process, which connects to WORKER_URL."""
+"""The test program for Celery. See `clients.ts` for its commands."""
+import itertools
 import os
 import queue
 import ssl
 import subprocess
 import sys
 import threading
+import time
 
 import celery
 
 TIMEOUT = 120
-is_worker = sys.argv[1:] == ["work"]
-url = os.environ["WORKER_URL" if is_worker else "AMQP_URL"]
+urls = os.environ["AMQP_URLS"].split()
 
-app = celery.Celery("tasks", broker=url, backend="rpc://")
-app.conf.update(task_default_queue=f"celery-{celery.__version__}", task_acks_late=True, broker_transport_options={"confirm_publish": True})
-if url.startswith("amqps:"):
+app = celery.Celery("tasks", broker=urls, backend="rpc://")
+app.conf.update(task_acks_late=True, broker_transport_options={"confirm_publish": True})
+if urls[0].startswith("amqps:"):
     app.conf.broker_use_ssl = {"ca_certs": os.environ["SSL_CERT_FILE"], "cert_reqs": ssl.CERT_REQUIRED, "server_hostname": "localhost"}
 
 
@@ -37,8 +38,15 @@ def crash(task):
     return "redelivered"
 
 
+@app.task(ignore_result=True)
+def report(number):
+    # Celery redirects sys.stdout to its log.
+    os.write(1, b"%d\n" % number)
+
+
 def start_worker():
-    return subprocess.Popen([sys.executable, __file__, "work"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+    environment = {**os.environ, "AMQP_URLS": urls[-1]}
+    return subprocess.Popen([sys.executable, __file__, "work"], env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
 
 
 def exit_with_parent():
@@ -78,8 +86,19 @@ def check():
     worker.kill()
 
 
-if is_worker:
+def publish():
+    for number in itertools.count():
+        try:
+            report.delay(number)
+            print(number)
+        except celery.exceptions.OperationalError as error:
+            print(repr(error), file=sys.stderr)
+        time.sleep(0.05)
+
+
+def work():
     threading.Thread(target=exit_with_parent, daemon=True).start()
-    app.worker_main(["worker", "--pool=solo", "--concurrency=1", "--task-events", f"--hostname=worker-{os.getpid()}"])
-else:
-    check()
+    app.worker_main(["--quiet", "worker", "--pool=solo", "--concurrency=1", "--task-events", f"--hostname=worker-{os.getpid()}"])
+
+
+{"check": check, "publish": publish, "work": work}[sys.argv[1]]()

@@ -1,12 +1,15 @@
-"""Checks pika against the broker at AMQP_URL."""
+"""The test program for pika. See `clients.ts` for its commands."""
 import datetime
 import decimal
+import itertools
 import os
+import sys
 import time
 
 import pika
 
-connection = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"]))
+nodes = [pika.URLParameters(url) for url in os.environ["AMQP_URLS"].split()]
+numbers = itertools.count()
 
 
 def receive(channel, queue):
@@ -46,7 +49,7 @@ def competing_consumers(channel):
     for _ in range(5):
         channel.basic_publish("", "shared", b"")
     while len(consumers) < 4:
-        connection.process_data_events(None)
+        channel.connection.process_data_events(None)
     assert sorted(consumers) == list("aabb"), consumers
 
 
@@ -55,10 +58,10 @@ def direct_reply_to(channel):
     channel.queue_declare("requests", durable=True)
     channel.basic_consume("amq.rabbitmq.reply-to", lambda *delivery: replies.append(delivery[3]), auto_ack=True)
     channel.basic_publish("", "requests", b"ping", pika.BasicProperties(reply_to="amq.rabbitmq.reply-to"))
-    with connection.channel() as server:
+    with channel.connection.channel() as server:
         server.basic_publish("", receive(server, "requests")[1].reply_to, b"pong")
     while not replies:
-        connection.process_data_events(0.1)
+        channel.connection.process_data_events(0.1)
     assert replies == [b"pong"]
 
 
@@ -83,8 +86,40 @@ def transactions(channel):
     assert channel.basic_get("committed")[2] == b"b"
 
 
-for check in [typed_properties, topics_and_returns, competing_consumers, direct_reply_to, retry_queue, transactions]:
-    with connection.channel() as opened:
-        check(opened)
-    print(check.__name__)
-connection.close()
+def check():
+    with pika.BlockingConnection(nodes[0]) as connection:
+        for feature in [typed_properties, topics_and_returns, competing_consumers, direct_reply_to, retry_queue, transactions]:
+            with connection.channel() as channel:
+                feature(channel)
+            print(feature.__name__)
+
+
+def publish(channel, queue):
+    channel.confirm_delivery()
+    for number in numbers:
+        channel.basic_publish("", queue, str(number))
+        print(number)
+        time.sleep(0.05)
+
+
+def work(channel, queue):
+    channel.basic_qos(prefetch_count=20)
+    for method, _, body in channel.consume(queue):
+        print(body.decode())
+        channel.basic_ack(method.delivery_tag)
+
+
+def stay_connected(use):
+    for node in itertools.cycle(nodes):
+        try:
+            channel = pika.BlockingConnection(node).channel()
+            use(channel, channel.queue_declare("pika.numbers", durable=True).method.queue)
+        except (pika.exceptions.AMQPError, OSError) as error:
+            print(repr(error), file=sys.stderr)
+            time.sleep(0.1)
+
+
+if sys.argv[1] == "check":
+    check()
+else:
+    stay_connected({"publish": publish, "work": work}[sys.argv[1]])

@@ -2,6 +2,7 @@
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pipInstall, pythonCommand, run } from '../kafka-clients/install.ts'
+import { mavenClient } from '../support/maven-client.ts'
 import type { SqsClient } from './contract.ts'
 
 const here = import.meta.dirname
@@ -60,26 +61,10 @@ const sqsConsumer: SqsClient = {
   prepare: async (directory, caFile) => [`NODE_EXTRA_CA_CERTS=${caFile}`, process.execPath, join(directory, 'run-sqs-consumer.mjs')],
 }
 
-/** Defines a Java client, whose test program is in `<name>/`. */
-function java(name: string, version: string): SqsClient {
-  return {
-    name,
-    version,
-    sources: [join(here, name)],
-    async install(directory) {
-      cpSync(join(here, name), directory, { recursive: true })
-      await run(directory, 'mvn', '-q', '-B', `-Dclient=${version}`, 'dependency:copy-dependencies', '-DoutputDirectory=libraries')
-      await run(directory, 'javac', '-cp', 'libraries/*', '-d', '.', 'Client.java')
-    },
-    async prepare(directory, caFile) {
-      const [store, password] = [`${caFile}.${name}.p12`, 'changeit']
-      await run(directory, 'keytool', '-importcert', '-noprompt', '-file', caFile, '-keystore', store, '-storepass', password)
-      const trust = [`-Djavax.net.ssl.trustStore=${store}`, `-Djavax.net.ssl.trustStorePassword=${password}`]
-      const classes = `${directory}:${join(directory, 'libraries/*')}`
-      return ['java', '-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', ...trust, '-cp', classes, 'tasks.Client']
-    },
-  }
-}
-
 export const QUICK_CLIENTS: readonly SqsClient[] = [celery, oldestCelery, sqsConsumer]
-export const CLIENTS: readonly SqsClient[] = [boto3, ...QUICK_CLIENTS, java('spring', '4.1.0'), java('jms', '2.1.4')]
+export const CLIENTS: readonly SqsClient[] = [
+  boto3,
+  ...QUICK_CLIENTS,
+  mavenClient(join(here, 'spring'), '4.1.0'),
+  mavenClient(join(here, 'jms'), '2.1.4'),
+]
