@@ -749,7 +749,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the job was rejected or has exhausted its attempts',
-    help: 'See the message for the reason. The job is in the dead-letter topic, unless `jobs.overdue=drop` has dropped it.',
+    help: 'See the message for the reason. The job moves to the dead-letter topic in the background, unless `jobs.overdue=drop` has dropped it.',
   },
   JOB_SUPERSEDED: {
     number: 1066,

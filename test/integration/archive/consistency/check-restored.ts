@@ -70,6 +70,10 @@ export async function checkResumed(tm: Tidemark): Promise<number> {
     const jobs = await checkResults(tm)
     await untilStable(tm, 'receipts')
     await eventually(async () => expectSame('receipts', await valuesOf(tm, 'receipts'), payable(jobs)))
+    // A job is reported as failed before its letter is written.
+    await eventually(async () =>
+      expect(await tm.admin.queues.describe({ topic: 'jobs' })).toMatchObject(PARTITIONS.map(() => ({ dead: 0 }))),
+    )
     // A crash can leave two dead letters for one job.
     const letters = new Set(await valuesOf(tm, deadLetterTopic('jobs', QUEUE.group)))
     expectSame('dead letters', [...letters], jobs.filter(isRejected))
