@@ -111,6 +111,32 @@ const SHARED_DECODER_LINES: Plugin = {
   },
 }
 
+const UNARY_METHOD =
+  /\{\s+path: ("[^"]+"),\s+requestStream: false,\s+responseStream: false,\s+requestSerialize: \(value\) => Buffer\.from\((\S+)\.encode\(value\)\.finish\(\)\),\s+requestDeserialize: \(value\) => \2\.decode\(value\),\s+responseSerialize: \(value\) => Buffer\.from\((\S+)\.encode\(value\)\.finish\(\)\),\s+responseDeserialize: \(value\) => \3\.decode\(value\)\s+\}/g
+
+const METHOD_HELPER = `
+function unaryMethodOf(path, Request, Response) {
+  return {
+    path,
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value) => Buffer.from(Request.encode(value).finish()),
+    requestDeserialize: (value) => Request.decode(value),
+    responseSerialize: (value) => Buffer.from(Response.encode(value).finish()),
+    responseDeserialize: (value) => Response.decode(value),
+  };
+}
+`
+
+/** Does the same for the generated definitions of unary methods. */
+const SHARED_METHOD_LINES: Plugin = {
+  name: 'shared-method-lines',
+  renderChunk(code) {
+    const shared = code.replaceAll(UNARY_METHOD, 'unaryMethodOf($1, $2, $3)')
+    return shared === code ? null : shared + METHOD_HELPER
+  },
+}
+
 const FIELD_CASE = /case \d+: \{\s+if \(tag !== (\d+)\) \{\s+break;\s+\}/g
 /** A repeated number has two tags: one for a single value, and one with wire type 2 for packed values. */
 const PACKED_FIELD_CASE = /case (\d+):(?= \{\s+if \(tag === (\d+)\))/g
@@ -137,7 +163,15 @@ export async function buildLibrary(): Promise<OutputChunk[]> {
     renamed: { [GRPC]: '@grpc/grpc-js', [THREAD_POOL]: './client/queue/threads/pool.js' },
     bundled: BUNDLED,
     directory: 'library',
-    plugins: [USE_REAL_TIMERS, PORTABLE_REQUIRES, OPTIONAL_REQUIRES, PLAIN_EXPORTS, SHARED_DECODER_LINES, SWITCH_ON_TAG],
+    plugins: [
+      USE_REAL_TIMERS,
+      PORTABLE_REQUIRES,
+      OPTIONAL_REQUIRES,
+      PLAIN_EXPORTS,
+      SHARED_DECODER_LINES,
+      SHARED_METHOD_LINES,
+      SWITCH_ON_TAG,
+    ],
     groups: (loadedBy) => [
       { name: 'grpc', priority: 3, test: /node_modules[\\/]@grpc/ },
       { name: 'client', priority: 2, test: loadedBy(['client/connect']) },
