@@ -24,6 +24,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
   push: async () => (await import('./webhooks/webhook.ts')).addPush,
   route: async () => (await import('./routes/route.ts')).addRoute,
+  amqp: async () => (await import('./amqp/amqp.ts')).addAmqp,
   mirror: async () => (await import('./mirrors/mirror.ts')).addMirror,
   table: async () => (await import('./tables/table.ts')).addTable,
   schema: async () => (await import('./schemas/schema.ts')).addSchema,

@@ -121,6 +121,19 @@ export type {
   RouteProgress,
   UpdateRouteOptions,
 } from './admin/route-admin.ts'
+export type { AmqpAdmin } from './admin/amqp-admin.ts'
+export type {
+  AmqpBindingSpec,
+  AmqpConfiguration,
+  AmqpExchangeSpec,
+  AmqpQueueDescription,
+  AmqpQueueSpec,
+  AmqpResource,
+  AmqpSpec,
+  AmqpTopology,
+  DeleteAmqpOptions,
+  ListAmqpOptions,
+} from './admin/amqp-types.ts'
 export type { MirrorAdmin } from './admin/mirror-admin.ts'
 export type {
   CreateMirrorOptions,

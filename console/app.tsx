@@ -6,6 +6,7 @@ import { useLoaded } from './api/use-loaded.ts'
 import icon from './icon.svg'
 import { AccessPage } from './pages/access.tsx'
 import { ClusterPage } from './pages/cluster.tsx'
+import { ExchangesPage } from './pages/exchanges.tsx'
 import { GroupPage } from './pages/group.tsx'
 import { GroupsPage } from './pages/groups.tsx'
 import { LogIn } from './pages/log-in.tsx'
@@ -34,6 +35,7 @@ export const PAGES = [
   { name: 'topics', title: 'Topics', key: 't' },
   { name: 'groups', title: 'Groups', key: 'g' },
   { name: 'queues', title: 'Queues', key: 'q' },
+  { name: 'exchanges', title: 'Exchanges', key: 'e' },
   { name: 'routes', title: 'Routes', key: 'r' },
   { name: 'webhooks', title: 'Webhooks', key: 'w' },
   { name: 'schemas', title: 'Schemas', key: 's' },
@@ -124,6 +126,8 @@ function Page({ route }: { readonly route: Route }) {
       ) : (
         <QueuePage topic={name} group={second} route={route} />
       )
+    case 'exchanges':
+      return <ExchangesPage route={route} />
     case 'routes':
       return name === undefined ? <RoutesPage route={route} /> : <RoutePage name={name} />
     case 'webhooks':

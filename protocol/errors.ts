@@ -688,6 +688,13 @@ export const ERRORS = {
     text: 'a webhook with this name already exists with different settings',
     help: 'Choose another name, or change the existing webhook with `tidemark webhook update`.',
   },
+  UNKNOWN_AMQP_RESOURCE: {
+    number: 1110,
+    grpc: GRPC.NOT_FOUND,
+    retriable: false,
+    text: 'the exchange, queue or binding does not exist',
+    help: 'Check the name and the virtual host.',
+  },
   UNKNOWN_ROUTE: {
     number: 1054,
     grpc: GRPC.NOT_FOUND,

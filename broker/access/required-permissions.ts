@@ -110,6 +110,10 @@ export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermissi
   'Routes/PauseRoute': [group('read'), topic('read')],
   'Routes/ResumeRoute': [group('read'), topic('read'), topic('write')],
   'Routes/DeleteRoute': [group('read'), topic('read')],
+  // A binding instead needs `read` on its source and `write` on its destination.
+  'Amqp/DeclareAmqp': [topic('describe'), ...CREATE],
+  'Amqp/DeleteAmqp': [topic('delete')],
+  'Amqp/ListAmqp': [topic('describe')],
   'Mirrors/ListMirrors': [cluster('describe')],
   'Mirrors/CreateMirror': [cluster('alter')],
   'Mirrors/UpdateMirror': [cluster('alter')],

@@ -1,13 +1,15 @@
 /** Validates and compares the arguments of declarations. An unknown argument is refused if it starts with `x-`, and else ignored. Pure. */
 import { isUtf8 } from 'node:buffer'
 import { DELAY_MAX_MS } from '../../protocol/delays.ts'
-import { integerOf, isSameField, scalarText, textOf } from './fields.ts'
+import { integerOf, isSameField, itemsOf, scalarText, textOf } from './fields.ts'
 import type { FieldTable, FieldValue } from './message.ts'
 import { ExchangeError } from './operations/exchange-error.ts'
 import { SHORT_STRING_BYTES_MAX } from './operations/field-codec.ts'
 
 export const EXCHANGE_TYPES: readonly string[] = ['direct', 'fanout', 'topic', 'headers']
 export const DELAYED_TYPE = 'x-delayed-message'
+/** Lists the arguments that a redeclaration does not compare, because they replace a RabbitMQ policy that applications do not know. */
+export const OPERATOR_ARGUMENTS = 'x-operator-arguments'
 
 interface Rule {
   readonly expected: string
@@ -20,6 +22,7 @@ const NAME: Rule = {
   expected: 'a name in UTF-8',
   accepts: ({ type, value }) => type === 'S' && value.length <= SHORT_STRING_BYTES_MAX && isUtf8(value),
 }
+const NAMES: Rule = { expected: 'a list of names', accepts: (field) => field.type === 'A' && field.value.every(NAME.accepts) }
 /** Tunes RabbitMQ's storage or replication, and does not affect clients. */
 const HINT: Rule = { expected: '', accepts: () => true }
 
@@ -34,6 +37,7 @@ export const QUEUE_RULES: Rules = new Map([
   ['x-delivery-limit', integer(-1, Number.MAX_SAFE_INTEGER)],
   ['x-single-active-consumer', { expected: 'a boolean', accepts: ({ type }) => type === 't' }],
   ['x-queue-type', oneOf('classic', 'quorum')],
+  [OPERATOR_ARGUMENTS, NAMES],
   ['x-queue-mode', HINT],
   ['x-queue-version', HINT],
   ['x-queue-leader-locator', HINT],
@@ -44,6 +48,7 @@ export const QUEUE_RULES: Rules = new Map([
 
 export const EXCHANGE_RULES: Rules = new Map([
   ['alternate-exchange', NAME],
+  [OPERATOR_ARGUMENTS, NAMES],
   ['x-delayed-type', oneOf(...EXCHANGE_TYPES)],
 ])
 
@@ -101,8 +106,9 @@ export function invalidArgument(title: string, name: string, problem: string): E
 }
 
 export function checkSameArguments(title: string, rules: Rules, received: FieldTable, current: FieldTable): void {
+  const exempt = [OPERATOR_ARGUMENTS, ...itemsOf(current.get(OPERATOR_ARGUMENTS)).map(textOf)]
   for (const [name, rule] of rules) {
-    if (rule === HINT || isSameField(received.get(name), current.get(name))) continue
+    if (rule === HINT || exempt.includes(name) || isSameField(received.get(name), current.get(name))) continue
     const absent = name === 'x-queue-type' ? 'classic' : 'none'
     checkSame(title, name, scalarText(received.get(name)) ?? absent, scalarText(current.get(name)) ?? absent)
   }

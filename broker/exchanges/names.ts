@@ -34,3 +34,10 @@ export function titleOf(
 function escaped(name: string): string {
   return name.replace(ESCAPED, (text) => Buffer.from(text).toString('hex').toUpperCase().replace(/../g, '--$&'))
 }
+
+/** Reverses `resourceOf` for a built-in exchange, which has no stored entry with its virtual host. */
+export function virtualHostOf(resource: string): string {
+  const end = resource.lastIndexOf(HOST_SEPARATOR)
+  if (end < 0) return '/'
+  return resource.slice(0, end).replace(/(--[\dA-F]{2})+/g, (text) => Buffer.from(text.replaceAll('-', ''), 'hex').toString())
+}

@@ -1,6 +1,7 @@
 /** The services of a node that the exchanges use, and their calls to other nodes. */
 import type {
   AwaitMetadataRequest,
+  CountTemporaryQueuesResponse,
   DeliverRepliesRequest,
   QueueHomeRequest,
   QueueHomeResponse,
@@ -17,6 +18,7 @@ import type { Transactions } from '../transactions/transactions.ts'
 export interface RemoteExchanges {
   awaitMetadata(request: AwaitMetadataRequest): Promise<object>
   callQueueHome(request: QueueHomeRequest): Promise<QueueHomeResponse>
+  countTemporaryQueues(request: object): Promise<CountTemporaryQueuesResponse>
   deliverReplies(request: DeliverRepliesRequest): Promise<object>
 }
 

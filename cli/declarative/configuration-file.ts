@@ -20,8 +20,17 @@ const FILE_BYTES_MAX = 64 * 1024 * 1024
 
 export interface ConfigurationFile {
   readonly configuration: Configuration
+  /** Set by a command that cannot prune. */
+  readonly hidesExtras?: boolean
   /** Formats a problem as `file:line:column: message`. */
   format(problem: ConfigurationProblem): string
+}
+
+export async function readText(path: string): Promise<{ readonly name: string; readonly text: string }> {
+  const name = path === '-' ? '<stdin>' : path
+  const bytes = await readInput(path, name, FILE_BYTES_MAX)
+  if (bytes === undefined) throw new TidemarkError('USAGE', `${name} cannot be read: it is larger than ${FILE_BYTES_MAX} bytes`)
+  return { name, text: asUsage(() => decodeText(bytes, name)) }
 }
 
 /** Calls `work` with the content of a file. If the file has problems, prints all of them and sets the exit status instead. */
@@ -30,10 +39,8 @@ export async function withConfigurationFile(
   options: GlobalOptions,
   work: (admin: Admin, file: ConfigurationFile) => Promise<void>,
 ): Promise<void> {
-  const name = path === '-' ? '<stdin>' : path
-  const bytes = await readInput(path, name, FILE_BYTES_MAX)
-  if (bytes === undefined) throw new TidemarkError('USAGE', `${name} cannot be read: it is larger than ${FILE_BYTES_MAX} bytes`)
-  const yaml = new YamlFile(asUsage(() => decodeText(bytes, name)))
+  const { name, text } = await readText(path)
+  const yaml = new YamlFile(text)
   if (yaml.value === undefined) return report(name, yaml.problems, options)
   const configuration = yaml.value as Configuration
   const locate = (problems: readonly ConfigurationProblem[]): FileProblem[] => problems.map((problem) => yaml.locate(problem))

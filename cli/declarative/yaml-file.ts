@@ -123,7 +123,7 @@ export class YamlFile {
 
   /** An empty section or topic is valid. An empty setting is not read as null, because that would reset it. */
   #empty(path: Path, offset: number): unknown {
-    if (path.length === 1) return undefined
+    if (path.length === 1 || (path.length === 2 && path[0] === 'amqp')) return undefined
     if (path.length === 2 && typeof path[1] === 'string') return {}
     return this.#fail(offset, 'the value is missing; to reset a setting, write null', path)
   }

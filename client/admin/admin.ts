@@ -25,6 +25,7 @@ import { PushAdmin } from './webhook-admin.ts'
 import { QuotaAdmin } from './quota-admin.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import { RuleAdmin } from './acl-admin.ts'
+import { AmqpAdmin } from './amqp-admin.ts'
 import { ArchiveAdmin } from './archive-admin.ts'
 import { MirrorAdmin } from './mirror-admin.ts'
 import { RouteAdmin } from './route-admin.ts'
@@ -199,6 +200,8 @@ export class Admin {
   readonly push: PushAdmin
   /** Manages routes, which copy matching records to another topic. */
   readonly routes: RouteAdmin
+  /** Manages the exchanges, queues and bindings of AMQP clients. */
+  readonly amqp: AmqpAdmin
   /** Manages mirrors, which copy topics from another cluster and keep their offsets. */
   readonly mirrors: MirrorAdmin
   /** Inspects the archive in the object store, and restores topics and clusters from it. */
@@ -218,6 +221,7 @@ export class Admin {
     this.schedules = new ScheduleAdmin(client)
     this.push = new PushAdmin(client)
     this.routes = new RouteAdmin(client)
+    this.amqp = new AmqpAdmin(client)
     this.mirrors = new MirrorAdmin(client)
     this.archive = new ArchiveAdmin(client)
     this.transactions = new TransactionAdmin(client)
@@ -236,7 +240,7 @@ export class Admin {
     return (await import('./declarative/apply.ts')).apply(this.#client, configuration, options)
   }
 
-  /** Exports topics, mirrors, ACLs, quotas, schedules, webhooks and routes, without secrets. Throws if the caller may not see all of them. */
+  /** Exports the resources that `apply` manages, without secrets. Throws if the caller may not see all of them. */
   async export(options: ExportOptions = {}): Promise<ExportedConfiguration> {
     return (await import('./declarative/export.ts')).exportConfiguration(this.#client, options)
   }

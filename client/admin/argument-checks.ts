@@ -124,6 +124,7 @@ const ADMIN: Table<Admin> = {
     resume: NAMED,
     delete: NAMED,
   },
+  amqp: { list: [{ ...CALL, vhost: true, counts: true }], declare: ['object', CALL], delete: ['object', 'options'] },
   mirrors: {
     create: ['name', 'options'],
     update: ['name', 'options'],

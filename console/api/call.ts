@@ -1,6 +1,7 @@
 /** Calls the gRPC API as JSON over HTTP. Requests are authenticated with a token kept in the tab's `sessionStorage`. */
 import type { handleUnaryCall } from '@grpc/grpc-js'
 import type { AccessServer } from '../../protocol/gen/tidemark/v1/access.ts'
+import type { AmqpServer } from '../../protocol/gen/tidemark/v1/amqp.ts'
 import type { ArchiveServer } from '../../protocol/gen/tidemark/v1/archive.ts'
 import type { BacklogsServer } from '../../protocol/gen/tidemark/v1/backlogs.ts'
 import type { ClusterServer } from '../../protocol/gen/tidemark/v1/cluster.ts'
@@ -19,6 +20,7 @@ import type { TransactionAdminServer } from '../../protocol/gen/tidemark/v1/tran
 
 interface Services {
   readonly Access: AccessServer
+  readonly Amqp: AmqpServer
   readonly Archive: ArchiveServer
   readonly Backlogs: BacklogsServer
   readonly Cluster: ClusterServer

@@ -1,5 +1,6 @@
 /** The services that clients may call. Made by scripts/gen-proto.ts. */
 import type { AccessService } from './tidemark/v1/access.ts'
+import type { AmqpService } from './tidemark/v1/amqp.ts'
 import type { ArchiveService } from './tidemark/v1/archive.ts'
 import type { BacklogsService } from './tidemark/v1/backlogs.ts'
 import type { ClusterService } from './tidemark/v1/cluster.ts'
@@ -22,6 +23,11 @@ export const CLIENT_SERVICES = {
     calls: ['authenticate', 'describeUsers', 'alterPasswords', 'removeUsers', 'createToken', 'createAccessKey', 'removeToken', 'listRules', 'addRules', 'removeRules', 'checkAccess'],
     streams: [],
     load: async (): Promise<typeof AccessService> => (await import('./tidemark/v1/access.ts')).AccessService,
+  },
+  Amqp: {
+    calls: ['listAmqp', 'declareAmqp', 'deleteAmqp'],
+    streams: [],
+    load: async (): Promise<typeof AmqpService> => (await import('./tidemark/v1/amqp.ts')).AmqpService,
   },
   Archive: {
     calls: ['describeArchive', 'listArchive', 'verifyArchive', 'createRestorePoint', 'restoreTopic', 'restoreCluster'],

@@ -22,7 +22,7 @@ export const NODE_SERVICES = {
     load: async (): Promise<typeof ControllerService> => (await import('./tidemark/v1/controller.ts')).ControllerService,
   },
   ExchangeNodes: {
-    calls: ['awaitMetadata', 'callQueueHome', 'deliverReplies'],
+    calls: ['awaitMetadata', 'callQueueHome', 'deliverReplies', 'countTemporaryQueues'],
     streams: [],
     load: async (): Promise<typeof ExchangeNodesService> => (await import('./tidemark/v1/exchange_nodes.ts')).ExchangeNodesService,
   },

@@ -32,6 +32,7 @@ const SUBJECTS: readonly Subject[] = [
   { file: 'admin-schedules.md', title: 'Admin: schedules and delayed records', pattern: /^client\/admin\/(schedule|delayed)-/ },
   { file: 'admin-routes.md', title: 'Admin: routes and webhooks', pattern: /^client\/admin\/(route|webhook)-/ },
   { file: 'admin-security.md', title: 'Admin: users, ACLs and quotas', pattern: /^client\/admin\/(user|acl|quota)-/ },
+  { file: 'admin-amqp.md', title: 'Admin: exchanges, AMQP queues and bindings', pattern: /^client\/admin\/amqp-/ },
   { file: 'admin-mirrors.md', title: 'Admin: mirrors', pattern: /^client\/admin\/mirror-/ },
   { file: 'admin-archive.md', title: 'Admin: archive', pattern: /^client\/admin\/archive-/ },
   { file: 'admin-declarative.md', title: 'Admin: declarative configuration', pattern: /^client\/admin\/declarative\// },

@@ -1,6 +1,7 @@
 /** Encodes a gRPC call as a fuzz input: a method selector and a message. */
 import type { MethodDefinition } from '@grpc/grpc-js'
 import { AccessService } from '../../protocol/gen/tidemark/v1/access.ts'
+import { AmqpService } from '../../protocol/gen/tidemark/v1/amqp.ts'
 import { ArchiveService } from '../../protocol/gen/tidemark/v1/archive.ts'
 import { ArchiveReportsService } from '../../protocol/gen/tidemark/v1/archive_reports.ts'
 import { BacklogsService } from '../../protocol/gen/tidemark/v1/backlogs.ts'
@@ -71,6 +72,7 @@ const CODECS = new Map(
     SchemasService,
     ArchiveService,
     ArchiveReportsService,
+    AmqpService,
     MirrorsService,
     MirrorNodesService,
     ExchangeNodesService,

@@ -5,6 +5,7 @@ import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { Exchanges } from '../exchanges.ts'
 import type { ExchangeDeps, RemoteExchanges } from '../services.ts'
+import { MemoryStore } from '../stores/memory-store.ts'
 import { METADATA_WAIT_MS } from '../topology-client.ts'
 
 export function nodeCalls({
@@ -26,6 +27,12 @@ export function nodeCalls({
       const stored = findQueue(view.image, resource)
       if (stored?.id !== id) throw new TidemarkError('UNKNOWN_TOPIC', `no queue ${JSON.stringify(resource)}`)
       return exchanges.queueOf(stored).serve(call)
+    },
+    async countTemporaryQueues() {
+      const queues = [...(lazyExchanges.present?.queues.values() ?? [])].flatMap(({ store, stored: { resource } }) =>
+        store instanceof MemoryStore && !store.isDrained ? { resource, ...store.counts } : [],
+      )
+      return { queues }
     },
     async deliverReplies({ messages }) {
       lazyExchanges.present?.replies.receive(messages)

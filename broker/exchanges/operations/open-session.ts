@@ -18,12 +18,17 @@ export async function openSession(
   events: SessionEvents,
 ): Promise<Session> {
   if (!virtualHost.isWellFormed()) throw new ExchangeError('NOT_ALLOWED', 'the name of a virtual host must be UTF-8')
+  return new NodeSession(await loadExchanges(lazyExchanges), context, virtualHost, events)
+}
+
+/** Throws unless this node can accept declarations. */
+export async function loadExchanges(lazyExchanges: LazyCoordinator<Exchanges>): Promise<Exchanges> {
   const node = await lazyExchanges.load()
   const { image } = node.broker.view
   node.broker.checkServing()
   checkAllNodesSupport(image, 'exchanges')
   if (!isRunning(image, node.topology.thisNode)) throw new TidemarkError('UNAVAILABLE', 'the node has not joined its cluster')
-  return new NodeSession(node, context, virtualHost, events)
+  return node
 }
 
 class NodeSession implements Session, OpenSession {

@@ -80,11 +80,12 @@ async function createQueue(scope: Scope, declaration: QueueDeclaration): Promise
   if (deadLetterExchange !== undefined) scope.authorize('read', name)
   if (deadLetterExchange) scope.authorize('write', deadLetterExchange)
   if (isTopic && (autoDelete || Number.isFinite(expiresMs))) scope.authorize('delete', name)
+  const topic = broker.view.image.topics.get(resource)
+  if (isTopic && topic !== undefined) checkTopic(resource, topic)
   const value = {
     resource,
     virtualHost,
     name,
-    id: isTopic ? await createTopic(scope, resource) : randomId(broker),
     durable,
     autoDelete,
     arguments: storedArguments(table),
@@ -92,20 +93,25 @@ async function createQueue(scope: Scope, declaration: QueueDeclaration): Promise
     session: exclusive ? scope.id : '',
     ...ownerOf(context),
   }
-  await scope.audit({ action: 'create', type: 'queue', name: resource }, () => node.topology.add({ $case: 'queue', value }))
+  await scope.audit({ action: 'create', type: 'queue', name: resource }, async () => {
+    const id = isTopic ? await createTopic(scope, resource) : randomId(broker)
+    await node.topology.add({ $case: 'queue', value: { ...value, id } })
+  })
 }
 
 /** Returns the topic id. Adopts an existing topic if it cannot lose messages, which also completes an interrupted declaration. */
 async function createTopic({ context, broker }: Scope, resource: string): Promise<string> {
-  const checkExisting = (topic: TopicMetadata | undefined): string => {
-    if (topic === undefined) throw new TidemarkError('UNAVAILABLE', `topic ${resource} was deleted during its creation`)
-    const { config, partitions, topicId } = topic
-    if (partitions.length === 1 && config.holdsUnfinished && !isCompacted(config) && !Number.isFinite(config.jobRetentionMs)) return topicId
-    const needs = 'one partition, retention.hold.unfinished=true, and neither compaction nor jobs.retention.ms'
-    throw new ExchangeError('PRECONDITION_FAILED', `topic ${resource} exists, and to become a queue it needs ${needs}`)
-  }
+  const checkExisting = (topic: TopicMetadata | undefined): string => checkTopic(resource, topic)
   await createManagedQueue(context, broker, { ...queueNameOf(resource), configs: TOPIC_SETTINGS, checkExisting })
   return checkExisting(broker.view.image.topics.get(resource))
+}
+
+function checkTopic(resource: string, topic: TopicMetadata | undefined): string {
+  if (topic === undefined) throw new TidemarkError('UNAVAILABLE', `topic ${resource} was deleted during its creation`)
+  const { config, partitions, topicId } = topic
+  if (partitions.length === 1 && config.holdsUnfinished && !isCompacted(config) && !Number.isFinite(config.jobRetentionMs)) return topicId
+  const needs = 'one partition, retention.hold.unfinished=true, and neither compaction nor jobs.retention.ms'
+  throw new ExchangeError('PRECONDITION_FAILED', `topic ${resource} exists, and to become a queue it needs ${needs}`)
 }
 
 /** Also replaces a deleted owner, without whom the queue cannot dead-letter. */

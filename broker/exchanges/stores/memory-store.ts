@@ -57,6 +57,10 @@ export class MemoryStore implements HomeStore {
     return this.#bytes === 0
   }
 
+  get counts(): { readonly ready: number; readonly unacknowledged: number } {
+    return { ready: this.#ready.size, unacknowledged: this.#leases.size }
+  }
+
   get wasRecentlyFull(): boolean {
     return this.#nowMs - this.#fullAtMs < FULL_WARNING_MS
   }

@@ -18,6 +18,7 @@ type Loader<Handlers> = (broker: Broker) => Promise<Handlers>
 
 const UNARY_HANDLERS: Readonly<Record<LazyServiceName, Loader<LoadedService['implementation']>>> = {
   Access: async (broker) => (await import('./services/access-service.ts')).createAccessService(broker),
+  Amqp: async (broker) => (await import('./services/amqp-service.ts')).createAmqpService(broker),
   Archive: async (broker) => (await import('./services/archive-services.ts')).createArchiveService(broker),
   ArchiveReports: async (broker) => (await import('./services/archive-services.ts')).createArchiveReportsService(broker),
   Backlogs: async (broker) => (await import('./services/backlogs-service.ts')).createBacklogsService(broker),

@@ -58,6 +58,7 @@ export function remoteNode(
     describeBacklog: async (topic) => (await call('Backlogs', 'describeBacklog', { topic })).partitions,
     awaitMetadata: (request) => call('ExchangeNodes', 'awaitMetadata', request),
     callQueueHome: (request) => call('ExchangeNodes', 'callQueueHome', request),
+    countTemporaryQueues: (request) => call('ExchangeNodes', 'countTemporaryQueues', request),
     deliverReplies: (request) => call('ExchangeNodes', 'deliverReplies', request),
     callRegistry: (request) => call('Schemas', 'callRegistry', request),
     advancePoint: (request) => call('ArchiveReports', 'advancePoint', request),

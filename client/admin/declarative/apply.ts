@@ -6,6 +6,7 @@ import type { ClusterClient } from '../../cluster-client.ts'
 import { checkKnown } from '../../known-options.ts'
 import { CONCURRENT_CHANGES_MAX } from '../change-queue.ts'
 import { planAcls } from './acls.ts'
+import { planAmqp } from './amqp.ts'
 import { readConfiguration } from './desired-state.ts'
 import { ApplyError, ConfigurationError } from './errors.ts'
 import { planMirrors } from './mirrors.ts'
@@ -65,8 +66,10 @@ function summaryOf({ unauthorized, extras, warnings }: Planner, stages: readonly
 async function plan(planner: Planner, configuration: Configuration): Promise<Stage[]> {
   const desired = await readConfiguration(configuration, planner.client)
   const users = new Set([...desired.acls.map(({ user }) => user), ...desired.quotas.flatMap(({ subject }) => subject.user || [])])
+  const amqp = await planAmqp(planner, desired.root.get('amqp').get('bindings'), desired.amqp)
   const stages = [
     ...(await planTopics(planner, desired.topics, desired.routes)),
+    ...amqp,
     ...(await planMirrors(planner, desired.mirrors)),
     ...(await planQuotas(planner, desired.root.get('quotas'), desired.quotas, users)),
     // Routes and webhooks start at the end of their topics, so they must exist before a new schedule writes its first record.

@@ -2,6 +2,7 @@
 import type { EncodingClient } from '../../serialization.ts'
 import type { Rule } from '../acl-admin.ts'
 import { readAcls } from './acls.ts'
+import { type DesiredAmqp, readAmqp } from './amqp-specs.ts'
 import { Field } from './field.ts'
 import { limitedSection } from './limits.ts'
 import { type DesiredMirror, readMirrors } from './mirror-specs.ts'
@@ -21,11 +22,12 @@ export interface DesiredState {
   readonly webhooks: readonly DesiredWebhook[]
   readonly routes: readonly DesiredRoute[]
   readonly mirrors: readonly DesiredMirror[]
+  readonly amqp: readonly DesiredAmqp[]
 }
 
 export async function readConfiguration(configuration: unknown, client?: EncodingClient): Promise<DesiredState> {
   const root = new Field(configuration ?? null)
-  root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes', 'mirrors'], { rules: 'acls', push: 'webhooks' })
+  root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes', 'mirrors', 'amqp'], { rules: 'acls', push: 'webhooks' })
   return {
     root,
     topics: readTopics(limitedSection(root, 'topics')),
@@ -35,5 +37,6 @@ export async function readConfiguration(configuration: unknown, client?: Encodin
     webhooks: readWebhooks(limitedSection(root, 'webhooks')),
     routes: readRoutes(limitedSection(root, 'routes'), root.get('webhooks')),
     mirrors: readMirrors(root.get('mirrors')),
+    amqp: readAmqp(root.get('amqp')),
   }
 }

@@ -1,5 +1,6 @@
 /** The options and the result of `Admin.export`. */
 import type { AdminCall } from '../admin-call.ts'
+import type { AmqpConfiguration } from '../amqp-types.ts'
 import type { AclSpec, MirrorSpec, QuotaSpec, RouteSpec, ScheduleSpec, TopicSpec, WebhookSpec } from './types.ts'
 
 /** The options of `admin.export`. */
@@ -37,6 +38,7 @@ export interface ExportedConfiguration {
     readonly webhooks?: Readonly<Record<string, ExportedWebhook>>
     readonly routes?: Readonly<Record<string, RouteSpec>>
     readonly mirrors?: Readonly<Record<string, ExportedMirror>>
+    readonly amqp?: AmqpConfiguration
   }
   /** Describes each resource or group of resources that was left out. */
   readonly omitted: readonly string[]

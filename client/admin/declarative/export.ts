@@ -15,6 +15,7 @@ import { QuotaAdmin } from '../quota-admin.ts'
 import { RouteAdmin } from '../route-admin.ts'
 import { PushAdmin } from '../webhook-admin.ts'
 import { isExpressible } from './acls.ts'
+import { amqpSpec, currentTopology } from './amqp-specs.ts'
 import { aclSpec, newReference, quotaSpec, routeSpec, scheduleSpec, topicSpec, webhookSpec } from './export-specs.ts'
 import type { ExportedConfiguration, ExportedMirror, ExportOptions } from './export-types.ts'
 import { inRequests } from '../../transport/transport.ts'
@@ -50,6 +51,7 @@ class Exporter {
     const routes = await this.#list('routes', new RouteAdmin(client).list(call))
     const variables = new Set<string>()
     const mirrors = await this.#list('mirrors', this.#mirrors(variables))
+    const amqp = amqpSpec(await currentTopology(client, call))
     const used = [
       ...schedules.map(([, { to }]) => to),
       ...webhooks.map(({ topic }) => topic),
@@ -66,6 +68,7 @@ class Exporter {
       webhooks: Object.fromEntries(webhooks.map((webhook) => [webhook.name, webhookSpec(webhook, variables)])),
       routes: Object.fromEntries(routes.map((route) => [route.name, routeSpec(route)])),
       mirrors: Object.fromEntries(mirrors),
+      amqp,
     }
     const configuration = Object.fromEntries(Object.entries(sections).filter(([, section]) => Object.keys(section).length > 0))
     return { configuration, omitted: this.#omitted }

@@ -41,6 +41,8 @@ export class Planner {
   readonly topics = new Map<string, PlannedTopic>()
   /** The kinds of resources that a mirror copies, with its name. Copied entries look like local ones, so none of them is pruned. */
   readonly mirrored = new Map<PlannedChange['kind'], string>()
+  /** The topics of AMQP queues. Those of new queues have their initial settings, as `name=value`. */
+  readonly queueTopics = new Map<string, readonly string[]>()
   hasMirroredTopics = false
   #suggestions = 0
 

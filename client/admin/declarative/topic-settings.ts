@@ -81,7 +81,7 @@ export async function planAlterations(
 /** Reports the topic's own settings that the configuration omits, and returns those to reset. A fixed setting cannot be removed. */
 function prunedKeys(planner: Planner, { name, settings }: DesiredTopic, entries: readonly Setting[], current: Topics): string[] {
   const extras = entries.filter(({ key, source }) => source === 'topic' && !settings.has(key) && TOPIC_SETTINGS[key]?.fixed !== true)
-  const isOfQueue = isDerived(current.get(name) as TopicDescription, current)
+  const isOfQueue = planner.queueTopics.has(name) || isDerived(current.get(name) as TopicDescription, current)
   const keptBecause = (key: string): string | undefined => {
     if (current.get(name)?.mirror !== undefined) return 'the topic is mirrored'
     if (isOfQueue) return 'a queue created the topic and relies on its settings; to reset one, write null'

@@ -10,6 +10,7 @@ import { RouteAdmin } from '../route-admin.ts'
 import { affectsRetention, needsArchive, retentionWarnings } from '../retention-warnings.ts'
 import { alterTopicConfigs, createTopic, growTopic } from '../topic-changes.ts'
 import { inRequests } from '../../transport/transport.ts'
+import { withQueueSettings } from './amqp.ts'
 import { BATCH_SIZE, difference, type Planner, type Stage, type Step } from './planner.ts'
 import { targetDepths, withoutNewTarget } from './target-order.ts'
 import { type Alteration, normalized, planAlterations, withoutAmbiguities } from './topic-settings.ts'
@@ -33,7 +34,9 @@ export async function planTopics(planner: Planner, listed: readonly DesiredTopic
       isCompacted: configs['cleanup.policy']?.includes('compact'),
       maxMessageBytes,
     })
-  const desired = listed.map((topic) => withoutAmbiguities(planner, topic, current.get(topic.name)))
+  const desired = listed.map((topic) =>
+    withoutAmbiguities(planner, withQueueSettings(planner, topic, current.has(topic.name)), current.get(topic.name)),
+  )
   const missing = desired.filter(({ name }) => !current.has(name))
   const hasArchive = desired.some(({ settings }) => needsArchive(settings.keys())) ? await archiveEnabled(client, call) : undefined
   const defaults = missing.some(({ settings }) => settings.keys().some(affectsRetention)) ? await currentDefaults(client, call) : {}

@@ -4,6 +4,7 @@ import type { Duration, Size } from '../../../protocol/units.ts'
 import type { TopicName } from '../../topic.ts'
 import type { RuleOperation, RuleResource } from '../acl-admin.ts'
 import type { AdminCall } from '../admin-call.ts'
+import type { AmqpConfiguration } from '../amqp-types.ts'
 import type { MirrorSource } from '../mirror-types.ts'
 
 /** The desired state of resources. Omitted resources and settings are left unchanged unless you prune, and `null` resets a setting. */
@@ -16,6 +17,7 @@ export interface Configuration {
   readonly webhooks?: Readonly<Record<string, WebhookSpec>>
   readonly routes?: Readonly<Record<string, RouteSpec>>
   readonly mirrors?: Readonly<Record<string, MirrorSpec>>
+  readonly amqp?: AmqpConfiguration
 }
 
 /** A topic in a `Configuration`. Any topic setting can be given by name, such as `'cleanup.policy': 'compact'`. */
@@ -113,9 +115,9 @@ export interface MirrorSpec {
 
 /** One change of a plan. It contains no secrets. */
 export interface PlannedChange {
-  /** `delete` occurs only for an ACL, and only with `prune`. */
+  /** `delete` occurs only for an ACL or a binding, and only with `prune`. */
   readonly action: 'create' | 'update' | 'delete'
-  readonly kind: 'topic' | 'acl' | 'quota' | 'schedule' | 'webhook' | 'route' | 'mirror'
+  readonly kind: 'topic' | 'acl' | 'quota' | 'schedule' | 'webhook' | 'route' | 'mirror' | 'exchange' | 'queue' | 'binding'
   readonly name: string
   /** The settings that change, formatted for display. `from` is absent if the setting has no value yet. */
   readonly fields: readonly { readonly field: string; readonly from?: string; readonly to: string }[]
@@ -136,11 +138,11 @@ export interface ConfigurationProblem {
   readonly message: string
 }
 
-/** A setting or an ACL that the cluster has, and that the configuration omits although it names the resource or the user. */
+/** A setting, ACL or binding that the cluster has, and that the configuration omits although it names the resource or the user. */
 export interface ConfigurationExtra {
   readonly kind: PlannedChange['kind']
   readonly name: string
-  /** The setting and its value, formatted for display. Absent for an ACL. */
+  /** The setting and its value, formatted for display. Absent for an ACL or a binding. */
   readonly field?: string
   readonly value?: string
   /** Why `prune` does not remove it. Absent if it does. */
@@ -162,7 +164,7 @@ export interface ConfigurationPlan {
 /** The options of `admin.diff`. */
 export interface DiffOptions extends AdminCall {
   /**
-   * Also removes the `extras` of the plan. It deletes ACLs and resets settings, but deletes no other resource. If that can
+   * Also removes the `extras` of the plan. It deletes ACLs and bindings and resets settings, but deletes no other resource. If that can
    * delete records or widen access, `apply` requires `confirm`. Default: false.
    */
   readonly prune?: boolean

@@ -33,7 +33,7 @@ const READ_ONLY = words(`
   DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets,
   DescribeProducers, DescribeTransactions, ListTransactions, Routes/ListRoutes, Jobs/DescribeJobs, GET /queues/{topic}/status,
   GET /queues/{topic}/result, Archive/DescribeArchive, Archive/ListArchive, Archive/VerifyArchive,
-  Mirrors/ListMirrors, Mirrors/VerifyMirror`)
+  Mirrors/ListMirrors, Mirrors/VerifyMirror, Amqp/ListAmqp`)
 
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
@@ -114,6 +114,8 @@ function grpcSteps(receiver: string): Step[] {
     ['Push/TestSubscription', { name: 'hook' }, 'test push hook'],
     ['Push/PauseSubscription', { name: 'hook' }, 'pause push hook'],
     ['Push/DeleteSubscription', { name: 'hook' }, 'delete push hook'],
+    ['Amqp/DeclareAmqp', { resource: { kind: 'exchange', name: 'events', arguments: `{"a":"${SECRET}"}` } }, 'create exchange events'],
+    ['Amqp/DeleteAmqp', { resource: { kind: 'exchange', name: 'events' } }, 'delete exchange events'],
     ['Routes/CreateRoute', { name: 'copy', source: 'orders', target: 'begin', filter: [`key=${SECRET}`] }, 'create route copy'],
     ['Routes/UpdateRoute', { name: 'copy', filter: { conditions: [`value=${SECRET}`] } }, 'alter route copy'],
     ['Routes/PauseRoute', { name: 'copy' }, 'pause route copy'],

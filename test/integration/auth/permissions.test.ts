@@ -11,6 +11,7 @@ import {
 } from '../../../broker/access/required-permissions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
+import * as amqp from '../../../protocol/gen/tidemark/v1/amqp.ts'
 import * as archive from '../../../protocol/gen/tidemark/v1/archive.ts'
 import * as backlogs from '../../../protocol/gen/tidemark/v1/backlogs.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
@@ -59,6 +60,7 @@ it('S06 every gRPC call, Kafka API and HTTP route declares its required permissi
 })
 
 const SERVICES: Readonly<Record<string, object>> = {
+  Amqp: amqp.AmqpService,
   Archive: archive.ArchiveService,
   Backlogs: backlogs.BacklogsService,
   Cluster: cluster.ClusterService,
@@ -98,6 +100,7 @@ const yearly = (topic: string) => ({ name: topic, topic, cron: '@yearly', record
 /** No records are written to this webhook's topic, so its URL is never called. */
 const subscription = (topic: string, name: string) => ({ name, topic, url: 'https://localhost/' })
 const route = (topic: string, name: string) => ({ name, source: topic, target: `${topic}-copy` })
+const exchange = (name: string) => ({ resource: { kind: 'exchange', name } })
 const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Cluster/DescribeCluster': { request: () => ({}) },
   'Cluster/DescribeTopics': { request: (topic) => ({ topics: [topic] }) },
@@ -160,6 +163,12 @@ const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Push/ResumeSubscription': { request: (_, group) => ({ name: group }) },
   'Push/TestSubscription': { request: (_, group) => ({ name: group }) },
   'Push/DeleteSubscription': { request: (_, group) => ({ name: group }) },
+  'Amqp/DeclareAmqp': { request: exchange },
+  'Amqp/DeleteAmqp': { request: exchange },
+  'Amqp/ListAmqp': {
+    request: () => ({}),
+    sees: ({ resources }: amqp.ListAmqpResponse, topic) => resources.some(({ name }) => name === topic),
+  },
   'Routes/CreateRoute': { request: route },
   'Routes/UpdateRoute': { request: (_, group) => ({ name: group }) },
   'Routes/ListRoutes': { request: (_, group) => ({ name: group }) },
@@ -273,6 +282,7 @@ describe('S06 a call', () => {
       if (call !== 'Cluster/CreateTopics') await asAdmin('Cluster/CreateTopics', { topics: [{ name: topic, partitions: 1 }] })
       if (call.startsWith('Schedules/')) await asAdmin('Schedules/CreateSchedule', { schedule: yearly(topic) })
       if (call.startsWith('Push/')) await asAdmin('Push/CreateSubscription', { subscription: subscription(topic, group) })
+      if (call === 'Amqp/ListAmqp') await asAdmin('Amqp/DeclareAmqp', exchange(topic))
       if (call.startsWith('Routes/')) {
         await asAdmin('Cluster/CreateTopics', { topics: [{ name: `${topic}-copy`, partitions: 1 }] })
         await asAdmin('Routes/CreateRoute', route(topic, group))
@@ -353,6 +363,7 @@ function completed(call: string, partial: object): object {
   const name = `${call.split('/')[1]?.replace('Stream', '')}Request`.replace(/^(RetryJob|RunJobNow)/, 'RerunJob')
   const modules = [
     access,
+    amqp,
     archive,
     backlogs,
     cluster,

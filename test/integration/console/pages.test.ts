@@ -9,6 +9,8 @@ import { faultsOf } from './visit.ts'
 /** The buttons that open a dialog, and their pages. */
 const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
   ['#/queues?tab=schedules', 'New schedule'],
+  ['#/exchanges?tab=binding', 'New binding'],
+  ['#/exchanges', 'Delete exchange'],
   ['#/routes', 'New route'],
   ['#/webhooks', 'New webhook'],
   ['#/webhooks/invoices', 'Send now'],
@@ -35,6 +37,9 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['#/queues/orders/mailers?tab=dead', 'too late'],
   ['#/queues/orders/mailers?tab=partitions', 'Start offset'],
   ['#/queues?tab=schedules', 'nightly'],
+  ['#/exchanges', 'fanout'],
+  ['#/exchanges?tab=queue', 'transient'],
+  ['#/exchanges?tab=binding', 'queue replies'],
   ['#/routes', 'archive'],
   ['#/routes/archive', 'Source partitions'],
   ['#/webhooks', 'invoices'],
@@ -70,6 +75,9 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     }
     await cluster.createTopic('archived', { partitions: 1 })
     await tm.admin.routes.create('archive', { from: 'orders', to: 'archived', filter: 'key=c1', start: 'earliest' })
+    await tm.admin.amqp.declare({ kind: 'exchange', name: 'events', type: 'fanout' })
+    await tm.admin.amqp.declare({ kind: 'queue', name: 'replies', durable: false })
+    await tm.admin.amqp.declare({ kind: 'binding', source: 'events', destination: 'replies' })
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => void response.writeHead(422).end('no total')
     await tm.admin.push.create('invoices', { topic: 'orders', url: receiver.url, start: 'earliest' })

@@ -23,6 +23,7 @@ const WITHOUT_OBJECT_RESULT = Object.entries({
   'tm.admin.schedules': 'pause resume delete runNow adopt',
   'tm.admin.push': 'update rotateSecret pause resume delete',
   'tm.admin.routes': 'update pause resume delete',
+  'tm.admin.amqp': 'delete',
   'tm.admin.mirrors': 'update pause resume delete',
   producer: 'enqueue ready flush close',
   consumer: 'run seek pause resume',
@@ -194,6 +195,8 @@ it('every result, event and error of the public API works with JSON.stringify', 
   await useTransactions(tm)
   await useDeliveries(tm)
   await useMirrors(tm)
+  await tm.admin.amqp.declare({ kind: 'queue', name: 'tasks', arguments: { 'x-max-length': 5n } })
+  await tm.admin.amqp.list()
   await untilArchived(cluster)
   await Promise.all([tm.admin.archive.list(), tm.admin.archive.verify(), tm.admin.archive.createPoint()])
   await tm.admin.archive.restoreTopic('orders', { as: 'restored' })

@@ -42,6 +42,7 @@ const WEBHOOK_URL = 'http://127.0.0.1:1/'
 const queueOf = (name: string) => ({ topic: name, group: name })
 const ruleOf = (name: string) => ({ user: name, operation: 'read', topic: name }) as const
 const createRoute = (admin: Admin, name: string) => admin.routes.create(name, { from: name, to: 'target' })
+const declareExchange = (admin: Admin, name: string) => admin.amqp.declare({ kind: 'exchange', name })
 const createWebhook = (admin: Admin, name: string) => admin.push.create(name, { topic: name, url: WEBHOOK_URL })
 const createSchedule = (admin: Admin, name: string) => admin.schedules.create(name, { cron: '@yearly', to: name, value: 'tick' })
 const createQueue = (admin: Admin, name: string) => admin.queues.reset(queueOf(name), 'earliest')
@@ -212,6 +213,11 @@ const METHODS: Table<Admin> = {
     pause: { rpc: 'pauseRoute', ...after(createRoute), run: (admin, name) => admin.routes.pause(name) },
     resume: { rpc: 'resumeRoute', ...after(createRoute), run: (admin, name) => admin.routes.resume(name) },
     delete: { rpc: 'deleteRoute', ...after(createRoute), run: (admin, name) => admin.routes.delete(name) },
+  },
+  amqp: {
+    list: 'reads',
+    declare: { rpc: 'declareAmqp', run: declareExchange, retryResult: { created: false } },
+    delete: { rpc: 'deleteAmqp', ...after(declareExchange), run: (admin, name) => admin.amqp.delete({ kind: 'exchange', name }) },
   },
   mirrors: {
     list: 'reads',

@@ -9,6 +9,7 @@ export function createExchangeNodesService(broker: Broker): ExchangeNodesServer 
   return {
     awaitMetadata: unary((request) => calls.awaitMetadata(request)),
     callQueueHome: unary((request) => calls.callQueueHome(request)),
+    countTemporaryQueues: unary((request) => calls.countTemporaryQueues(request)),
     deliverReplies: unary((request) => calls.deliverReplies(request)),
   }
 }

@@ -107,6 +107,23 @@ export interface DeliverRepliesRequest {
 export interface DeliverRepliesResponse {
 }
 
+/** The request of CountTemporaryQueues. */
+export interface CountTemporaryQueuesRequest {
+}
+
+/** The result of CountTemporaryQueues. */
+export interface CountTemporaryQueuesResponse {
+  /** Empty queues are omitted. */
+  queues: QueueCounts[];
+}
+
+/** The message counts of a queue. */
+export interface QueueCounts {
+  resource: string;
+  ready: number;
+  unacknowledged: number;
+}
+
 function createBaseAwaitMetadataRequest(): AwaitMetadataRequest {
   return { metadataVersion: 0 };
 }
@@ -958,6 +975,155 @@ export const DeliverRepliesResponse: MessageFns<DeliverRepliesResponse> = {
   },
 };
 
+function createBaseCountTemporaryQueuesRequest(): CountTemporaryQueuesRequest {
+  return {};
+}
+
+export const CountTemporaryQueuesRequest: MessageFns<CountTemporaryQueuesRequest> = {
+  encode(_: CountTemporaryQueuesRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CountTemporaryQueuesRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCountTemporaryQueuesRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseCountTemporaryQueuesResponse(): CountTemporaryQueuesResponse {
+  return { queues: [] };
+}
+
+export const CountTemporaryQueuesResponse: MessageFns<CountTemporaryQueuesResponse> = {
+  encode(message: CountTemporaryQueuesResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.queues) {
+      QueueCounts.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CountTemporaryQueuesResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCountTemporaryQueuesResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.queues.push(QueueCounts.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseQueueCounts(): QueueCounts {
+  return { resource: "", ready: 0, unacknowledged: 0 };
+}
+
+export const QueueCounts: MessageFns<QueueCounts> = {
+  encode(message: QueueCounts, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.resource !== "") {
+      writer.uint32(10).string(message.resource);
+    }
+    if (message.ready !== 0) {
+      writer.uint32(16).uint64(message.ready);
+    }
+    if (message.unacknowledged !== 0) {
+      writer.uint32(24).uint64(message.unacknowledged);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueCounts {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueCounts();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.resource = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.ready = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.unacknowledged = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 /** The calls between nodes about exchanges and their queues. */
 export type ExchangeNodesService = typeof ExchangeNodesService;
 export const ExchangeNodesService = {
@@ -994,6 +1160,18 @@ export const ExchangeNodesService = {
       Buffer.from(DeliverRepliesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeliverRepliesResponse => DeliverRepliesResponse.decode(value),
   },
+  /** Counts the messages of the temporary queues in the node's memory. */
+  countTemporaryQueues: {
+    path: "/tidemark.v1.ExchangeNodes/CountTemporaryQueues" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CountTemporaryQueuesRequest): Buffer =>
+      Buffer.from(CountTemporaryQueuesRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CountTemporaryQueuesRequest => CountTemporaryQueuesRequest.decode(value),
+    responseSerialize: (value: CountTemporaryQueuesResponse): Buffer =>
+      Buffer.from(CountTemporaryQueuesResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CountTemporaryQueuesResponse => CountTemporaryQueuesResponse.decode(value),
+  },
 } as const;
 
 export interface ExchangeNodesServer extends UntypedServiceImplementation {
@@ -1003,6 +1181,8 @@ export interface ExchangeNodesServer extends UntypedServiceImplementation {
   callQueueHome: handleUnaryCall<QueueHomeRequest, QueueHomeResponse>;
   /** Delivers direct replies to the node's consumers. */
   deliverReplies: handleUnaryCall<DeliverRepliesRequest, DeliverRepliesResponse>;
+  /** Counts the messages of the temporary queues in the node's memory. */
+  countTemporaryQueues: handleUnaryCall<CountTemporaryQueuesRequest, CountTemporaryQueuesResponse>;
 }
 
 function longToNumber(int64: { toString(): string }): number {

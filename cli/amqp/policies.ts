@@ -1,0 +1,54 @@
+/** Evaluates RabbitMQ's policies. Pure. */
+
+export const APPLY_TO: readonly string[] = ['all', 'exchanges', 'queues', 'classic_queues', 'quorum_queues', 'streams']
+
+export interface Policy {
+  readonly title: string
+  readonly vhost: string
+  readonly isOperator: boolean
+  readonly pattern: RegExp
+  readonly applyTo: string
+  readonly priority: number
+  readonly definition: Readonly<Record<string, unknown>>
+}
+
+export type PolicyTarget = 'exchanges' | 'classic_queues' | 'quorum_queues'
+
+const QUEUE_KEYS = ['message-ttl', 'expires', 'max-length', 'overflow', 'dead-letter-exchange', 'dead-letter-routing-key']
+
+/** The keys of a definition that have an equivalent argument. */
+export const POLICY_KEYS: Readonly<Record<PolicyTarget, readonly string[]>> = {
+  exchanges: ['alternate-exchange'],
+  classic_queues: QUEUE_KEYS,
+  quorum_queues: [...QUEUE_KEYS, 'delivery-limit', 'dead-letter-strategy'],
+}
+
+/** Unicode mode refuses the PCRE syntax that JavaScript would misread, such as `\A`. It also refuses `\-`, so such escapes are rewritten. */
+export function compilePattern(pattern: string): RegExp {
+  const source = pattern.replace(/\\([^A-Za-z\d])/gu, (_, character: string) => `\\u{${character.codePointAt(0)?.toString(16)}}`)
+  try {
+    return source.startsWith('(?i)') ? new RegExp(source.slice(4), 'iu') : new RegExp(source, 'u')
+  } catch {
+    throw new Error(`${pattern} cannot be evaluated, so rewrite it as a JavaScript regular expression`)
+  }
+}
+
+/** The matching policies with the highest priority. RabbitMQ uses only one of them. */
+export function bestPolicies(policies: readonly Policy[], target: PolicyTarget, vhost: string, name: string): Policy[] {
+  const scopes = ['all', target, target.replace(/.*_/, '')]
+  const matching = policies.filter((policy) => policy.vhost === vhost && scopes.includes(policy.applyTo) && policy.pattern.test(name))
+  const highest = Math.max(...matching.map(({ priority }) => priority))
+  return matching.filter(({ priority }) => priority === highest)
+}
+
+/** Of two limits, the lower one applies, and a negative one is unlimited. Otherwise an argument takes precedence. */
+export function withPolicy(table: Policy['definition'], target: PolicyTarget, { definition }: Policy): Record<string, unknown> {
+  const result = { ...table }
+  for (const key of POLICY_KEYS[target].filter((one) => one in definition)) {
+    const name = target === 'exchanges' ? key : `x-${key}`
+    const [own, value] = [table[name], definition[key]]
+    const isLower = typeof own === 'number' && typeof value === 'number' && value >= 0 && (own < 0 || value < own)
+    if (own === undefined || isLower) result[name] = value
+  }
+  return result
+}
