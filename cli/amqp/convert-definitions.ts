@@ -3,7 +3,7 @@ import { destinationOf, idOf, specOf } from '../../client/admin/declarative/amqp
 import type { AmqpConfiguration, AmqpResource } from '../../client/index.ts'
 import { plural } from '../terminal/arguments.ts'
 import type { Definitions } from './definitions.ts'
-import { bestPolicies, POLICY_KEYS, type Policy, type PolicyTarget, withPolicy } from './policies.ts'
+import { foreignKeyOf, matchingPolicies, POLICY_KEYS, type Policy, type PolicyTarget, withPolicy } from './policies.ts'
 import { titleOf } from './titles.ts'
 
 type Named = Definitions['exchanges' | 'queues'][number]
@@ -34,7 +34,7 @@ export function convertDefinitions(definitions: Definitions): { readonly amqp: A
       const { vhost, source, destination, destinationType } = binding
       const hasDestination = destinationType === 'queue' ? imported.has(destinationOf(binding)) : hasExchange(vhost, destination)
       if (hasDestination && hasExchange(vhost, source)) return true
-      conversion.omitted.push(`${titleOf(binding)}: its ${hasDestination ? 'source' : 'destination'} is not imported`)
+      conversion.omitted.push(`${titleOf(binding)}: its ${hasDestination ? 'source' : 'destination'} is omitted or missing from the file`)
       return false
     })
   const unlimited = queues.filter(({ arguments: table }) => table['x-queue-type'] === 'quorum' && !('x-delivery-limit' in table)).length
@@ -48,7 +48,7 @@ export function convertDefinitions(definitions: Definitions): { readonly amqp: A
   ]
   return {
     amqp: { exchanges: specs(exchanges), queues: specs(queues), bindings: specs(bindings) } as AmqpConfiguration,
-    omitted: [...conversion.omitted, ...conversion.policyOmissions(), ...definitions.omitted],
+    omitted: [...new Set(conversion.omitted), ...conversion.policyOmissions(), ...definitions.omitted],
   }
 }
 
@@ -88,7 +88,7 @@ class Conversion {
   *policyOmissions(): Generator<string> {
     const supported = Object.values(POLICY_KEYS).flat()
     for (const policy of this.#layers.flat()) {
-      const keys = Object.keys(policy.definition)
+      const keys = Object.keys(policy.definition).sort()
       for (const key of keys.filter((one) => !supported.includes(one)))
         yield `${key}=${JSON.stringify(policy.definition[key])} of ${policy.title}: not supported`
       const copied = keys.filter((one) => supported.includes(one)).join(', ')
@@ -100,9 +100,13 @@ class Conversion {
   #withPolicies(resource: Named, target: PolicyTarget): Record<string, unknown> {
     let table = { ...resource.arguments }
     for (const layer of this.#layers) {
-      const [policy, ...tied] = bestPolicies(layer, target, resource.vhost, resource.name)
+      const [policy, ...others] = matchingPolicies(layer, target, resource.vhost, resource.name).filter((one) => {
+        const key = foreignKeyOf(one, target)
+        if (key !== undefined) this.omitted.push(`${one.title} for ${target.replace('_', ' ')}: RabbitMQ also skips it, because of ${key}`)
+        return key === undefined
+      })
       if (policy === undefined) continue
-      for (const { title } of tied)
+      for (const { title } of others.filter(({ priority }) => priority === policy.priority))
         this.omitted.push(`${title} for ${titleOf(resource)}: ${policy.title} has the same priority, and was used`)
       if (POLICY_KEYS[target].some((key) => key in policy.definition))
         this.#matchCounts.set(policy, (this.#matchCounts.get(policy) ?? 0) + 1)

@@ -23,6 +23,15 @@ export const POLICY_KEYS: Readonly<Record<PolicyTarget, readonly string[]>> = {
   quorum_queues: [...QUEUE_KEYS, 'delivery-limit', 'dead-letter-strategy'],
 }
 
+const STREAM_KEY = /^(max-age|stream-max-segment-size-bytes|initial-cluster-size)$/
+
+/** RabbitMQ 4.2 skips a whole policy for a queue if it has a key of another queue type. */
+const FOREIGN_KEYS: Readonly<Record<PolicyTarget, readonly RegExp[]>> = {
+  exchanges: [],
+  classic_queues: [STREAM_KEY, /^(delivery-limit|dead-letter-strategy|max-in-memory-(length|bytes)|target-group-size)$/],
+  quorum_queues: [STREAM_KEY, /^(max-priority|queue-mode|queue-master-locator|ha-(mode|params|sync-mode|promote-on-(shutdown|failure)))$/],
+}
+
 /** Unicode mode refuses the PCRE syntax that JavaScript would misread, such as `\A`. It also refuses `\-`, so such escapes are rewritten. */
 export function compilePattern(pattern: string): RegExp {
   const source = pattern.replace(/\\([^A-Za-z\d])/gu, (_, character: string) => `\\u{${character.codePointAt(0)?.toString(16)}}`)
@@ -33,12 +42,15 @@ export function compilePattern(pattern: string): RegExp {
   }
 }
 
-/** The matching policies with the highest priority. RabbitMQ uses only one of them. */
-export function bestPolicies(policies: readonly Policy[], target: PolicyTarget, vhost: string, name: string): Policy[] {
+export function foreignKeyOf({ definition }: Policy, target: PolicyTarget): string | undefined {
+  return Object.keys(definition).find((key) => FOREIGN_KEYS[target].some((pattern) => pattern.test(key)))
+}
+
+/** The matching policies, by descending priority. RabbitMQ uses only one of them. */
+export function matchingPolicies(policies: readonly Policy[], target: PolicyTarget, vhost: string, name: string): Policy[] {
   const scopes = ['all', target, target.replace(/.*_/, '')]
   const matching = policies.filter((policy) => policy.vhost === vhost && scopes.includes(policy.applyTo) && policy.pattern.test(name))
-  const highest = Math.max(...matching.map(({ priority }) => priority))
-  return matching.filter(({ priority }) => priority === highest)
+  return matching.sort((a, b) => b.priority - a.priority)
 }
 
 /** Of two limits, the lower one applies, and a negative one is unlimited. Otherwise an argument takes precedence. */

@@ -15,6 +15,11 @@ it('keeps exactly the arguments that a node accepts', () => {
 it.each([
   ['a lower policy', [ttl(1)], 1],
   ['a lower argument', [ttl(9)], 5],
+  [
+    'no policy with a key for another queue type',
+    [ttl(1), ttl(2, { priority: 1, definition: { 'message-ttl': 2, 'delivery-limit': 3 } })],
+    1,
+  ],
   ['the highest priority', [ttl(1), ttl(2, { priority: 1 })], 2],
   [
     'no policy for another type, name or virtual host',
