@@ -1,9 +1,8 @@
 /** Counts the messages of many queues with a few requests per node. Unlike a declaration, this does not restart `x-expires`. */
-import type { QueueCounts } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
-import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { describeQueues } from '../../queues/operations/describe-queues.ts'
 import { nodeContext } from '../../records/node-context.ts'
 import { THIS_NODE } from '../../records/router.ts'
+import type { QueueCounts, StoredQueue } from '../admin-types.ts'
 import { queueNameOf } from '../names.ts'
 import { nodeCalls } from './node-calls.ts'
 

@@ -16,9 +16,9 @@ export function formatArguments(table: FieldTable): string {
 
 export function parseArguments(json = '{}'): FieldTable {
   try {
-    if (Buffer.byteLength(json) > JSON_BYTES_MAX) throw new Error(`they exceed ${JSON_BYTES_MAX} bytes`)
+    if (Buffer.byteLength(json) > JSON_BYTES_MAX) throw invalidRequest(`they exceed ${JSON_BYTES_MAX} bytes`)
     const parsed: unknown = JSON.parse(json)
-    if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) throw new Error('expected a JSON object')
+    if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) throw invalidRequest('expected a JSON object')
     // Applies the codec's limits. Otherwise no node could read the stored table.
     return decodeTable(encodeTable(tableOf(parsed)))
   } catch (error) {
@@ -51,13 +51,13 @@ function fieldOf(value: unknown): FieldValue {
   if (typeof value === 'string') return textField(value)
   if (typeof value === 'boolean') return { type: 't', value }
   if (typeof value === 'number') {
-    if (Math.abs(value) > Number.MAX_SAFE_INTEGER) throw new Error(`${value} is too large to be exact`)
+    if (Math.abs(value) > Number.MAX_SAFE_INTEGER) throw invalidRequest(`${value} is too large to be exact`)
     return Number.isInteger(value) ? { type: 'l', value: BigInt(value) } : { type: 'd', value }
   }
   if (typeof value !== 'object' || value === null) return { type: 'V', value: null }
   if (Array.isArray(value)) return { type: 'A', value: value.map(fieldOf) }
   if (!(ENCODED in value)) return { type: 'F', value: tableOf(value) }
   const field = decodeTable(Buffer.from(String(value[ENCODED]), 'base64')).get('')
-  if (field === undefined) throw new Error(`${ENCODED} has no value`)
+  if (field === undefined) throw invalidRequest(`${ENCODED} has no value`)
   return field
 }
