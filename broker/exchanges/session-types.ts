@@ -93,6 +93,14 @@ export type Outcome = 'ack' | 'requeue' | 'reject'
 /** Called with true when every queue has stored the message, and otherwise with false. The calls can be out of order, or synchronous. */
 export type Confirm = (isStored: boolean) => void
 
+/** Ends with `commit` or `rollback`, or is rolled back when its channel closes. */
+export interface ChannelTransaction {
+  publish(message: Message): void
+  settle(tag: number, outcome: Outcome): void
+  commit(): Promise<void>
+  rollback(): void
+}
+
 export interface Channel {
   declareExchange(declaration: ExchangeDeclaration): Promise<void>
   deleteExchange(name: string, conditions: { readonly ifUnused: boolean }): Promise<void>
@@ -118,6 +126,12 @@ export interface Channel {
   selectTransactions(): void
   commit(): Promise<void>
   rollback(): void
+  /** Opens a transaction that is independent of the channel's other publishes, settlements and transactions. */
+  openTransaction(): ChannelTransaction
+  /** Whether this node's metadata has the queue. */
+  hasQueue(name: string): boolean
+  /** Resolves when the earlier publishes and settlements are complete, and any failure has been reported. */
+  flush(): Promise<void>
   /** Completes the earlier publishes and requeues the unacknowledged deliveries. Idempotent, and never rejects. */
   close(): Promise<void>
 }

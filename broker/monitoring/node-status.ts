@@ -62,4 +62,4 @@ export interface PortStats {
   readonly protocols: Readonly<Record<Protocol, number>>
 }
 
-export type Protocol = 'grpc' | 'http' | 'kafka' | 'amqp'
+export type Protocol = 'grpc' | 'http' | 'kafka' | 'amqp' | 'stomp'

@@ -80,7 +80,7 @@ const NO_CONNECTIONS: PortStats = {
   refusedByAddressCount: 0,
   unknownCount: 0,
   tlsCount: 0,
-  protocols: { grpc: 0, http: 0, kafka: 0, amqp: 0 },
+  protocols: { grpc: 0, http: 0, kafka: 0, amqp: 0, stomp: 0 },
 }
 
 export interface RunningNode {

@@ -1,4 +1,4 @@
-/** The request context of a Kafka or AMQP connection, which all its requests share. */
+/** The request context of a Kafka, AMQP or STOMP connection, which all its requests share. */
 import type net from 'node:net'
 import { formatAddress } from '../../protocol/addresses.ts'
 import type { Access } from '../access/access.ts'

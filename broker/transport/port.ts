@@ -2,9 +2,9 @@
  * The TCP listeners of a node. Each one serves every protocol, so most nodes need only one.
  *
  * The first bytes of a connection identify its protocol: `PRI ` is HTTP/2 (gRPC), a method name is HTTP/1, a plausible request length is
- * Kafka, `AMQP` is AMQP, and `TDMK` is a direct stream of tidemark's client. Any other connection gets a line of plain text, for a person
- * who is debugging, and is closed. A connection that sends nothing is closed after `handshakeTimeoutMs`.
- * The number of connections is limited.
+ * Kafka, `AMQP` is AMQP, the line `CONNECT` or `STOMP` is STOMP, and `TDMK` is a direct stream of tidemark's client. Any other connection
+ * gets a line of plain text, for a person who is debugging, and is closed. A connection that sends nothing is closed after
+ * `handshakeTimeoutMs`. The number of connections is limited.
  *
  * If the node has a certificate, the first byte may also start a TLS handshake. The protocol is then detected on the decrypted stream.
  */
@@ -34,6 +34,7 @@ export interface PortHandlers {
   /** `number` increases in the order in which connections were accepted, which can differ from the order of their first bytes. */
   kafka(socket: net.Socket, listenerIndex: number, number: number): void
   amqp(socket: net.Socket, listenerIndex: number): void
+  stomp(socket: net.Socket, listenerIndex: number): void
   direct(socket: net.Socket, listenerIndex: number): void
   /** The TLS handshake with `peer` has completed. */
   secured(peer: string, tlsSocket: TLSSocket): void
@@ -57,13 +58,16 @@ export type DetectedProtocol = Protocol | 'direct'
 /** The number of bytes needed to detect the protocol. */
 const SNIFF_BYTES = 4
 
+/** `CONNECT` is also a STOMP command, so it takes the next byte to tell them apart. */
+const HTTP_CONNECT = 'CONNECT '
+
 /** The highest first byte of a Kafka connection. A request starts with its 4-byte big-endian length, which is at most 100 MiB. */
 const KAFKA_FIRST_BYTE_MAX = 0x06
 
 /** The content type of a TLS handshake record. */
 const TLS_FIRST_BYTE = 0x16
 
-const HTTP1_STARTS = new Set(['GET ', 'HEAD', 'POST', 'PUT ', 'DELE', 'OPTI', 'PATC', 'TRAC', 'CONN'])
+const HTTP1_STARTS = new Set(['GET ', 'HEAD', 'POST', 'PUT ', 'DELE', 'OPTI', 'PATC', 'TRAC', HTTP_CONNECT])
 
 interface Accepted {
   readonly peer: string
@@ -80,7 +84,7 @@ export class Ports {
   readonly #addresses: AddressLimits
   readonly #tls: PortTls | undefined
   readonly #sockets = new Set<net.Socket>()
-  readonly #protocols: Record<Protocol, number> = { grpc: 0, http: 0, kafka: 0, amqp: 0 }
+  readonly #protocols: Record<Protocol, number> = { grpc: 0, http: 0, kafka: 0, amqp: 0, stomp: 0 }
   #acceptedCount = 0
   #refusedCount = 0
   #refusedByAddressCount = 0
@@ -156,6 +160,12 @@ export class Ports {
     })
   }
 
+  /** Counts an open HTTP connection as one of `protocol`. */
+  upgraded(socket: net.Socket, protocol: Protocol): void {
+    this.#count(socket, 'http', -1)
+    this.#count(socket, protocol)
+  }
+
   /** Stops accepting connections. Existing ones stay open. */
   stopListening(): void {
     for (const server of this.#servers) server.close()
@@ -200,12 +210,17 @@ export class Ports {
       this.#log.info('connection.silent', { peer })
       socket.destroy()
     })
+    let size = SNIFF_BYTES
     const readable = (): void => {
-      const start: Buffer | null = socket.read(SNIFF_BYTES)
+      const start: Buffer | null = socket.read(size)
       if (start === null) return
+      socket.unshift(start)
+      if (size === SNIFF_BYTES && start.toString('latin1') === 'CONN') {
+        size = HTTP_CONNECT.length
+        return readable()
+      }
       socket.removeListener('readable', readable)
       deadline.cancel()
-      socket.unshift(start)
       route(start.toString('latin1'))
     }
     socket.on('readable', readable)
@@ -233,7 +248,7 @@ export class Ports {
     if (protocol === undefined) {
       this.#unknownCount++
       this.#log.info('connection.unknown-protocol', { peer, firstBytes: Buffer.from(start, 'latin1').toString('hex') })
-      socket.end('tidemark: this port serves gRPC (HTTP/2), HTTP/1.1, AMQP 0-9-1 and the Kafka protocol\n')
+      socket.end('tidemark: this port serves gRPC (HTTP/2), HTTP/1.1, AMQP 0-9-1, STOMP and the Kafka protocol\n')
       socket.destroySoon()
       return
     }
@@ -248,9 +263,9 @@ export class Ports {
     else this.#handlers[protocol](socket, listenerIndex, number)
   }
 
-  #count(socket: net.Socket, protocol: Protocol): void {
-    this.#protocols[protocol]++
-    socket.once('close', () => this.#protocols[protocol]--)
+  #count(socket: net.Socket, protocol: Protocol, change = 1): void {
+    this.#protocols[protocol] += change
+    socket.once('close', () => (this.#protocols[protocol] -= change))
   }
 }
 
@@ -258,6 +273,7 @@ function protocolOf(start: string): DetectedProtocol | undefined {
   if (start === 'PRI ') return 'grpc'
   if (HTTP1_STARTS.has(start)) return 'http'
   if (start === 'AMQP') return 'amqp'
+  if (/^(STOM|CONNECT[\r\n])/.test(start)) return 'stomp'
   if (start === DIRECT_PREFACE) return 'direct'
   return start.charCodeAt(0) <= KAFKA_FIRST_BYTE_MAX ? 'kafka' : undefined
 }

@@ -11,6 +11,7 @@ import { writeFrame } from '../../protocol/grpc/grpc-frame.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 import { refusalFrame } from './amqp/frames.ts'
 import type { DetectedProtocol } from './port.ts'
+import { errorFrame as stompErrorFrame } from './stomp/frames.ts'
 
 /** How long the client has to send its request and read the error. */
 const RESPONSE_TIMEOUT_MS = 5000
@@ -22,6 +23,7 @@ export function refuse(socket: net.Socket, protocol: DetectedProtocol, error: Ti
   else if (protocol === 'grpc') refuseCalls(socket, error)
   else if (protocol === 'direct') writeFrame(socket, errorFrame(error), () => socket.destroySoon())
   else if (protocol === 'amqp') socket.resume().end(refusalFrame(error))
+  else if (protocol === 'stomp') socket.resume().end(stompErrorFrame(error))
   else refuseRequest(socket, error)
 }
 

@@ -1,4 +1,4 @@
-/** The real network of a node: TCP listeners that each serve gRPC, HTTP, AMQP and the Kafka protocol. */
+/** The real network of a node: TCP listeners that each serve gRPC, HTTP, AMQP, STOMP and the Kafka protocol. */
 import type net from 'node:net'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Lazy } from '../../runtime/lazy.ts'
@@ -12,6 +12,7 @@ import type { HttpNode } from './http/http-node.ts'
 import type { NodeNetwork, ServedNode } from './node-network.ts'
 import { Ports, peerOf } from './port.ts'
 import type { BudgetRuntime } from './receive-budget.ts'
+import type { Wire } from './wire.ts'
 
 /**
  * The delay after startup at which the gRPC code is loaded, even if no client has used it. Waiting for the first gRPC client is unsafe,
@@ -20,22 +21,22 @@ import type { BudgetRuntime } from './receive-budget.ts'
 const GRPC_AFTER_MS = 1000
 
 /** Serves the connections of one protocol. */
-interface ProtocolServer {
-  /** Serves a new connection. `listenerIndex` identifies the listener that accepted the socket. */
-  inject(socket: net.Socket, listenerIndex: number, number?: number): void
+interface ProtocolServer<Detail = number> {
+  /** Serves a new connection. `listenerIndex` identifies the listener that accepted the socket. `detail` depends on the protocol. */
+  inject(socket: net.Socket, listenerIndex: number, detail?: Detail): void
   /** Gives requests in flight `graceMs` to finish. */
   drain(graceMs: number): Promise<void>
 }
 
 /** Loads a protocol's server on its first connection, so that startup does not wait for it and an unused protocol costs nothing. */
-class LazyServer {
-  readonly #server: Lazy<ProtocolServer>
+class LazyServer<Detail> {
+  readonly #server: Lazy<ProtocolServer<Detail>>
   readonly #protocol: string
   readonly #log: Log
   #isDraining = false
 
   /** `log` is for events that clients cause. */
-  constructor(protocol: string, log: Log, open: () => Promise<ProtocolServer>) {
+  constructor(protocol: string, log: Log, open: () => Promise<ProtocolServer<Detail>>) {
     this.#protocol = protocol
     this.#log = log
     this.#server = new Lazy(async () => {
@@ -48,10 +49,10 @@ class LazyServer {
    * Loads the protocol's server and passes the connection to it. The socket buffers its input meanwhile. If loading fails, for example
    * because the node is still starting, the connection is closed and the client reconnects.
    */
-  async inject(socket: net.Socket, listenerIndex: number, number?: number): Promise<void> {
+  async inject(socket: net.Socket, listenerIndex: number, detail?: Detail): Promise<void> {
     try {
       const server = await this.#server.load()
-      server.inject(socket, listenerIndex, number)
+      server.inject(socket, listenerIndex, detail)
     } catch (error) {
       this.#log.info('connection.not-served', { protocol: this.#protocol, error })
       socket.destroy()
@@ -113,6 +114,11 @@ async function openAmqp(broker: () => Broker | undefined, log: Log): Promise<Pro
   return new SessionServer('AMQP', started(broker), log, (options) => new AmqpConnection(options))
 }
 
+async function openStomp(broker: () => Broker | undefined, log: Log): Promise<ProtocolServer<Wire>> {
+  const [{ SessionServer }, { StompConnection }] = await Promise.all([import('./session-server.ts'), import('./stomp/connection.ts')])
+  return new SessionServer<Wire>('STOMP', started(broker), log, (options, wire) => new StompConnection(options, wire))
+}
+
 function started(broker: () => Broker | undefined): Broker {
   const present = broker()
   if (present === undefined) throw new TidemarkError('UNAVAILABLE', 'the node is starting')
@@ -125,9 +131,14 @@ export const tcpNetwork: NodeNetwork = {
     const { listen, limits } = config
     const quiet = quietLog(log, clock)
     const grpc = new LazyServer('grpc', quiet, () => openGrpc(node, config, { clock, timers, log }))
-    const http = new LazyServer('http', quiet, () => openHttp({ broker, console: node.console, tls, timers }))
+    const http = new LazyServer('http', quiet, () => openHttp({ broker, console: node.console, tls, timers, serveWebSocket }))
     const kafka = new LazyServer('kafka', quiet, () => openKafka(broker, quiet))
     const amqp = new LazyServer('amqp', quiet, () => openAmqp(broker, quiet))
+    const stomp = new LazyServer('stomp', quiet, () => openStomp(broker, quiet))
+    const serveWebSocket = (socket: net.Socket, listenerIndex: number, wire: Wire): void => {
+      ports.upgraded(socket, 'stomp')
+      void stomp.inject(socket, listenerIndex, wire)
+    }
     const direct = new DirectServer(broker, timers)
     const ports = new Ports(
       { listen, connectionsMax: limits.connectionsMax, handshakeTimeoutMs: limits.handshakeTimeoutMs },
@@ -136,6 +147,7 @@ export const tcpNetwork: NodeNetwork = {
         http2: (socket, listenerIndex) => void grpc.inject(socket, listenerIndex),
         kafka: (socket, listenerIndex, number) => void kafka.inject(socket, listenerIndex, number),
         amqp: (socket, listenerIndex) => void amqp.inject(socket, listenerIndex),
+        stomp: (socket, listenerIndex) => void stomp.inject(socket, listenerIndex),
         direct: (socket, listenerIndex) => direct.inject(socket, listenerIndex),
         refuse: (socket, protocol, error) => {
           import('./refuse.ts')
@@ -168,7 +180,7 @@ export const tcpNetwork: NodeNetwork = {
       stop: () => ports.stopListening(),
       drain: async (graceMs) => {
         loading.cancel()
-        await Promise.all([grpc.drain(graceMs), direct.drain(graceMs), kafka.drain(graceMs), amqp.drain(graceMs)])
+        await Promise.all([grpc, direct, kafka, amqp, stomp].map((server) => server.drain(graceMs)))
       },
       destroy: () => {
         loading.cancel()

@@ -66,7 +66,7 @@ uses 24 to 35 bytes of memory per record.`,
 The label \`subscription\` is the name of the webhook.`,
   exchanges: `## Exchanges
 
-Each node reports its own AMQP clients and temporary queues.`,
+Each node reports its own AMQP and STOMP clients and temporary queues.`,
   mirrors: `## Mirrors
 
 Each node reports the mirrored partitions that it leads.`,

@@ -27,6 +27,7 @@ export const MODULES: Readonly<Record<string, Module>> = {
       'prom-client',
       're2js',
       'workerpool',
+      'ws',
       '@aws-sdk/client-s3',
       '@aws-sdk/credential-provider-node',
       '@smithy/core',

@@ -7,6 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { connect } from '../../client/index.ts'
 import { freePort } from '../support/node-process.ts'
+import { StompClient } from '../support/stomp-client.ts'
 import { finished, untilPrinted } from './support.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../cli/tidemark.mjs', import.meta.url))
@@ -74,6 +75,18 @@ it('does not load the code of mirrors in a cluster that has none', async () => {
     for (const path of ['metrics', 'healthz']) await (await fetch(`http://${address}/${path}`)).text()
   })
   expect(loaded.filter((name) => /\/broker\/mirrors\/|\/kafka\/source\/|\/metadata\/mirrors\.ts$/.test(name))).toEqual([])
+})
+
+it.each([
+  ['http', false, false],
+  ['tcp', true, false],
+  ['ws', true, true],
+])('loads STOMP and the ws package only on demand: %s', async (scheme, ...expected) => {
+  const loaded = await modulesLoaded(async (address) => {
+    if (scheme === 'http') await (await fetch(`http://${address}/topics`)).text()
+    else await (await new StompClient(`${scheme}://${address}`).connect()).call('DISCONNECT')
+  })
+  expect(['/transport/stomp/', '/node_modules/ws/'].map((part) => loaded.some((name) => name.includes(part)))).toEqual(expected)
 })
 
 it('releases the heap space used during startup once it is idle', async () => {

@@ -21,6 +21,7 @@ import { scheduleTargets } from './targets/schedules.ts'
 import { signatureTargets } from './targets/signatures.ts'
 import { smallTextTargets } from './targets/small-texts.ts'
 import { sqsTargets } from './targets/sqs.ts'
+import { stompTargets } from './targets/stomp.ts'
 import { textTargets } from './targets/texts.ts'
 
 export const targets: readonly Target[] = [
@@ -38,6 +39,7 @@ export const targets: readonly Target[] = [
   ...signatureTargets,
   ...sqsTargets,
   ...amqpTargets,
+  ...stompTargets,
   ...replicaTargets,
   ...controllerTargets,
   ...quorumTargets,

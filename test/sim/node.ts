@@ -262,7 +262,7 @@ export class SimNode {
             refusedByAddressCount: 0,
             unknownCount: 0,
             tlsCount: 0,
-            protocols: { grpc: 0, http: 0, kafka: 0, amqp: 0 },
+            protocols: { grpc: 0, http: 0, kafka: 0, amqp: 0, stomp: 0 },
           },
           stop,
           drain: async (graceMs) => void (await Promise.all([server.drain(graceMs), kafka.drain(graceMs)])),

@@ -20,6 +20,7 @@ export class SessionChannel implements types.Channel {
   readonly #publisher: Publisher
   readonly #deliveries: Deliveries
   readonly #consumers: Consumers
+  readonly #openTransactions = new Set<Transaction>()
   #transaction: Transaction | undefined
   /** The last asynchronous method. */
   #running: Promise<unknown> | undefined
@@ -121,6 +122,32 @@ export class SessionChannel implements types.Channel {
     this.#requireTransaction().rollback()
   }
 
+  openTransaction(): types.ChannelTransaction {
+    const transaction = new Transaction(this.#scope, this.#publisher, this.#deliveries)
+    const end = (): void => void this.#openTransactions.delete(transaction)
+    this.#openTransactions.add(transaction)
+    return {
+      publish: (message) => transaction.publish(this.#publisher.prepare(message, false, this.#consumers.replyAddress)),
+      settle: (tag, outcome) => {
+        for (const unacked of this.#deliveries.select(tag, false)) transaction.settle(unacked, outcome)
+      },
+      commit: () => this.#run(() => transaction.commit().then(end)),
+      rollback: () => {
+        transaction.rollback()
+        end()
+      },
+    }
+  }
+
+  hasQueue(name: string): boolean {
+    return this.#scope.findQueue('describe', name) !== undefined
+  }
+
+  async flush(): Promise<void> {
+    await this.#publisher.flush()
+    await this.#deliveries.flush()
+  }
+
   close(): Promise<void> {
     this.#closing ??= this.#close()
     return this.#closing
@@ -143,15 +170,17 @@ export class SessionChannel implements types.Channel {
   async #close(): Promise<void> {
     this.#consumers.stop()
     await Promise.allSettled([this.#running])
-    this.#transaction?.rollback()
+    for (const transaction of [this.#transaction, ...this.#openTransactions]) transaction?.rollback()
     this.#deliveries.requeueAll()
-    await this.#flush()
+    await this.flush()
     await this.#consumers.cancelAll()
     this.#onClosed()
   }
 
   #run<Result>(method: () => Promise<Result>): Promise<Result> {
-    const result = this.#flush()
+    // One STOMP frame can need several methods. A consumer that is added after closing would stay forever.
+    if (this.#closing !== undefined) return Promise.reject(new ExchangeError('CONNECTION_FORCED', 'the channel is closed'))
+    const result = this.flush()
       .then(() => this.#scope.node.topology.refresh())
       .then(method)
     this.#running = result
@@ -167,11 +196,6 @@ export class SessionChannel implements types.Channel {
       if (this.#closing !== undefined) throw new ExchangeError('CONNECTION_FORCED', 'the channel was closed during a throttled basic.get')
       await sleep(Math.min(waitMs, THROTTLE_MAX_MS), broker.runtime.timers, context.signal)
     }
-  }
-
-  async #flush(): Promise<void> {
-    await this.#publisher.flush()
-    await this.#deliveries.flush()
   }
 
   #requireTransaction(): Transaction {

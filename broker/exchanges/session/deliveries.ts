@@ -66,6 +66,7 @@ export class Deliveries {
   }
 
   restore(selected: readonly Unacked[]): void {
+    if (selected.length === 0) return
     this.#unacked = new Map([...this.#unacked.values(), ...selected].sort((a, b) => a.tag - b.tag).map((unacked) => [unacked.tag, unacked]))
   }
 

@@ -1,5 +1,6 @@
 /**
  * The node's HTTP server. It handles `/livez`, `/readyz`, `/healthz`, `/metrics` and `/metrics/targets`; any other path loads `api.ts`.
+ * A WebSocket at `/ws` carries STOMP.
  *
  * When ACLs are enforced, the status in `/healthz` is public. Its details, and `/metrics`, require `describe` on the cluster.
  */
@@ -25,7 +26,7 @@ import { httpStatusOf } from './status.ts'
  * `node:http` is loaded with `require`, because `import` reads every property of the module, and one of those properties loads the whole
  * `fetch` implementation. That would add 13 ms and about 5 MB to startup.
  */
-const { createServer } = createRequire(import.meta.url)('node:http') as typeof http
+const { createServer, IncomingMessage } = createRequire(import.meta.url)('node:http') as typeof http
 
 const HEADERS_MAX_BYTES = 16 * 1024
 const HEADERS_TIMEOUT_MS = 10_000
@@ -39,6 +40,24 @@ const CHECK_EVERY_MS = 1000
 const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 const HEALTH_PAGES: ReadonlySet<string> = new Set(['/livez', '/readyz', '/healthz', '/metrics', '/metrics/targets'])
+
+/**
+ * Limits the `upgrade` event to WebSockets at `/ws`. Other offers, such as the `h2c` of Java's client, stay ordinary requests. The option
+ * `shouldUpgradeCallback` would need Node.js 22.21.
+ */
+class HttpRequest extends IncomingMessage {
+  /** Has no initializer, because the base constructor sets it. */
+  declare offersUpgrade: boolean | null
+
+  get upgrade(): boolean {
+    if (this.offersUpgrade !== true) return false
+    return this.method === 'CONNECT' || (pathOf(this) === '/ws' && this.headers.upgrade?.toLowerCase() === 'websocket')
+  }
+
+  set upgrade(isOffered: boolean | null) {
+    this.offersUpgrade = isOffered
+  }
+}
 
 export interface HttpServer {
   /** Takes over a connection. `listenerIndex` is the index in `listen` of the listener that accepted it. */
@@ -58,6 +77,7 @@ export function createHttpServer(node: HttpNode): HttpServer {
   })
   const server = createServer(
     {
+      IncomingMessage: HttpRequest,
       maxHeaderSize: HEADERS_MAX_BYTES,
       // The request timeout of Node.js is disabled, because `RequestBody` applies its own timeouts.
       requestTimeout: 0,
@@ -82,6 +102,7 @@ export function createHttpServer(node: HttpNode): HttpServer {
       })
     },
   )
+  server.on('upgrade', (request, _socket, head) => void upgrade(node, request, head, listenerIndexes.get(request.socket) ?? 0))
   // Node.js checks for timeouts only after `listening`. This server never listens, because `port.ts` injects its connections.
   server.emit('listening')
   return {
@@ -93,6 +114,20 @@ export function createHttpServer(node: HttpNode): HttpServer {
       server.closeAllConnections()
       server.close()
     },
+  }
+}
+
+async function upgrade(node: HttpNode, request: http.IncomingMessage, head: Buffer, listenerIndex: number): Promise<void> {
+  const { socket } = request
+  const { serveWebSocket } = node
+  const broker = node.broker()
+  if (broker === undefined || serveWebSocket === undefined) return void socket.destroy()
+  try {
+    const { acceptWebSocket } = await import('./web-sockets.ts')
+    acceptWebSocket(broker, request, head, (wire) => serveWebSocket(socket, listenerIndex, wire))
+  } catch (error) {
+    broker.runtime.log.error('http.failed', { path: pathOf(request), error })
+    socket.destroy()
   }
 }
 

@@ -47,13 +47,13 @@ export async function handleOrigin(exchange: Exchange, broker: Broker): Promise<
 }
 
 /** Checks the `Origin` header and sets the CORS headers. Returns true if it has responded. */
-function handleCors(exchange: Exchange, { config: { corsOrigins } }: Broker): boolean {
+function handleCors(exchange: Exchange, broker: Broker): boolean {
   const { request, response } = exchange
-  const { host, origin } = request.headers
+  const { origin } = request.headers
   if (origin === undefined) return false
-  const isSameOrigin = URL.parse(origin)?.host === URL.parse(`${origin.split(':')[0]}://${host}`)?.host
-  if (!isSameOrigin && !corsOrigins.includes(origin) && !corsOrigins.includes('*')) {
-    replyForbidden(exchange, `the origin ${origin} is not allowed: add it to \`http.cors_origins\``)
+  const problem = originProblem(request, broker)
+  if (problem !== undefined) {
+    replyForbidden(exchange, problem)
     return true
   }
   response.setHeader('access-control-allow-origin', origin)
@@ -67,6 +67,17 @@ function handleCors(exchange: Exchange, { config: { corsOrigins } }: Broker): bo
   })
   response.end()
   return true
+}
+
+export function originProblem(request: http.IncomingMessage, broker: Broker): string | undefined {
+  if (isOriginListed(request, broker) || broker.config.corsOrigins.includes('*')) return undefined
+  return `the origin ${request.headers.origin} is not allowed: add it to \`http.cors_origins\``
+}
+
+/** Whether the request is allowed without the origin `*`. */
+export function isOriginListed({ headers: { host, origin } }: http.IncomingMessage, { config }: Broker): boolean {
+  if (origin === undefined || config.corsOrigins.includes(origin)) return true
+  return URL.parse(origin)?.host === URL.parse(`${origin.split(':')[0]}://${host}`)?.host
 }
 
 function replyForbidden(exchange: Exchange, problem: string): void {

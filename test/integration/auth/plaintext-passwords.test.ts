@@ -7,6 +7,7 @@ import { mechanismsFor } from '../../../broker/transport/kafka/sasl.ts'
 import { createGrpcTransport } from '../../../client/transport/grpc-transport.ts'
 import { nodeClock } from '../../../runtime/node.ts'
 import { GuardedMetadata } from '../../broker/access/support.ts'
+import { stompAt } from '../stomp/stomp-support.ts'
 import { amqpAt } from '../amqp/amqp-support.ts'
 import { startAll, type TestNode } from '../cluster-support.ts'
 import { ADMIN, AS_ADMIN, GUARDED_AUTH, guardedNodes, showing } from './auth-support.ts'
@@ -95,6 +96,11 @@ it('Basic authentication without TLS is refused on every transport, unless it co
 
   await expect(amqpAt(`amqp://${remote}`)).rejects.toThrow('Expected ConnectionStart')
   await amqpAt(`amqp://admin:${encodeURIComponent(ADMIN.password)}@${proxied}`)
+  for (const scheme of ['tcp', 'ws']) {
+    const login = { login: ADMIN.user, passcode: ADMIN.password }
+    await expect(stompAt(`${scheme}://${remote}`).connect(login)).rejects.toThrow('requires TLS')
+    await stompAt(`${scheme}://${proxied}`).connect(login)
+  }
 
   // A browser that is offered Basic would prompt for the password and send it in the clear.
   const challengeAt = async (address: string, path: string) => (await fetch(`http://${address}${path}`)).headers.get('www-authenticate')
