@@ -688,6 +688,13 @@ export const ERRORS = {
     text: 'a webhook with this name already exists with different settings',
     help: 'Choose another name, or change the existing webhook with `tidemark webhook update`.',
   },
+  UNKNOWN_AMQP_RESOURCE: {
+    number: 1110,
+    grpc: GRPC.NOT_FOUND,
+    retriable: false,
+    text: 'the exchange, queue or binding does not exist',
+    help: 'Check the name and the virtual host.',
+  },
   UNKNOWN_ROUTE: {
     number: 1054,
     grpc: GRPC.NOT_FOUND,
@@ -749,7 +756,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the job was rejected or has exhausted its attempts',
-    help: 'See the message for the reason. The job is in the dead-letter topic, unless `jobs.overdue=drop` has dropped it.',
+    help: 'See the message for the reason. The job moves to the dead-letter topic in the background, unless `jobs.overdue=drop` has dropped it.',
   },
   JOB_SUPERSEDED: {
     number: 1066,
