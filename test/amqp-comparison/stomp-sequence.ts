@@ -88,14 +88,15 @@ export class StompSequence {
     this.#hasQueue = true
   }
 
-  /** Avoids two faults of RabbitMQ: it does not declare a deleted queue again, and its cumulative `NACK` includes other subscriptions. */
+  /** RabbitMQ can omit the receipt of a message for a queue that is being auto-deleted, and its cumulative `NACK` spans subscriptions. */
   async #unsubscribe(): Promise<void> {
     const [{ destination = '', durable }] = this.#route
-    if (durable === 'false' || this.#held.length > 0) return
+    const isAutoDelete = durable === undefined ? !destination.startsWith('/queue/') : durable === 'false'
+    if (isAutoDelete || this.#held.length > 0) return
     const deletes = durable === 'true' && this.#chance() < 0.3
     await this.#call(this.#subscriber, 'UNSUBSCRIBE', { ...(deletes && this.#route[0]), id: 'a' })
     this.#ackMode = undefined
-    this.#hasQueue = destination.startsWith('/queue/') || (durable === 'true' && !deletes)
+    this.#hasQueue = !deletes
   }
 
   async #publish(step: number): Promise<void> {

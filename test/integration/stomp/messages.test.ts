@@ -120,6 +120,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect(readyIn(channel, queue)).rejects.toThrow('404')
   })
 
+  it('confirms every message while subscribers come and go', async () => {
+    const publisher = await stompTo(cluster())
+    const destination = '/topic/busy'
+    const remaining = new Set(cluster().nodes)
+    const subscribers = cluster().nodes.map(async (node) => {
+      for (const command of ['UNSUBSCRIBE', 'DISCONNECT', 'UNSUBSCRIBE', 'DISCONNECT']) {
+        const client = await stompTo(cluster(), { node })
+        await client.call('SUBSCRIBE', { id: 'a', destination })
+        await client.message(0)
+        await client.call(command, { id: 'a' })
+      }
+      remaining.delete(node)
+    })
+    while (remaining.size > 0) await publisher.call('SEND', { destination })
+    await Promise.all(subscribers)
+  })
+
   it('reports a deleted queue to its subscriber, and declares it again for the next message', async () => {
     const [client, channel] = await clients()
     await client.call('SUBSCRIBE', { id: 'a', destination: '/queue/deleted' })
