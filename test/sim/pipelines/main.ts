@@ -2,6 +2,7 @@
 import { countOf, flagsOf, knownOf } from '../../../scripts/flags.ts'
 import { noteFigures } from '../../support/figures.ts'
 import { runInParallel, watchLateLoads } from '../seed-runner.ts'
+import { runAmqp } from './amqp/run.ts'
 import { runJobs, runSingleJobs } from './jobs/run.ts'
 import { runMirror } from './mirrors/run.ts'
 import { runPipeline } from './run.ts'
@@ -12,11 +13,12 @@ const WORKLOADS = {
   jobs: { run: runJobs, suite: 'job-pipelines' },
   'single-jobs': { run: runSingleJobs, suite: 'single-job-pipelines' },
   mirrors: { run: runMirror, suite: 'mirror-pipelines' },
+  amqp: { run: runAmqp, suite: 'amqp-pipelines' },
 }
 
 const { values } = flagsOf({
   options: {
-    /** `routes`, `jobs`, `single-jobs` or `mirrors`. */
+    /** `routes`, `jobs`, `single-jobs`, `mirrors` or `amqp`. */
     workload: { type: 'string', default: 'routes' },
     /** Runs only this seed. */
     seed: { type: 'string' },
