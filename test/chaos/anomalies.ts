@@ -39,6 +39,7 @@ export const ANOMALIES = {
   'changed-outcome': 'the reported outcome of a job changes',
   'wrong-outcome': 'the outcome of a job matches neither what a worker returned nor the result of its cancellation',
   'stale-table': 'a table misses its own write, or does not converge to its topic',
+  'unmarked-redelivery': 'an AMQP message is delivered again without the redelivered flag',
   'acl-bypass': 'a request that an ACL forbids succeeds',
   'idle-workload': 'a workload of a run with --all-features did no work',
   'server-error': 'an HTTP response has status 500',

@@ -10,16 +10,10 @@ const CHAOS_OVERHEAD_SECONDS = 45
 export const SUITES: readonly Suite[] = [
   simulation('simulation', 8, '--again 10'),
   { name: 'pipelines', minSeconds: 10, command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${seconds - 5}` },
-  {
-    name: 'job-pipelines',
-    minSeconds: 15,
-    command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${Math.floor(seconds / 5)} --workload jobs`,
-  },
-  {
-    name: 'mirror-pipelines',
-    minSeconds: 15,
-    command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${Math.floor(seconds / 4)} --workload mirrors`,
-  },
+  pipelines('job-pipelines', 5, 'jobs'),
+  pipelines('single-job-pipelines', 5, 'single-jobs'),
+  pipelines('mirror-pipelines', 4, 'mirrors'),
+  pipelines('amqp-pipelines', 5, 'amqp'),
   {
     name: 'fuzz',
     minSeconds: 45,
@@ -76,6 +70,15 @@ function simulation(name: string, secondsPerSeed: number, flags: string): Suite 
     name,
     minSeconds: 2 * secondsPerSeed,
     command: (seed, seconds) => `npm run sim -- --from ${seed} --seeds ${Math.floor(seconds / secondsPerSeed)} ${flags} --first-failure`,
+  }
+}
+
+function pipelines(name: string, secondsPerSeed: number, workload: string): Suite {
+  return {
+    name,
+    minSeconds: 15,
+    command: (seed, seconds) =>
+      `npm run sim:pipelines -- --from ${seed} --seeds ${Math.floor(seconds / secondsPerSeed)} --workload ${workload}`,
   }
 }
 

@@ -2,6 +2,7 @@
 import { ERRORS, type ErrorCode } from '../../../protocol/errors.ts'
 import type { Anomaly } from '../anomalies.ts'
 import type { Entry } from '../history.ts'
+import { checkAmqp } from './check-amqp.ts'
 import { checkArchive } from './check-archive.ts'
 import { checkDelays, checkSchedule } from './check-delays.ts'
 import { checkResults } from './check-results.ts'
@@ -18,6 +19,7 @@ const CHECKS: Readonly<Record<Workload, (history: readonly Entry[]) => WorkloadR
   results: checkResults,
   table: checkTable,
   acl: checkAcl,
+  amqp: checkAmqp,
 }
 
 /** The time after a recovery in which a request that a node signed with a wrong clock can still fail. */

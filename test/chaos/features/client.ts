@@ -4,6 +4,7 @@ import { streamOf } from '../../support/random.ts'
 import { type ClientSettings, live } from '../client-process.ts'
 import { HistoryFile } from '../history.ts'
 import { HTTP_TOPIC } from '../topics.ts'
+import { consumeAmqp, publishAmqp } from './amqp-client.ts'
 import { readArchive, writeTiered } from './archive-client.ts'
 import { sendDelayed, watchDelayed, watchSchedule } from './delay-client.ts'
 import { historyNameOf, type Workload } from './history.ts'
@@ -13,7 +14,13 @@ import { repeat, type WorkloadContext } from './workload.ts'
 
 type Workloads = Partial<Record<Workload, readonly ((context: WorkloadContext) => Promise<void>)[]>>
 
-const WRITER: Workloads = { archive: [writeTiered], delays: [sendDelayed], results: [submitJobs, solveJobs], table: [writeTable] }
+const WRITER: Workloads = {
+  archive: [writeTiered],
+  delays: [sendDelayed],
+  results: [submitJobs, solveJobs],
+  table: [writeTable],
+  amqp: [publishAmqp, consumeAmqp],
+}
 const READER: Workloads = {
   archive: [readArchive],
   delays: [watchDelayed],
@@ -21,6 +28,7 @@ const READER: Workloads = {
   results: [solveJobs, pollOutcomes],
   table: [followTable],
   acl: [requestForbidden],
+  amqp: [consumeAmqp],
 }
 
 /** Requests the offsets of a topic that an ACL denies to this client. */

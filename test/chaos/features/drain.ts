@@ -5,6 +5,7 @@ import { until, withRetries, type World } from '../world.ts'
 import { historyNameOf, type RouteCopy, type RouteInput, type Workload } from './history.ts'
 import { outcomeOf } from './result-client.ts'
 import {
+  AMQP_QUEUE,
   DELAYED_TOPIC,
   JOBS_QUEUE,
   JOBS_TOPIC,
@@ -32,6 +33,7 @@ export async function finishFeatures(world: World, sourcesEnded: Promise<unknown
     recordFinal(world, 'schedule', () => drain.schedule()),
     recordFinal(world, 'results', () => drain.results()),
     recordFinal(world, 'table', () => drain.table()),
+    recordFinal(world, 'amqp', () => drain.amqp()),
   ])
 }
 
@@ -129,6 +131,13 @@ class Drain {
     const latest = new Map(await this.#read(TABLE_TOPIC, ({ key, value }) => [String(key), value] as const))
     const contents = [...latest].flatMap(([key, value]) => (value === null ? [] : [[key, String(value)] as const]))
     return [{ op: 'table', source: 'log', contents: Object.fromEntries(contents) }]
+  }
+
+  async amqp(): Promise<Happened[]> {
+    await this.#waitUntil('the AMQP queue is empty', () => this.#world.isWorkedOff(AMQP_QUEUE, `amqp.${AMQP_QUEUE}`))
+    const records = await this.#read(AMQP_QUEUE, (one) => [valueOf(one), one.headers.get('x-first-death-reason') !== undefined] as const)
+    const valuesOf = (wanted: boolean): string[] => records.flatMap(([value, isDeadLetter]) => (isDeadLetter === wanted ? value : []))
+    return [{ op: 'enqueued', messages: valuesOf(false), deadLetters: valuesOf(true) }]
   }
 
   #waitUntilDelivered(topic: string): Promise<void> {

@@ -4,7 +4,7 @@
  */
 import type { At, Entry } from '../history.ts'
 
-export const WORKLOADS = ['archive', 'routes', 'delays', 'schedule', 'results', 'table', 'acl'] as const
+export const WORKLOADS = ['archive', 'routes', 'delays', 'schedule', 'results', 'table', 'acl', 'amqp'] as const
 export type Workload = (typeof WORKLOADS)[number]
 
 /** A committed record of a route's source. `origin` has the format of the `tidemark-route-origin` header. */
@@ -39,6 +39,12 @@ export type FeatureEvent =
   | { readonly op: 'table-write'; readonly type: 'ok'; readonly key: string; readonly read: string | null }
   /** The final contents of a table, of a copy that was built from its `change` events, or of its topic. */
   | { readonly op: 'table'; readonly source: 'table' | 'events' | 'log'; readonly contents: Readonly<Record<string, string>> }
+  /** An AMQP message was confirmed. Its value is `CHANNEL:NUMBER`, in the order of publishing. */
+  | { readonly op: 'confirmed'; readonly value: string }
+  /** An AMQP consumer is about to settle a message that is not a dead letter. */
+  | { readonly op: 'consumed'; readonly value: string; readonly isRedelivered: boolean; readonly action: 'ack' | 'requeue' | 'reject' }
+  /** The final read of the AMQP queue's topic. */
+  | { readonly op: 'enqueued'; readonly messages: readonly string[]; readonly deadLetters: readonly string[] }
   /** The result of a request that an ACL forbids. */
   | { readonly op: 'forbidden'; readonly isDenied: boolean }
 

@@ -75,6 +75,22 @@ const contents = (source: 'table' | 'events' | 'log', value?: string): Happened 
   contents: value === undefined ? {} : { k: value },
 })
 
+const consumed = (action: 'ack' | 'requeue' | 'reject', isRedelivered = false): Happened => ({
+  op: 'consumed',
+  value: 'c:2',
+  action,
+  isRedelivered,
+})
+/** Two confirmed messages, of which the first was acknowledged. */
+const amqp = (deliveries: readonly Happened[], messages = ['c:1', 'c:2'], deadLetters: readonly string[] = []): (() => Writing) =>
+  historyOf(
+    'amqp',
+    ['c:1', 'c:2'].map((value): Happened => ({ op: 'confirmed', value })),
+    { op: 'consumed', value: 'c:1', action: 'ack', isRedelivered: false },
+    deliveries,
+    { op: 'enqueued', messages, deadLetters },
+  )
+
 export const VALID_FEATURES: Readonly<Record<string, () => Writing>> = {
   'an intact archive': archive(archiveRead(1, [1, 'b'], [2, 'c']), { op: 'verified', bytes: 1, problems: [] }, restored('x')),
   'a rejected signature right after a clock fault': skewAfter('clock', 1000),
@@ -89,6 +105,8 @@ export const VALID_FEATURES: Readonly<Record<string, () => Writing>> = {
   'a cancelled job': job(cancel('0@0'), outcome('cancelled')),
   'a table that has converged': historyOf('table', write('a'), write(null), write('b'), contents('log', 'b'), contents('table', 'b')),
   'a table write that takes effect late': historyOf('table', write('a').slice(0, 1), write('b'), contents('log', 'a')),
+  'an AMQP message that is dead-lettered twice': amqp([consumed('reject'), consumed('reject', true)], undefined, ['c:2', 'c:2']),
+  'an unconfirmed AMQP message that is stored late': amqp([consumed('ack')], ['c:1', 'c:2', 'c:0']),
   'a denied request': historyOf('acl', { op: 'forbidden', isDenied: true }),
 }
 
@@ -101,10 +119,20 @@ export const ANOMALOUS_FEATURES = {
   'lost-copy': [route(A)],
   'wrong-copy': [route(A, ['t/0/2', 'b', 0], C), route(A, ['t/0/3', 'changed', 0])],
   'reordered-copy': [route(C, A)],
-  duplicate: [route(A, C, C), delays(final('a', 'b', 'b')), historyOf('schedule', final('2000', '2000'))],
+  duplicate: [
+    amqp([consumed('ack')], ['c:1', 'c:2', 'c:2']),
+    route(A, C, C),
+    delays(final('a', 'b', 'b')),
+    historyOf('schedule', final('2000', '2000')),
+  ],
   'aborted-read': [route(A, ['t/0/1', 'aborted', 0], C), delays(cancel('a', true), final('a', 'b'))],
-  'lost-write': [delays(final('a')), delays(cancel('b', false), final('a')), historyOf('schedule', arrival('4000', 4000), final('2000'))],
-  'int-nonmonotonic-send': [delays(final('b', 'a'))],
+  'lost-write': [
+    amqp([consumed('ack')], ['c:1']),
+    delays(final('a')),
+    delays(cancel('b', false), final('a')),
+    historyOf('schedule', arrival('4000', 4000), final('2000')),
+  ],
+  'int-nonmonotonic-send': [amqp([consumed('ack')], ['c:2', 'c:1']), delays(final('b', 'a'))],
   'early-delivery': [delays(arrival('a', 999), final('a', 'b')), historyOf('schedule', arrival('2000', 1999), final('2000'))],
   'wrong-run': [
     historyOf('schedule', arrival('2000', 2100), final('2000', '6000')),
@@ -120,7 +148,8 @@ export const ANOMALOUS_FEATURES = {
     job(cancel('0@0', false), outcome('cancelled')),
     job(cancel('0@0', true), outcome('completed', 'x')),
   ],
-  'lost-job': [job()],
+  'lost-job': [job(), amqp([consumed('requeue')]), amqp([consumed('reject')])],
+  'unmarked-redelivery': [amqp([consumed('requeue'), consumed('ack')])],
   'stale-table': [
     historyOf('table', write('a'), write('b', 'a')),
     historyOf('table', write('a'), contents('log', 'a'), contents('table')),

@@ -15,6 +15,9 @@ export const SCHEDULE_PERIOD_MS = 2000
 export const JOBS_TOPIC = 'chaos-jobs'
 export const JOBS_QUEUE = { group: 'solvers', results: 'string' } as const
 
+/** The name of a durable AMQP queue, of its topic, and of the exchange that routes to it. */
+export const AMQP_QUEUE = 'chaos-amqp'
+
 export const TABLE_TOPIC = 'chaos-table'
 /** The keys of the last record of each partition. A table that has them all has read the whole topic. */
 export const TABLE_END_KEYS = ['end-0', 'end-1']
@@ -32,6 +35,7 @@ const TOPICS: readonly (readonly [name: string, partitions: number, configs: Rea
   [DELAYED_TOPIC, 2, {}],
   [SCHEDULE_TOPIC, 1, {}],
   [JOBS_TOPIC, 2, {}],
+  [AMQP_QUEUE, 1, { 'retention.hold.unfinished': 'true', 'jobs.lease.expiry': 'count' }],
   [
     TABLE_TOPIC,
     TABLE_END_KEYS.length,
