@@ -342,8 +342,12 @@ export class Broker implements PartitionServices {
     return this.lazyTransactions.loaded
   }
 
-  async deleteArchivedTopics(context: RequestContext, request: DeleteTopicsRequest): Promise<TopicResults> {
-    return (await import('./archive/operations/delete-topics.ts')).deleteArchivedTopics(context, this, request)
+  async deleteArchivedTopics(
+    context: RequestContext,
+    request: DeleteTopicsRequest,
+    commit?: (uploaded: DeleteTopicsRequest) => Promise<TopicResults>,
+  ): Promise<TopicResults> {
+    return (await import('./archive/operations/delete-topics.ts')).deleteArchivedTopics(context, this, request, commit)
   }
 
   async writeDelayed(context: RequestContext, topic: TopicMetadata, records: readonly NewRecord[]): Promise<WrittenRecord[]> {

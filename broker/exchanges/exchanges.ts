@@ -1,7 +1,7 @@
 /** The state of the exchanges on one node. It is loaded by the first session, or when the metadata has a queue. */
 import type { MetadataDelta, MetadataImage } from '../../controller/metadata/image.ts'
 import { responsibleNode } from '../../controller/metadata/lookup.ts'
-import type { Topology, TopologyEntry } from '../../controller/metadata/topology.ts'
+import type { Topology } from '../../controller/metadata/topology.ts'
 import { findQueue, isRunning } from '../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
@@ -15,8 +15,11 @@ const TICK_MS = 1000
 const REMOVALS_PER_TICK = 500
 
 export interface OpenSession {
+  readonly blockedSinceMs: number | undefined
   /** Checks the permissions of its consumers again. */
   authorize(): void
+  /** Fails the channels whose leases cannot be extended. */
+  checkLeases(nowMs: number): void
   fail(error: unknown): void
 }
 
@@ -34,6 +37,8 @@ export class Exchanges implements QueueHost {
   readonly #unsubscribe: () => void
   #applied: Topology
   #isCleaning = false
+  /** The number of consecutive ticks without a metadata lease. */
+  #isolatedTicks = 0
   #closed: TidemarkError | undefined
 
   constructor(broker: ExchangeDeps) {
@@ -47,6 +52,12 @@ export class Exchanges implements QueueHost {
 
   get memoryBytes(): number {
     return this.usage.temporaryBytes + this.usage.retainedBytes
+  }
+
+  /** Set if the node has had no controller for longer than a failover. It has then probably been fenced, and cannot learn that. */
+  get isolation(): TidemarkError | undefined {
+    if (this.broker.hasMetadataLease() || this.#isolatedTicks * TICK_MS <= this.broker.router.failoverMs) return undefined
+    return new TidemarkError('UNAVAILABLE', 'the node cannot reach a controller; connect to another node')
   }
 
   /** `stored` must be from the current metadata. */
@@ -69,6 +80,7 @@ export class Exchanges implements QueueHost {
   }
 
   #apply(image: MetadataImage, { changedNodes, removedTopics, changedAccess }: MetadataDelta): void {
+    this.topology.applyNodes(image, changedNodes)
     // The other nodes now remove this node's consumers and temporary queues, and requeue its messages.
     if (changedNodes.some(({ nodeId, fenced }) => fenced && nodeId === this.broker.config.nodeId))
       for (const session of this.sessions.values()) session.fail(new TidemarkError('UNAVAILABLE', 'the node has left its cluster'))
@@ -81,16 +93,25 @@ export class Exchanges implements QueueHost {
       const { resource } = queue.stored
       if (findQueue(image, resource)?.id !== id) {
         this.queues.delete(id)
+        queue.deletion.finalCondition = queues.get(resource)?.deletionCondition
         queue.close()
       } else if (consumers.get(resource) !== image.topology.consumers.get(resource)) {
         queue.upkeep?.touch()
-        queue.dispatcher.applyConsumers()
+        // The next active consumer must begin with the messages of its predecessor.
+        if (queue.options.hasSingleConsumer) void queue.recover().then(() => queue.dispatcher.applyConsumers())
+        else queue.dispatcher.applyConsumers()
       }
     }
   }
 
   #tick(): void {
     const { view, config, runtime } = this.broker
+    this.#isolatedTicks = this.broker.hasMetadataLease() ? 0 : this.#isolatedTicks + 1
+    const { isolation } = this
+    for (const session of this.sessions.values()) {
+      if (isolation === undefined) session.checkLeases(runtime.clock.monotonic())
+      else session.fail(isolation)
+    }
     for (const stored of view.image.topology.queues.values())
       if (homeOf(this.broker, stored) === config.nodeId && findQueue(view.image, stored.resource) !== undefined) this.queueOf(stored)
     for (const queue of this.queues.values()) queue.tick(runtime.clock.monotonic())
@@ -100,27 +121,26 @@ export class Exchanges implements QueueHost {
   /** The next tick repeats a removal that has failed. */
   async #clean(): Promise<void> {
     this.#isCleaning = true
-    await Promise.allSettled(
-      this.#obsolete()
-        .take(REMOVALS_PER_TICK)
-        .map(([entry, ifUnused]) => this.topology.remove(entry, ifUnused)),
-    )
+    await Promise.allSettled(this.#removals().take(REMOVALS_PER_TICK))
     this.#isCleaning = false
   }
 
-  /** The expired queues, and the entries whose session, node or topic is gone. */
-  *#obsolete(): Generator<[entry: TopologyEntry, ifUnused: boolean]> {
+  /** Starts to remove the expired queues, and the entries whose session, node or topic is gone. */
+  *#removals(): Generator<Promise<void>> {
     const { image } = this.broker.view
     const { nodeId } = this.broker.config
     const isResponsible = responsibleNode(image) === nodeId
     for (const value of image.topology.queues.values()) {
+      const queue = this.queues.get(value.id)
+      const isExpired = (): boolean => queue?.upkeep?.isExpired === true
       const hasLostSession = value.node?.nodeId === nodeId && value.session !== '' && !this.sessions.has(value.session)
-      if (hasLostSession || (isResponsible && findQueue(image, value.resource) === undefined)) yield [{ $case: 'queue', value }, false]
-      else if (this.queues.get(value.id)?.upkeep?.isExpired === true) yield [{ $case: 'queue', value }, true]
+      if (hasLostSession || (isResponsible && findQueue(image, value.resource) === undefined))
+        yield this.topology.remove({ $case: 'queue', value })
+      else if (queue !== undefined && isExpired()) yield queue.deletion.deleteIf('expired', true, isExpired)
     }
     for (const consumers of image.topology.consumers.values())
       for (const value of consumers.values())
         if (value.node?.nodeId === nodeId ? !this.consumerIds.has(value.id) : isResponsible && !isRunning(image, value.node))
-          yield [{ $case: 'consumer', value }, false]
+          yield this.topology.remove({ $case: 'consumer', value })
   }
 }

@@ -26,6 +26,11 @@ export const METRICS: Metrics<ExchangeMonitoringDeps> = [
       read: ({ lazyExchanges }) => lazyExchanges.loaded.consumerIds.size,
     },
     {
+      name: 'tidemark_exchange_blocked_connections',
+      help: 'Connections that are blocked until their messages are stored',
+      read: ({ lazyExchanges }) => countBlocked(lazyExchanges.loaded, 0),
+    },
+    {
       name: 'tidemark_exchange_temporary_bytes',
       help: 'Memory of the messages in temporary queues',
       read: ({ lazyExchanges }) => lazyExchanges.loaded.usage.temporaryBytes,
@@ -37,6 +42,11 @@ function counter(name: string, field: keyof Usage, help: string) {
   return { name, help, type: 'counter', read: ({ lazyExchanges }: ExchangeMonitoringDeps) => lazyExchanges.loaded.usage[field] } as const
 }
 
+function countBlocked({ sessions, broker }: Exchanges, minMs: number): number {
+  const nowMs = broker.runtime.clock.monotonic()
+  return [...sessions.values()].filter(({ blockedSinceMs }) => blockedSinceMs !== undefined && nowMs - blockedSinceMs >= minMs).length
+}
+
 const QUEUES: ResourceType<LiveQueue> = {
   plural: 'queues',
   subjectOf: ({ subject }) => subject.name,
@@ -44,10 +54,13 @@ const QUEUES: ResourceType<LiveQueue> = {
 }
 
 export function healthWarnings(access: Access, { lazyExchanges }: ExchangeMonitoringDeps): HealthReason[] {
-  return resourceWarnings(access, QUEUES, [...lazyExchanges.loaded.queues.values()], {
+  const blockedCount = countBlocked(lazyExchanges.loaded, lazyExchanges.loaded.broker.router.failoverMs)
+  const warnings = resourceWarnings(access, QUEUES, [...lazyExchanges.loaded.queues.values()], {
     TEMPORARY_QUEUE_FULL: ({ store }) =>
       store instanceof MemoryStore && store.wasRecentlyFull
         ? 'is refusing messages for lack of memory; consume faster, make it durable, or raise limits.state_memory'
         : undefined,
   })
+  const message = `unwritten messages block ${blockedCount} of the AMQP and STOMP connections; check for full backlogs and offline partitions`
+  return blockedCount === 0 ? warnings : [...warnings, { code: 'PUBLISHERS_BLOCKED', message }]
 }

@@ -1,8 +1,9 @@
 /** Changes the topology, and ensures that no node routes with an older one afterwards. */
+import type { MetadataImage, NodeMetadata } from '../../controller/metadata/image.ts'
 import { allBrokers } from '../../controller/metadata/lookup.ts'
 import type { Topology, TopologyEntry } from '../../controller/metadata/topology.ts'
 import type { TopologyChange, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
-import type { NodeRun } from '../../protocol/gen/tidemark/v1/topology.ts'
+import type { NodeRun, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { THIS_NODE } from '../records/router.ts'
 import { Batcher } from './batcher.ts'
@@ -14,6 +15,8 @@ const RETRY_MS = 50
 /** An upper bound for the size of a change without its arguments. */
 const CHANGE_BYTES = 2048
 
+type QueueChange = Pick<TopologyChange, 'ifUnchanged' | 'finalUploads'>
+
 export class TopologyClient {
   readonly #broker: ExchangeDeps
   /** Workers that reconnect together would overflow the controller's request queue. */
@@ -21,14 +24,41 @@ export class TopologyClient {
   readonly #barriers = new Batcher<undefined, void>(() => this.#awaitNodes())
   /** The last topology that has reached all nodes. */
   #propagated: Topology | undefined
+  #nodes: MetadataImage['nodes']
+  /** When the metadata lease of each fenced node expires at the latest (monotonic). */
+  readonly #staleLeases = new Map<number, number>()
 
   constructor(broker: ExchangeDeps) {
     this.#broker = broker
+    this.#nodes = broker.view.image.nodes
   }
 
   get thisNode(): NodeRun {
     const { nodeId } = this.#broker.config
     return { nodeId, nodeEpoch: this.#broker.view.image.nodes.get(nodeId)?.nodeEpoch ?? 0 }
+  }
+
+  /** A node that was mistaken for crashed, for example behind a firewall, keeps routing until its lease expires. */
+  applyNodes({ nodes }: MetadataImage, changedNodes: Iterable<NodeMetadata>): void {
+    const { config, runtime } = this.#broker
+    for (const { nodeId, nodeEpoch, fenced } of changedNodes) {
+      const before = this.#nodes.get(nodeId)
+      if (before?.nodeEpoch !== nodeEpoch) this.#staleLeases.delete(nodeId)
+      else if (fenced && !before.fenced && !before.shuttingDown && nodeId !== config.nodeId)
+        this.#staleLeases.set(nodeId, runtime.clock.monotonic() + config.sessionTimeoutMs + config.electionTimeoutMs)
+    }
+    this.#nodes = nodes
+  }
+
+  /** Resolves when no fenced node can still route with an older topology. */
+  async awaitStaleLeases(): Promise<void> {
+    const { clock, timers } = this.#broker.runtime
+    for (const [nodeId, untilMs] of new Map(this.#staleLeases)) {
+      while (this.#staleLeases.has(nodeId) && clock.monotonic() < untilMs) {
+        this.#broker.checkServing()
+        await sleep(RETRY_MS, timers)
+      }
+    }
   }
 
   /** Resolves when this node has every change that was confirmed to a client. */
@@ -40,11 +70,19 @@ export class TopologyClient {
     const { stateMemory } = this.#broker
     if (entry.$case === 'consumer') stateMemory.checkNeeded('add a consumer')
     else stateMemory.checkNew(`declare the ${entry.$case}`, entry.value.arguments.length)
+    // Waiting only afterwards would use up the period of `x-expires`.
+    if (entry.$case === 'queue') await this.awaitStaleLeases()
     await this.#alter(entry, false, false)
+    if (entry.$case !== 'consumer') await this.awaitStaleLeases()
   }
 
-  remove(entry: TopologyEntry, ifUnused = false): Promise<void> {
-    return this.#alter(entry, true, ifUnused)
+  remove(entry: TopologyEntry, ifUnused = false, options?: QueueChange): Promise<void> {
+    return this.#alter(entry, true, ifUnused, options)
+  }
+
+  /** Sets the deletion condition of a queue, unless its revision has changed. */
+  update(value: StoredQueue): Promise<void> {
+    return this.#alter({ $case: 'queue', value }, false, false, { ifUnchanged: true })
   }
 
   /** Resolves when every other node has this node's topology, or has lost its metadata lease. */
@@ -52,8 +90,8 @@ export class TopologyClient {
     return this.#barriers.add(undefined)
   }
 
-  async #alter(entry: TopologyEntry, removed: boolean, ifUnused: boolean): Promise<void> {
-    const change = { record: { entry, removed }, ifUnused }
+  async #alter(entry: TopologyEntry, removed: boolean, ifUnused: boolean, options?: QueueChange): Promise<void> {
+    const change = { record: { entry, removed }, ifUnused, ...options }
     const results = await this.#changes.add(change, CHANGE_BYTES + (entry.$case === 'consumer' ? 0 : entry.value.arguments.length))
     const { refusal, reason } = results.get(change) as TopologyResult
     if (refusal !== '') throw new ExchangeError(refusal as ExchangeErrorCode, reason)

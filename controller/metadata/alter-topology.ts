@@ -1,5 +1,10 @@
 /** Decides a change to the topology, including the automatic deletions that follow from it. Every change is idempotent. Pure. */
-import type { AlterTopologyRequest, AlterTopologyResponse, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
+import type {
+  AlterTopologyRequest,
+  AlterTopologyResponse,
+  TopologyChange,
+  TopologyResult,
+} from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { StoredBinding, StoredConsumer, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { applyBatch } from './apply.ts'
@@ -10,15 +15,16 @@ import { refusal } from './named-resources.ts'
 import { deletedOwnerOf } from './owners.ts'
 import { deleteTopics } from './topics.ts'
 import { applyTopology, findEntry, type TopologyEntry, topologyRecord } from './topology.ts'
-import { consumersOf, findExchange, findQueue, isRunning } from './topology-lookup.ts'
+import { consumersOf, findExchange, findQueue } from './topology-lookup.ts'
 
 type Refusal = TopologyResult | undefined
+type ChangeOptions = Partial<Omit<TopologyChange, 'record'>>
 
 export function alterTopology(image: MetadataImage, { changes }: AlterTopologyRequest): Decision<AlterTopologyResponse> {
   const draft = new TopologyDraft(image)
-  const results = changes.map(({ record, ifUnused }) => {
+  const results = changes.map(({ record, ...options }) => {
     if (record?.entry === undefined) throw refusal('INVALID_REQUEST', 'a change has no topology entry')
-    return (record.removed ? draft.remove(record.entry, ifUnused) : draft.add(record.entry)) ?? { refusal: '', reason: '' }
+    return (record.removed ? draft.remove(record.entry, options) : draft.add(record.entry, options)) ?? { refusal: '', reason: '' }
   })
   return { records: [...raiseFeatureLevel(image, levelOf('exchanges')).records, ...draft.records], response: { results } }
 }
@@ -31,8 +37,9 @@ class TopologyDraft {
     this.#image = image
   }
 
-  add(entry: TopologyEntry): Refusal {
-    if (entry.$case === 'queue') this.#addQueue(entry.value)
+  add(entry: TopologyEntry, { ifUnchanged }: ChangeOptions): Refusal {
+    if (entry.$case === 'queue' && ifUnchanged) this.#setDeletionCondition(entry.value)
+    else if (entry.$case === 'queue') this.#addQueue(entry.value)
     else if (entry.$case === 'binding') return this.#addBinding(entry.value)
     else if (findEntry(this.#image.topology, entry) !== undefined) return undefined
     else if (entry.$case === 'consumer') return this.#addConsumer(entry.value)
@@ -40,10 +47,15 @@ class TopologyDraft {
     return undefined
   }
 
-  remove(entry: TopologyEntry, ifUnused = false): Refusal {
+  remove(entry: TopologyEntry, { ifUnused, ifUnchanged, finalUploads }: ChangeOptions = {}): Refusal {
     const { $case, value } = entry
     const { queues, bindingsFrom } = this.#image.topology
     if ($case === 'queue' && queues.get(value.resource)?.id !== value.id) return undefined
+    if ($case === 'queue' && ifUnchanged && queues.get(value.resource)?.revision !== value.revision)
+      return {
+        refusal: 'PRECONDITION_FAILED',
+        reason: `queue '${value.name}' in vhost '${value.virtualHost}' was used during its deletion`,
+      }
     if (ifUnused && ($case === 'queue' || $case === 'exchange')) {
       const isUsed = $case === 'queue' ? consumersOf(this.#image, value.resource).length > 0 : bindingsFrom.has(value.resource)
       if (isUsed) return { refusal: 'PRECONDITION_FAILED', reason: `${$case} '${value.name}' in vhost '${value.virtualHost}' in use` }
@@ -53,7 +65,7 @@ class TopologyDraft {
     for (const next of removals) {
       if (findEntry(this.#image.topology, next) === undefined) continue
       this.#write(next, true)
-      this.#removeDependents(next, removals)
+      this.#removeDependents(next, removals, finalUploads)
     }
     return undefined
   }
@@ -65,6 +77,12 @@ class TopologyDraft {
       this.#write({ $case: 'queue', value })
     } else if (deletedOwnerOf(stored) !== undefined && stored.id === value.id)
       this.#write({ $case: 'queue', value: { ...stored, owner: value.owner, ownerHost: value.ownerHost } })
+  }
+
+  #setDeletionCondition({ resource, id, revision, deletionCondition }: StoredQueue): void {
+    const stored = this.#image.topology.queues.get(resource)
+    if (stored?.id === id && stored.revision === revision)
+      this.#write({ $case: 'queue', value: { ...stored, deletionCondition, revision: (revision ?? 0) + 1 } })
   }
 
   #addBinding(value: StoredBinding): Refusal {
@@ -81,17 +99,18 @@ class TopologyDraft {
     const others = consumersOf(this.#image, value.queue)
     if (others.some(({ exclusive }) => exclusive || value.exclusive))
       return { refusal: 'ACCESS_REFUSED', reason: `queue '${queue.name}' in vhost '${queue.virtualHost}' in exclusive use` }
+    if (queue.deletionCondition === 'expired') this.#setDeletionCondition({ ...queue, deletionCondition: undefined })
     this.#write({ $case: 'consumer', value: { ...value, rank: others.reduce((max, { rank }) => Math.max(max, rank), 0) + 1 } })
     return undefined
   }
 
-  #removeDependents({ $case, value }: TopologyEntry, removals: TopologyEntry[]): void {
+  #removeDependents({ $case, value }: TopologyEntry, removals: TopologyEntry[], finalUploads: ChangeOptions['finalUploads']): void {
     const { exchanges, queues, bindingsFrom, bindingsTo, consumers } = this.#image.topology
     if ($case === 'consumer') {
       const queue = queues.get(value.queue)
-      // The failure or restart of a node must not delete stored messages.
-      const isKept = queue?.node === undefined && !isRunning(this.#image, value.node)
-      if (queue?.autoDelete === true && !isKept && !consumers.has(value.queue)) removals.push({ $case: 'queue', value: queue })
+      // The consumer's node deletes a durable queue, because only it knows whether a failure has ended the consumer.
+      if (queue?.autoDelete === true && queue.node !== undefined && !consumers.has(value.queue))
+        removals.push({ $case: 'queue', value: queue })
       return
     }
     if ($case === 'binding') {
@@ -107,7 +126,7 @@ class TopologyDraft {
     }
     for (const consumer of consumers.get(value.resource)?.values() ?? []) removals.push({ $case: 'consumer', value: consumer })
     if (this.#image.topics.get(value.resource)?.topicId !== value.id) return
-    const records = [...deleteTopics(this.#image, { names: [value.resource] }).records]
+    const records = [...deleteTopics(this.#image, { names: [value.resource], finalUploads }).records]
     this.records.push(...records)
     this.#image = applyBatch(this.#image, this.#image.version, { records }).image
   }

@@ -380,6 +380,14 @@ groups:
           summary: "A temporary AMQP queue is refusing messages."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#full-temporary-queue"
 
+      - alert: TidemarkPublishersBlocked
+        expr: max by (cluster) (tidemark_node_warning{code="PUBLISHERS_BLOCKED"}) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "AMQP or STOMP publishers are blocked."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#blocked-publishers"
+
       - alert: TidemarkWebhookBlocked
         expr: max by (cluster, subscription) (tidemark_push_blocked) == 1
         for: 5m

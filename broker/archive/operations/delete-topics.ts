@@ -62,6 +62,7 @@ export async function deleteArchivedTopics(
   context: RequestContext,
   broker: DeleteDeps,
   request: DeleteTopicsRequest,
+  commit = (uploaded: DeleteTopicsRequest): Promise<TopicResults> => broker.controller.send('deleteTopics', uploaded, context),
 ): Promise<TopicResults> {
   const { view, runtime, time, config } = broker
   await broker.router.retry(context, context.electionWaitMs, () => broker.catchUp.requireSync())
@@ -75,7 +76,7 @@ export async function deleteArchivedTopics(
   // An older coordinator would not keep the positions.
   const restorable = allNodesSupport(view.image, 'undeletion') ? uploads : []
   const finalUploads = { untilMs: Math.min(Number.MAX_SAFE_INTEGER, Math.floor(time.atMost() + config.archive.keptMs)), topics: restorable }
-  const response = await broker.controller.send('deleteTopics', { ...request, finalUploads }, context)
+  const response = await commit({ ...request, finalUploads })
   const byName = new Map(uploads.map((upload) => [upload.name, upload]))
   return {
     topics: response.topics.map((result) => {

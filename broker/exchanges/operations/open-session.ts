@@ -23,6 +23,7 @@ export async function openSession(
   node.broker.checkServing()
   checkAllNodesSupport(image, 'exchanges')
   if (!isRunning(image, node.topology.thisNode)) throw new TidemarkError('UNAVAILABLE', 'the node has not joined its cluster')
+  if (node.isolation !== undefined) throw node.isolation
   return new NodeSession(node, context, virtualHost, events)
 }
 
@@ -56,7 +57,16 @@ class NodeSession implements Session, OpenSession {
     for (const channel of this.#channels) channel.authorize()
   }
 
+  checkLeases(nowMs: number): void {
+    for (const channel of this.#channels) channel.checkLeases(nowMs)
+  }
+
+  get blockedSinceMs(): number | undefined {
+    return this.#scope.flow.blockedSinceMs
+  }
+
   fail(error: unknown): void {
+    this.#scope.hasFailed = true
     if (this.#closing !== undefined) return
     void this.close()
     this.#events.failed(ExchangeError.from(error))

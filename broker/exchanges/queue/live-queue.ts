@@ -1,4 +1,5 @@
 /** This node's handle on a queue, which all its sessions share. The queue's *home* is its partition leader, or the node that has it in memory. */
+import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { consumersOf } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { QueueHomeResponse } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
@@ -17,9 +18,10 @@ import { CALL_TIMEOUT_MS, type ExchangeDeps, type RemoteExchanges, type Usage } 
 import { DurableStore } from '../stores/durable-store.ts'
 import { MemoryStore } from '../stores/memory-store.ts'
 import { type HomeCall, remoteStore } from '../stores/remote-store.ts'
-import { type AppendResult, type HomeStore, memoryOf, type QueuedMessage, type Store } from '../stores/store.ts'
+import { type AppendResult, type HomeStore, LEASE_MS, memoryOf, type QueuedMessage, type Store } from '../stores/store.ts'
 import type { TopologyClient } from '../topology-client.ts'
 import { deadLetterOf } from './dead-letters.ts'
+import { Deletion } from './deletion.ts'
 import { Dispatcher } from './dispatcher.ts'
 import { type Lease, Leases, type Taken } from './leases.ts'
 import { type DeathReason, expiryOf, type QueueParts } from './queue-parts.ts'
@@ -28,6 +30,8 @@ import { Upkeep } from './upkeep.ts'
 const UNLIMITED_CREDIT = 2 ** 40
 /** Shorter than the timeout of the review that waits for it. */
 const CREDIT_TIMEOUT_MS = CALL_TIMEOUT_MS / 3
+/** Longer than an attempt to write a dead letter. Without another failure, the message was consumed, or dead-lettered by another node. */
+const DEAD_LETTER_WARNING_MS = 120_000
 
 export interface QueueHost {
   readonly broker: ExchangeDeps
@@ -53,6 +57,7 @@ export class LiveQueue implements QueueParts {
   readonly signal: AbortSignal
   readonly store: Store
   readonly dispatcher: Dispatcher
+  readonly deletion: Deletion
   readonly #host: QueueHost
   readonly #abort = new AbortController()
   /** The consumers have their own worker, so that their long poll does not delay `get` and the upkeep. */
@@ -63,6 +68,7 @@ export class LiveQueue implements QueueParts {
     this.#callHome({ $case: 'review', value: { isUse: uses.includes(true) } }),
   )
   #upkeep: Upkeep | undefined
+  #recovery: { readonly nodes: MetadataImage['nodes']; readonly done: Promise<unknown> } | undefined
   #isDeleted = false
 
   constructor(host: QueueHost, stored: StoredQueue) {
@@ -72,6 +78,7 @@ export class LiveQueue implements QueueParts {
     this.broker = broker
     this.stored = stored
     this.signal = signal
+    this.deletion = new Deletion(broker, host.topology, stored)
     this.options = queueOptionsOf(argumentsOf(stored))
     this.subject = { name: titleOf('queue', stored), topic: stored.resource, isCurrent: () => !signal.aborted }
     if (stored.node === undefined) this.store = new DurableStore(broker, stored, signal)
@@ -101,9 +108,24 @@ export class LiveQueue implements QueueParts {
   /** Counts the ready messages. `isUse` restarts the period of `x-expires`. */
   async count(isUse = false): Promise<number> {
     const { count } = await this.#reviews.add(isUse)
+    if (isUse && this.deletion.mayBePending('expired')) await this.deletion.cancel('expired')
+    this.signal.throwIfAborted()
     if (count === 0 || this.dispatcher.credit === 0) return count
     await this.dispatcher.catchUp()
     return (await this.#reviews.add(false)).count
+  }
+
+  async isEmpty(): Promise<boolean> {
+    return (await this.#callHome({ $case: 'remaining', value: true })).count === 0
+  }
+
+  /** Resolves when the home has requeued the messages of failed nodes, which must precede newer ones. Never rejects. */
+  async recover(): Promise<void> {
+    const { nodes, version } = this.broker.view.image
+    // After that time, the leases have expired anyway.
+    if (this.#recovery?.nodes !== nodes)
+      this.#recovery = { nodes, done: this.#callHome({ $case: 'recover', value: version }, LEASE_MS).catch(() => {}) }
+    await this.#recovery.done
   }
 
   /** Has the home apply the TTL and the length limit now. If that fails, its next tick applies them. */
@@ -122,14 +144,16 @@ export class LiveQueue implements QueueParts {
 
   /** The message is acknowledged only after its dead letter is stored. Otherwise it returns to this queue. */
   async drop(lease: Lease, message: QueuedMessage | undefined, reason: DeathReason): Promise<void> {
-    const { failingTasks } = this.broker
+    const { failingTasks, runtime } = this.broker
     if (this.signal.aborted) return
     try {
       const isStored = message !== undefined && this.options.deadLetterExchange !== undefined && (await this.#deadLetter(message, reason))
       this.#host.usage[isStored ? 'deadLettered' : 'discarded']++
       failingTasks.succeeded('exchange-dead-letters', this.subject.name)
     } catch (error) {
-      failingTasks.failed('exchange-dead-letters', this.subject, error)
+      const untilMs = runtime.clock.monotonic() + DEAD_LETTER_WARNING_MS
+      const isCurrent = (): boolean => !this.signal.aborted && runtime.clock.monotonic() < untilMs
+      failingTasks.failed('exchange-dead-letters', { ...this.subject, isCurrent }, error)
       return lease.holder.settle(lease, 'defer')
     }
     return lease.holder.settle(lease, 'ack')
@@ -153,6 +177,8 @@ export class LiveQueue implements QueueParts {
       return { count: await upkeep.review(), leased: [] }
     }
     if ($case === 'count') return { count: await (store as HomeStore).countReady(), leased: [] }
+    if ($case === 'remaining') return { count: await upkeep.countRemaining(), leased: [] }
+    if ($case === 'recover') return upkeep.recover(value).then(() => ({ count: 0, leased: [] }))
     if (!(store instanceof MemoryStore)) throw invalidRequest(`${this.subject.name} is not temporary`)
     if ($case === 'append') return { count: store.appendOnce(value.nodeId, value.appendId, value.messages), leased: [] }
     if ($case === 'work') return { count: 0, leased: await store.work(value) }
@@ -186,9 +212,18 @@ export class LiveQueue implements QueueParts {
     }
     // The home may have seen a deletion first. The messages then count as deleted with the queue.
     if (!this.signal.aborted && results.some((result) => typeof result !== 'string')) await this.broker.catchUp.sync()
-    for (const [at, { done }] of appends.entries()) done(this.#isDeleted ? 'stored' : (results[at] ?? 'full'))
+    const kept = this.deletion.mayBePending('empty') ? await this.#keepMessages() : 'stored'
+    for (const [at, { done }] of appends.entries()) done(kept !== 'stored' || this.#isDeleted ? kept : (results[at] ?? 'full'))
     const mayExpire = deadLetterExchange !== undefined && messages.some((message) => Number.isFinite(message.ttlMs ?? ttlMs))
     if (mayExpire || (Number.isFinite(lengthMax) && !rejectsPublish)) this.reviewSoon()
+  }
+
+  /** Must precede the confirmation of stored messages. They are refused if the queue was deleted as empty. Never rejects. */
+  #keepMessages(): Promise<AppendResult> {
+    return this.deletion.cancel('empty').then(
+      (exists) => (exists ? 'stored' : 'full'),
+      (error: unknown) => TidemarkError.from(error),
+    )
   }
 
   /** The number of messages that the length limit admits. Asks the consumers only if the queue itself has less room than `wanted`. */

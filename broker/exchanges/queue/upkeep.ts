@@ -49,12 +49,12 @@ export class Upkeep {
     return this.#reviews.add(undefined)
   }
 
-  /**
-   * Requeues the messages that stopped nodes held in a durable queue, without waiting for a tick. Otherwise a client that reconnects after a
-   * restart would find them missing. Never rejects, because the next tick repeats and reports a failure.
-   */
-  async recoverNow(): Promise<void> {
-    if (this.#queue.stored.node === undefined) await this.#recover().catch(() => {})
+  /** Also counts the records that are not visible yet, because an open transaction or a failover can hide confirmed messages. */
+  async countRemaining(): Promise<number> {
+    const { broker, stored } = this.#queue
+    const partition = stored.node === undefined ? broker.partitions.find(stored.resource, 0, undefined) : undefined
+    const hiddenCount = partition === undefined ? 0 : partition.log.logEndOffset - partition.stableOffset
+    return hiddenCount + (await this.review())
   }
 
   /** Finds the work that no node has announced, such as the records of other protocols. Never rejects. */
@@ -65,7 +65,7 @@ export class Upkeep {
       stored.node !== undefined || options.deadLetterExchange !== undefined || Number.isFinite(Math.min(options.ttlMs, options.lengthMax))
     this.#isTicking = true
     try {
-      await this.#recover()
+      await this.recover()
       if ((isWatched || this.#nowMs - this.#reviewedAtMs > PLAIN_REVIEW_MS) && !this.#store.isDrained) await this.review()
       broker.failingTasks.succeeded('exchange-queues', subject.name)
     } catch (error) {
@@ -79,9 +79,10 @@ export class Upkeep {
     this.#timer?.cancel()
   }
 
-  async #recover(): Promise<void> {
+  /** Requeues the messages that failed nodes held. */
+  async recover(metadataVersion = 0): Promise<void> {
     const { view, catchUp } = this.#queue.broker
-    if (view.image.nodes === this.#nodes) return
+    if (view.image.nodes === this.#nodes && view.image.version >= metadataVersion) return
     await catchUp.requireSync()
     const { nodes } = view.image
     await this.#store.recover((worker) => {
@@ -93,7 +94,8 @@ export class Upkeep {
 
   async #review(): Promise<number> {
     const { options, broker } = this.#queue
-    await this.recoverNow()
+    // A client that reconnects after a restart would otherwise find messages missing. The next tick repeats and reports a failure.
+    if (this.#queue.stored.node === undefined) await this.recover().catch(() => {})
     this.#reviewedAtMs = this.#nowMs
     let count = await this.#store.countReady()
     if (count > 0 && (await this.#expire())) count = await this.#store.countReady()

@@ -31,7 +31,10 @@ export class SessionChannel implements types.Channel {
       deliver: (tag, delivery) => open()?.deliver(tag, delivery),
       returned: (message) => open()?.returned(message),
       cancelled: (tag) => open()?.cancelled(tag),
-      failed: (error) => open()?.failed(error),
+      failed: (error) => {
+        scope.recordError(error)
+        open()?.failed(error)
+      },
     }
     this.#scope = scope
     this.#onClosed = onClosed
@@ -130,6 +133,14 @@ export class SessionChannel implements types.Channel {
     this.#consumers.wake()
   }
 
+  checkLeases(nowMs: number): void {
+    const queue = this.#deliveries.findUnreachable(nowMs)
+    if (queue === undefined) return
+    this.#events.failed(
+      new ExchangeError('CONNECTION_FORCED', `${queue.subject.name} is unreachable, and will requeue unacknowledged messages`),
+    )
+  }
+
   /** Fails the channel if it may no longer read a queue that it consumes or holds messages of. */
   authorize(): void {
     try {
@@ -154,7 +165,7 @@ export class SessionChannel implements types.Channel {
     const result = this.#flush()
       .then(() => this.#scope.node.topology.refresh())
       .then(method)
-    this.#running = result
+    this.#running = result.catch((error: unknown) => this.#scope.recordError(error))
     return result
   }
 

@@ -1,5 +1,5 @@
 /** The consumers of one channel, and their prefetch limits. */
-import type { TopologyEntry } from '../../../controller/metadata/topology.ts'
+import { findEntry, type TopologyEntry } from '../../../controller/metadata/topology.ts'
 import { CONSUMER_RULES, checkArguments } from '../arguments.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import type { Consumer } from '../queue/dispatcher.ts'
@@ -77,7 +77,7 @@ export class Consumers {
     this.#byTag.set(tag, { queue, consumer, entry })
     node.consumerIds.add(id)
     await node.topology.add(entry)
-    await queue.upkeep?.recoverNow()
+    if (queue.stored.node === undefined) await queue.recover()
     if (this.#isStopped) return
     started(tag)
     queue.dispatcher.add(consumer)
@@ -98,7 +98,12 @@ export class Consumers {
     queue.dispatcher.remove(consumer)
     await queue.dispatcher.catchUp()
     node.consumerIds.delete(consumer.id)
-    if (!queue.signal.aborted) await node.topology.remove(entry).catch(() => {})
+    if (queue.signal.aborted) return
+    const wasAdded = findEntry(node.broker.view.image.topology, entry) !== undefined
+    await node.topology.remove(entry).catch(() => {})
+    // A failure must not delete stored messages.
+    if (queue.stored.autoDelete && queue.stored.node === undefined && wasAdded && !this.#scope.hasFailed)
+      await queue.deletion.deleteIfUnused().catch(() => {})
   }
 
   /** Ends the deliveries, but does not yet activate the next single active consumer. */

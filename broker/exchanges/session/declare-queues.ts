@@ -18,6 +18,17 @@ import { TOPIC_SETTINGS } from '../stores/durable-store.ts'
 import type { Scope } from './scope.ts'
 
 export async function declareQueue(scope: Scope, declaration: QueueDeclaration): Promise<DeclaredQueue> {
+  try {
+    return await declareOnce(scope, declaration)
+  } catch (error) {
+    if (declaration.passive || ExchangeError.from(error).code !== 'NOT_FOUND') throw error
+    // The queue has expired or was deleted during the declaration.
+    await scope.broker.catchUp.requireSync()
+    return declareOnce(scope, declaration)
+  }
+}
+
+async function declareOnce(scope: Scope, declaration: QueueDeclaration): Promise<DeclaredQueue> {
   const { broker, node } = scope
   const name = declaration.name === '' && !declaration.passive ? `amq.gen-${randomId(broker)}` : declaration.name
   if (name === REPLY_QUEUE || (isReplyAddress(name) && node.replies.isOpen(name))) return { name, messageCount: 0, consumerCount: 1 }
@@ -54,10 +65,10 @@ export async function deleteQueue(scope: Scope, name: string, ifUnused: boolean,
   })
   if (ifEmpty && count > 0) throw new ExchangeError('PRECONDITION_FAILED', `${queue.subject.name} not empty`)
   await scope.audit({ action: 'delete', type: 'queue', name: stored.resource }, async () => {
-    // This archives the topic first. With `ifUnused`, the controller must check and delete in one step instead.
-    if (stored.node === undefined && !ifUnused)
-      await deleteManagedQueue(context, broker, { ...queueNameOf(stored.resource), topicId: stored.id })
-    await node.topology.remove({ $case: 'queue', value: stored }, ifUnused)
+    if (ifEmpty) return queue.deletion.deleteIf('empty', ifUnused, () => queue.isEmpty())
+    if (ifUnused) return queue.deletion.deleteIfUnused()
+    if (stored.node === undefined) await deleteManagedQueue(context, broker, { ...queueNameOf(stored.resource), topicId: stored.id })
+    await node.topology.remove({ $case: 'queue', value: stored })
   })
   return count
 }

@@ -5,13 +5,18 @@ import { decodeProperties, encodeProperties } from '../operations/field-codec.ts
 import type { Lease, Taken } from '../queue/leases.ts'
 import type { LiveQueue } from '../queue/live-queue.ts'
 import type { Delivery, Outcome } from '../session-types.ts'
-import { memoryOf, type QueuedMessage, sizeOf } from '../stores/store.ts'
+import { LEASE_MS, memoryOf, type QueuedMessage, sizeOf } from '../stores/store.ts'
 import type { Scope } from './scope.ts'
+
+/** A lease is about to expire when its extension is this late. */
+const EXTENSION_LATE_MS = (2 * LEASE_MS) / 3
 
 export interface Unacked {
   readonly tag: number
   readonly queue: LiveQueue
   readonly lease: Lease
+  /** When the next or the pending extension of the lease is due (monotonic). */
+  extendAtMs: number
   /** Kept only if the queue has a dead-letter exchange. */
   readonly message: QueuedMessage | undefined
   /** Returns the credit to the consumer. */
@@ -33,6 +38,16 @@ export class Deliveries {
     return Array.from(this.#unacked.values(), ({ queue }) => queue)
   }
 
+  /** Returns a queue that will soon deliver a held message to another consumer. Must be called periodically. */
+  findUnreachable(nowMs: number): LiveQueue | undefined {
+    for (const unacked of this.#unacked.values()) {
+      const { lease, queue } = unacked
+      if (Number.isFinite(lease.extendAtMs)) unacked.extendAtMs = lease.extendAtMs
+      if (nowMs - unacked.extendAtMs > EXTENSION_LATE_MS && !queue.signal.aborted) return queue
+    }
+    return undefined
+  }
+
   /** Numbers and counts a delivery. */
   next(message: Message, isRedelivered = false): Delivery {
     this.#scope.flow.count('consumer_byte_rate', sizeOf(message))
@@ -47,7 +62,14 @@ export class Deliveries {
     else {
       const isRetained = deadLetterExchange !== undefined
       if (isRetained) this.#scope.node.usage.retainedBytes += memoryOf(message)
-      this.#unacked.set(delivery.tag, { tag: delivery.tag, queue, lease, message: isRetained ? message : undefined, onSettled })
+      this.#unacked.set(delivery.tag, {
+        tag: delivery.tag,
+        queue,
+        lease,
+        extendAtMs: lease.extendAtMs,
+        message: isRetained ? message : undefined,
+        onSettled,
+      })
     }
     return delivery
   }

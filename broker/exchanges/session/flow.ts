@@ -17,6 +17,8 @@ export interface FlowEvents {
 
 export class Flow {
   isWritable = true
+  /** Since when unwritten messages have blocked the connection (monotonic). */
+  blockedSinceMs: number | undefined
   readonly #host: QueueHost
   readonly #context: RequestContext
   readonly #throttles = new Map<Rate, Timer>()
@@ -46,6 +48,7 @@ export class Flow {
     const isNodeFull = usage.unwrittenBytes > broker.config.limits.produceInflightBytesMax
     const bytesMax = isNodeFull ? 0 : UNWRITTEN_BYTES_MAX / (this.#reason === undefined ? 1 : 2)
     let reason = this.#unwrittenBytes > bytesMax ? 'messages arrive faster than they are stored' : undefined
+    this.blockedSinceMs = reason === undefined ? undefined : (this.blockedSinceMs ?? broker.runtime.clock.monotonic())
     if (this.#isThrottled('producer_byte_rate')) reason = 'the produce quota is exceeded'
     if ((reason === undefined) === (this.#reason === undefined)) return
     this.#reason = reason

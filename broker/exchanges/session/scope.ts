@@ -18,6 +18,8 @@ export class Scope {
   readonly context: RequestContext
   readonly virtualHost: string
   readonly flow: Flow
+  /** The node ends the session, and the client is expected to reconnect. */
+  hasFailed = false
 
   constructor(node: Exchanges, context: RequestContext, virtualHost: string, flow: Flow) {
     this.id = randomId(node.broker)
@@ -26,6 +28,10 @@ export class Scope {
     this.context = context
     this.virtualHost = virtualHost
     this.flow = flow
+  }
+
+  recordError(error: unknown): void {
+    this.hasFailed ||= ExchangeError.from(error).code === 'CONNECTION_FORCED'
   }
 
   title(kind: 'queue' | 'exchange', name: string): string {

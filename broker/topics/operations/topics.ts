@@ -38,8 +38,12 @@ export type TopicsDeps = Pick<
 >
 
 export interface DeletionDeps extends TopicsDeps {
-  /** Deletes topics once the archive, which is a higher layer, has their last records. */
-  deleteArchivedTopics(context: RequestContext, request: DeleteTopicsRequest): Promise<TopicResults>
+  /** Deletes topics once the archive, which is a higher layer, has their last records. `commit` replaces the request to the controller. */
+  deleteArchivedTopics(
+    context: RequestContext,
+    request: DeleteTopicsRequest,
+    commit?: (uploaded: DeleteTopicsRequest) => Promise<TopicResults>,
+  ): Promise<TopicResults>
 }
 
 /** Maximum duration of a metadata long poll. */

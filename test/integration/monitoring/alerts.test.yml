@@ -631,6 +631,21 @@ tests:
               summary: A temporary AMQP queue is refusing messages.
               runbook_url: docs/operations/application-alerts.md#full-temporary-queue
 
+  - name: blocked publishers
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="PUBLISHERS_BLOCKED"}'
+        values: _ _ 1
+    alert_rule_test:
+      - { alertname: TidemarkPublishersBlocked, eval_time: 1m, exp_alerts: [] }
+      - alertname: TidemarkPublishersBlocked
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: AMQP or STOMP publishers are blocked.
+              runbook_url: docs/operations/application-alerts.md#blocked-publishers
+
   - name: a route is blocked on one node
     interval: 1m
     input_series:

@@ -13,6 +13,7 @@ import { DEGRADATION_MUTANTS } from './degradation-table.ts'
 import { RECOVERY_MUTANTS } from './recovery-table.ts'
 import { SCENARIO_MUTANTS } from './scenario-table.ts'
 import { JOB_MUTANTS } from './job-table.ts'
+import { EXCHANGE_MUTANTS } from './exchange-table.ts'
 import { MIRROR_MUTANTS } from './mirror-table.ts'
 import { ROUTE_MUTANTS } from './route-table.ts'
 import { SCHEDULE_MUTANTS } from './schedule-table.ts'
@@ -360,6 +361,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TRANSACTION_MUTANTS,
   ...ROUTE_MUTANTS,
   ...MIRROR_MUTANTS,
+  ...EXCHANGE_MUTANTS,
   ...JOB_MUTANTS,
   ...ARCHIVE_MUTANTS,
 ]

@@ -4,6 +4,7 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
+import { FinalUploads } from "./cluster.ts";
 import { ErrorDetail } from "./errors.ts";
 import {
   AccessRecord,
@@ -567,6 +568,12 @@ export interface TopologyChange {
     | undefined;
   /** Refuses to remove a queue with consumers or an exchange with bindings. */
   ifUnused: boolean;
+  /** Removes a queue, or sets its deletion condition, only if it still has the record's revision. */
+  ifUnchanged?:
+    | boolean
+    | undefined;
+  /** For the topic of a removed queue. */
+  finalUploads?: FinalUploads | undefined;
 }
 
 /** The result of a TopologyChange. */
@@ -4618,7 +4625,7 @@ export const AlterTopologyResponse: MessageFns<AlterTopologyResponse> = {
 };
 
 function createBaseTopologyChange(): TopologyChange {
-  return { record: undefined, ifUnused: false };
+  return { record: undefined, ifUnused: false, ifUnchanged: undefined, finalUploads: undefined };
 }
 
 export const TopologyChange: MessageFns<TopologyChange> = {
@@ -4628,6 +4635,12 @@ export const TopologyChange: MessageFns<TopologyChange> = {
     }
     if (message.ifUnused !== false) {
       writer.uint32(16).bool(message.ifUnused);
+    }
+    if (message.ifUnchanged !== undefined) {
+      writer.uint32(24).bool(message.ifUnchanged);
+    }
+    if (message.finalUploads !== undefined) {
+      FinalUploads.encode(message.finalUploads, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -4659,6 +4672,22 @@ export const TopologyChange: MessageFns<TopologyChange> = {
             }
 
             message.ifUnused = reader.bool();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.ifUnchanged = reader.bool();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.finalUploads = FinalUploads.decode(reader, reader.uint32());
             continue;
           }
         }

@@ -31,7 +31,11 @@ export interface QueueHomeRequest {
   /** Counts the ready messages without a review. */
   { $case: "count"; value: boolean } | //
   /** Counts the messages that the node's consumers can take now. Any node serves this call. */
-  { $case: "credit"; value: boolean } | undefined;
+  { $case: "credit"; value: boolean } | //
+  /** Requeues the messages of the nodes that are not running in this metadata version. */
+  { $case: "recover"; value: number } | //
+  /** Counts the ready messages, and the records that replication or a transaction still hides. */
+  { $case: "remaining"; value: boolean } | undefined;
 }
 
 /** The result of CallQueueHome. */
@@ -219,6 +223,12 @@ export const QueueHomeRequest: MessageFns<QueueHomeRequest> = {
       case "credit":
         writer.uint32(64).bool(message.call.value);
         break;
+      case "recover":
+        writer.uint32(72).uint64(message.call.value);
+        break;
+      case "remaining":
+        writer.uint32(80).bool(message.call.value);
+        break;
     }
     return writer;
   },
@@ -298,6 +308,22 @@ export const QueueHomeRequest: MessageFns<QueueHomeRequest> = {
             }
 
             message.call = { $case: "credit", value: reader.bool() };
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.call = { $case: "recover", value: longToNumber(reader.uint64()) };
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.call = { $case: "remaining", value: reader.bool() };
             continue;
           }
         }

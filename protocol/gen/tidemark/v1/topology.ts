@@ -53,6 +53,12 @@ export interface StoredQueue {
   /** The principal with whose permissions messages are dead-lettered, and that principal's client address. */
   owner: string;
   ownerHost: string;
+  /** Announces a deletion that takes place if the queue is `empty` or `expired`. */
+  deletionCondition?:
+    | string
+    | undefined;
+  /** The number of changes of `deletion_condition`. */
+  revision?: number | undefined;
 }
 
 /** A binding from an exchange to a queue or to another exchange. */
@@ -317,6 +323,8 @@ function createBaseStoredQueue(): StoredQueue {
     session: "",
     owner: "",
     ownerHost: "",
+    deletionCondition: undefined,
+    revision: undefined,
   };
 }
 
@@ -354,6 +362,12 @@ export const StoredQueue: MessageFns<StoredQueue> = {
     }
     if (message.ownerHost !== "") {
       writer.uint32(90).string(message.ownerHost);
+    }
+    if (message.deletionCondition !== undefined) {
+      writer.uint32(98).string(message.deletionCondition);
+    }
+    if (message.revision !== undefined) {
+      writer.uint32(104).uint64(message.revision);
     }
     return writer;
   },
@@ -457,6 +471,22 @@ export const StoredQueue: MessageFns<StoredQueue> = {
             }
 
             message.ownerHost = reader.string();
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.deletionCondition = reader.string();
+            continue;
+          }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.revision = longToNumber(reader.uint64());
             continue;
           }
         }

@@ -1,0 +1,95 @@
+/**
+ * Deletes a queue on a condition. The controller checks for consumers, but only the home knows whether a queue is empty or has expired. Such
+ * a deletion is therefore announced in the metadata before the check, and a publish or a use that the check may have missed cancels it.
+ */
+import { consumersOf, findQueue } from '../../../controller/metadata/topology-lookup.ts'
+import type { DeleteTopicsRequest, TopicResults } from '../../../controller/requests.ts'
+import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
+import { isError } from '../../../runtime/identity.ts'
+import { nodeContext } from '../../records/node-context.ts'
+import { titleOf } from '../names.ts'
+import { ExchangeError } from '../operations/exchange-error.ts'
+import type { ExchangeDeps } from '../services.ts'
+import type { TopologyClient } from '../topology-client.ts'
+
+type Condition = 'empty' | 'expired'
+
+/** How long a deletion waits for an upload to the archive that is making progress. */
+const UPLOAD_MAX_MS = 60_000
+
+export class Deletion {
+  readonly #broker: ExchangeDeps
+  readonly #topology: TopologyClient
+  readonly #queue: StoredQueue
+  /** The condition that was announced when the queue was deleted. */
+  finalCondition: string | undefined
+
+  constructor(broker: ExchangeDeps, topology: TopologyClient, queue: StoredQueue) {
+    this.#broker = broker
+    this.#topology = topology
+    this.#queue = queue
+  }
+
+  /** Rejects with `PRECONDITION_FAILED` if the queue is kept, as does `deleteIf`. */
+  deleteIfUnused(): Promise<void> {
+    return this.#delete(this.#queue, true, false)
+  }
+
+  async deleteIf(condition: Condition, ifUnused: boolean, holds: () => boolean | Promise<boolean>): Promise<void> {
+    await this.#announce(condition)
+    const announced = this.#current
+    await this.#topology.propagate()
+    await this.#topology.awaitStaleLeases()
+    try {
+      if (announced?.deletionCondition !== condition || !(await holds())) throw this.#refusal(`not ${condition}`)
+      await this.#delete(announced, ifUnused, true)
+    } catch (error) {
+      if (this.#current !== undefined) throw error
+    }
+  }
+
+  /** If false, every deletion on this condition will see the operations that have completed. Otherwise the caller must `cancel`. */
+  mayBePending(condition: Condition): boolean {
+    return !this.#broker.hasMetadataLease() || (this.#current?.deletionCondition ?? this.finalCondition) === condition
+  }
+
+  /** Returns false if the queue is already deleted. */
+  async cancel(condition: Condition): Promise<boolean> {
+    await this.#topology.refresh()
+    if (this.#current?.deletionCondition === condition) await this.#announce(undefined)
+    return this.#current !== undefined
+  }
+
+  get #current(): StoredQueue | undefined {
+    const current = findQueue(this.#broker.view.image, this.#queue.resource)
+    return current?.id === this.#queue.id ? current : undefined
+  }
+
+  /** Has no effect after a concurrent announcement, which also invalidates the previous one. */
+  async #announce(deletionCondition: Condition | undefined): Promise<void> {
+    const current = this.#current
+    if (current !== undefined) await this.#topology.update({ ...current, deletionCondition })
+  }
+
+  async #delete(value: StoredQueue, ifUnused: boolean, ifUnchanged: boolean): Promise<void> {
+    const { config, view, router } = this.#broker
+    const commit = async ({ finalUploads }: DeleteTopicsRequest): Promise<TopicResults> => {
+      await this.#topology.remove({ $case: 'queue', value }, ifUnused, { ifUnchanged, finalUploads })
+      return { topics: [{ name: value.resource, error: undefined }] }
+    }
+    // The upload blocks publishers, so it must not start for a queue that will be kept.
+    if (ifUnused && consumersOf(view.image, value.resource).length > 0) throw this.#refusal('in use')
+    const request = { names: [value.resource], asOfVersion: view.image.version }
+    if (value.node !== undefined || config.archive.url === '' || config.archive.keptMs === 0) return void (await commit(request))
+    const context = nodeContext(this.#broker, 'AMQP queue deletions')
+    await router
+      .retry(context, UPLOAD_MAX_MS, () => this.#broker.deleteArchivedTopics(context, request, commit))
+      .catch((error: unknown) => {
+        throw isError(error) && error.cause instanceof ExchangeError ? error.cause : error
+      })
+  }
+
+  #refusal(reason: string): ExchangeError {
+    return new ExchangeError('PRECONDITION_FAILED', `${titleOf('queue', this.#queue)} ${reason}`)
+  }
+}

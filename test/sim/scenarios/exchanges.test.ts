@@ -1,0 +1,233 @@
+/** AMQP queues during deletions, node failures and blocked writes. */
+import { expect, it } from 'vitest'
+import { NODE_ACCESS } from '../../../broker/access/access.ts'
+import type { Broker } from '../../../broker/broker.ts'
+import { healthWarnings } from '../../../broker/exchanges/monitoring.ts'
+import { ARCHIVE_CONFIG } from '../archive-workload.ts'
+import type { SimNode } from '../node.ts'
+import { idOf, SimSession } from '../pipelines/amqp/session.ts'
+import { CALM_CONFIG } from '../pipelines/run.ts'
+import { play, type Scenario } from './scenario.ts'
+
+const QUEUE = 'work'
+/** Node 1 is the only controller. */
+const OPTIONS = { config: CALM_CONFIG, controllerCount: 1 }
+const ARCHIVED = { ...OPTIONS, config: { ...CALM_CONFIG, archive: { ...ARCHIVE_CONFIG.archive, keptMs: 3_600_000 } } }
+
+function open({ cluster }: Scenario, nodeId: number): Promise<SimSession> {
+  return cluster.run(SimSession.open(cluster.node(nodeId), `client of node ${nodeId}`))
+}
+
+/** Declares and binds the queue, with node 2 as its home. Returns a session on that node. */
+async function declare(scenario: Scenario, table = {}, flags = {}): Promise<SimSession> {
+  const { cluster, admin } = scenario
+  const session = await open(scenario, 2)
+  await cluster.run(session.declare(QUEUE, table, flags).then(() => session.bind(QUEUE, QUEUE)))
+  if ((cluster.stateOf(QUEUE)?.leader ?? 2) !== 2) {
+    await cluster.run(admin.cluster.reassign(QUEUE, 0, [2, 1, 3]).then(() => admin.cluster.electLeaders([{ topic: QUEUE }])))
+    await cluster.advance(100)
+  }
+  return session
+}
+
+async function consume({ cluster }: Scenario, session: SimSession, prefetch = 0): Promise<string[]> {
+  const received: string[] = []
+  await cluster.run(session.consume(QUEUE, prefetch, (delivery) => received.push(idOf(delivery))))
+  return received
+}
+
+function remove(session: SimSession, condition: string): Promise<unknown> {
+  const conditions = { ifEmpty: condition === 'if-empty', ifUnused: condition === 'if-unused' }
+  return session.call((channel) => channel.deleteQueue(QUEUE, conditions)).catch(() => {})
+}
+
+function exists({ cluster }: Scenario): boolean {
+  return cluster.image.topology.queues.has(QUEUE)
+}
+
+function brokerOf({ life }: SimNode): Broker {
+  return life?.inside?.broker() as Broker
+}
+
+/** Delays the requests in which a node changes the topology or deletes a topic. With step 2, it first lets a deletion be announced. */
+function holdChange({ cluster }: Scenario, nodeId: number, step: number) {
+  const revisionOf = (): number | undefined => cluster.image.topology.queues.get(QUEUE)?.revision
+  const before = revisionOf()
+  const hold = cluster.network.hold(
+    ({ from, path }) => from === `n${nodeId}` && /AlterTopology|DeleteTopics/.test(path) && (step === 1 || revisionOf() !== before),
+  )
+  return { isReached: () => hold.count > 0, release: () => hold.release() }
+}
+
+it.each(['durable', 'transient', 'transactional'])('a %s message that is confirmed during an if-empty deletion keeps its queue', (kind) =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    const session = await declare(scenario, {}, { durable: kind !== 'transient' })
+    if (kind === 'transactional') await cluster.run(session.call((channel) => channel.selectTransactions()))
+    for (const step of [1, 2]) {
+      const [hold, deleter] = [holdChange(scenario, 3, step), await open(scenario, 3)]
+      const deleting = remove(deleter, 'if-empty')
+      await scenario.until('the deletion has begun', hold.isReached)
+      const confirms = Promise.all(['a', 'b'].map((id) => session.publish(QUEUE, id)))
+      if (kind === 'transactional') await cluster.run(session.call((channel) => channel.commit()))
+      else expect(await cluster.run(confirms)).toEqual(['confirmed', 'confirmed'])
+      hold.release()
+      await cluster.run(deleting)
+      expect(deleter.error?.code).toBe('PRECONDITION_FAILED')
+      await cluster.advance(100)
+      expect(await cluster.run(session.call((channel) => channel.purgeQueue(QUEUE)))).toBe(2)
+    }
+    await cluster.run(remove(session, 'if-empty'))
+    expect(exists(scenario)).toBe(false)
+  }),
+)
+
+it('a message that is too late to cancel an if-empty deletion is not confirmed', () =>
+  play(OPTIONS, async (scenario) => {
+    const session = await declare(scenario)
+    const [deletion, cancellation] = [holdChange(scenario, 3, 2), holdChange(scenario, 2, 1)]
+    void remove(await open(scenario, 3), 'if-empty')
+    await scenario.until('the queue was found empty', deletion.isReached)
+    const confirm = session.publish(QUEUE, 'a')
+    await scenario.until('the message is stored', cancellation.isReached)
+    deletion.release()
+    await scenario.until('the queue is deleted', () => !exists(scenario))
+    cancellation.release()
+    expect(await scenario.cluster.run(confirm)).toBe('nacked')
+  }))
+
+it.each([1, 2])('a declaration during step %i of an expiry keeps the queue for another period', (step) =>
+  play(OPTIONS, async (scenario) => {
+    const table = { 'x-expires': 2000 }
+    await declare(scenario, table)
+    const [hold, session] = [holdChange(scenario, 2, step), await open(scenario, 3)]
+    await scenario.until('the expiry has begun', hold.isReached)
+    await scenario.cluster.run(session.declare(QUEUE, table))
+    hold.release()
+    await scenario.advance(1000)
+    expect(exists(scenario)).toBe(true)
+    await scenario.until('the queue expires', () => !exists(scenario))
+  }),
+)
+
+it.each(['auto-delete', 'x-expires', 'if-unused', 'if-empty'])('%s archives the topic before deleting it', (condition) =>
+  play(ARCHIVED, async (scenario) => {
+    const { cluster } = scenario
+    const session = await declare(scenario, condition === 'x-expires' ? { 'x-expires': 2000 } : {}, { autoDelete: true })
+    const topicId = cluster.image.topics.get(QUEUE)?.topicId ?? ''
+    await cluster.run(session.publish(QUEUE, 'a').then(() => session.call((channel) => channel.get(QUEUE, true))))
+    if (condition === 'auto-delete') await consume(scenario, session)
+    else if (condition !== 'x-expires') await cluster.run(remove(session, condition))
+    session.close()
+    await scenario.until('the queue is deleted', () => !exists(scenario))
+    expect(cluster.image.restorableTopics.get(topicId)?.complete).toBe(true)
+  }),
+)
+
+it('a consumer that arrives during the final upload keeps the queue', () =>
+  play(ARCHIVED, async (scenario) => {
+    const session = await declare(scenario)
+    const [hold, deleter] = [holdChange(scenario, 3, 1), await open(scenario, 3)]
+    const deleting = remove(deleter, 'if-unused')
+    await scenario.until('the topic is uploaded', hold.isReached)
+    await consume(scenario, session)
+    hold.release()
+    await scenario.cluster.run(deleting)
+    expect(deleter.error?.code).toBe('PRECONDITION_FAILED')
+    expect(await scenario.cluster.run(session.publish(QUEUE, 'a'))).toBe('confirmed')
+  }))
+
+it("a durable auto-delete queue survives a brief fencing of its consumer's node", () =>
+  play(OPTIONS, async (scenario) => {
+    await declare(scenario, {}, { autoDelete: true })
+    await consume(scenario, await open(scenario, 3))
+    const hold = holdChange(scenario, 3, 1)
+    const heartbeats = scenario.cluster.network.hold(({ from, path }) => from === 'n3' && path.includes('Heartbeat'))
+    await scenario.until('the node is fenced', () => !scenario.cluster.isWhole)
+    heartbeats.release()
+    await scenario.until('the node is back', () => scenario.cluster.isWhole)
+    hold.release()
+    await scenario.until('the consumer is removed', () => scenario.cluster.image.topology.consumers.size === 0)
+    await scenario.advance(2000)
+    expect(exists(scenario)).toBe(true)
+  }))
+
+it.each(['new', 'standby'])('a %s consumer on another node than the home begins with the messages of a failed node', (kind) =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    const session = await declare(scenario, { 'x-single-active-consumer': kind === 'standby' })
+    await cluster.run(Promise.all(['held', 'ready'].map((id) => session.publish(QUEUE, id))))
+    expect(await consume(scenario, await open(scenario, 3), 1)).toEqual(['held'])
+    const standby = kind === 'standby' ? await consume(scenario, await open(scenario, 1)) : undefined
+    // The home cannot confirm that its metadata is current, which delays its recovery.
+    const hold = cluster.network.hold(({ from, path }) => from === 'n2' && path.endsWith('/ReadMetadataVersion'))
+    scenario.node(3).kill()
+    await scenario.until('the consumer is removed', () => cluster.image.topology.consumers.get(QUEUE)?.size !== (standby ? 2 : 1))
+    cluster.time.after(300, () => hold.release())
+    const received = standby ?? (await consume(scenario, await open(scenario, 1)))
+    await scenario.until('both are delivered', () => received.length === 2)
+    expect(received).toEqual(['held', 'ready'])
+  }),
+)
+
+it('a node that is mistaken for crashed does not confirm a message without a new binding', () =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    const [subscriber, publisher] = [await declare(scenario, {}, { durable: false }), await open(scenario, 3)]
+    await scenario.advance(1000)
+    cluster.network.hold(({ to, isAnswer }) => to === 'n3' && isAnswer)
+    for (const host of ['n1', 'n2']) cluster.network.refuse(host, 'n3')
+    await scenario.until('the node is fenced', () => !cluster.isWhole)
+    await cluster.run(subscriber.bind(QUEUE, 'new'))
+    expect(await cluster.run(publisher.publish('new', 'a'))).toBe('unknown')
+  }))
+
+it('an isolated node closes its sessions, and refuses new ones until it is back', () =>
+  play(OPTIONS, async (scenario) => {
+    await declare(scenario)
+    const session = await open(scenario, 3)
+    await consume(scenario, session)
+    scenario.cut(3, [1, 2])
+    await scenario.until('the session is closed', () => session.error?.code === 'CONNECTION_FORCED')
+    await expect(open(scenario, 3)).rejects.toThrow('cannot reach a controller')
+    scenario.cluster.network.heal()
+    await scenario.until('the node is back', () => brokerOf(scenario.node(3)).hasMetadataLease())
+    await open(scenario, 3)
+  }))
+
+it.each([true, false])('a message has one holder while its node cannot reach the home for long (durable: %s)', (durable) =>
+  play(OPTIONS, async (scenario) => {
+    const [rival, holder] = [await declare(scenario, {}, { durable }), await open(scenario, 3)]
+    await scenario.cluster.run(rival.publish(QUEUE, 'a'))
+    expect(await consume(scenario, holder, 1)).toEqual(['a'])
+    const received = await consume(scenario, rival)
+    scenario.cut(3, [2])
+    const isRedelivered = await scenario.cluster.until(() => received.length > 0, 40_000)
+    expect(isRedelivered && holder.isOpen).toBe(false)
+  }),
+)
+
+it('a connection that stays blocked causes a warning', () =>
+  play(OPTIONS, async (scenario) => {
+    await declare(scenario, {}, { durable: false })
+    const session = await open(scenario, 3)
+    const warnings = (): string[] => healthWarnings(NODE_ACCESS, brokerOf(scenario.node(3))).map(({ code }) => code)
+    const hold = scenario.holdCalls(3, 'ExchangeNodes/CallQueueHome', 'asked by')
+    const confirms = Promise.all(Array.from({ length: 17 }, () => session.publish(QUEUE, 'x'.repeat(1024 * 1024))))
+    await scenario.advance(1000)
+    expect(warnings()).toEqual([])
+    await scenario.until('the node warns', () => warnings().includes('PUBLISHERS_BLOCKED'))
+    hold.release()
+    await scenario.cluster.run(confirms)
+    expect(warnings()).toEqual([])
+  }))
+
+it('the warning about a failed dead letter ends after a consumer has acknowledged the message', () =>
+  play(OPTIONS, async (scenario) => {
+    const session = await declare(scenario, { 'x-dead-letter-exchange': 'missing', 'x-dead-letter-strategy': 'at-least-once' })
+    const { failingTasks } = brokerOf(scenario.node(2))
+    void session.publish(QUEUE, 'a')
+    void session.consume(QUEUE, 1, ({ tag }) => void session.call((channel) => channel.settle(tag, false, tag === 1 ? 'reject' : 'ack')))
+    await scenario.until('the task fails', () => failingTasks.list().length > 0)
+    await scenario.until('the warning ends', () => failingTasks.list().length === 0, 130_000)
+  }))
