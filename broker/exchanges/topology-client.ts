@@ -5,6 +5,7 @@ import type { Topology, TopologyEntry } from '../../controller/metadata/topology
 import type { TopologyChange, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { NodeRun, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { sleep } from '../../protocol/retry.ts'
+import { DEPOSED_ELECTIONS } from '../membership/metadata-lease.ts'
 import { THIS_NODE } from '../records/router.ts'
 import { Batcher } from './batcher.ts'
 import { ExchangeError, type ExchangeErrorCode } from './operations/exchange-error.ts'
@@ -45,7 +46,7 @@ export class TopologyClient {
       const before = this.#nodes.get(nodeId)
       if (before?.nodeEpoch !== nodeEpoch) this.#staleLeases.delete(nodeId)
       else if (fenced && !before.fenced && !before.shuttingDown && nodeId !== config.nodeId)
-        this.#staleLeases.set(nodeId, runtime.clock.monotonic() + config.sessionTimeoutMs + config.electionTimeoutMs)
+        this.#staleLeases.set(nodeId, runtime.clock.monotonic() + config.sessionTimeoutMs + DEPOSED_ELECTIONS * config.electionTimeoutMs)
     }
     this.#nodes = nodes
   }

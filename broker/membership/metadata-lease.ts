@@ -11,6 +11,9 @@ import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { HeartbeatResponse } from '../../controller/requests.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 
+/** A controller detects the loss of its quorum within this many election timeouts. */
+export const DEPOSED_ELECTIONS = 2
+
 interface Renewal {
   /** The time at which this renewal of the lease expires, on the monotonic clock. */
   readonly expiresAtMs: number

@@ -45,13 +45,11 @@ import { LinkMonitor } from '../membership/link-monitor.ts'
 import { leaveQuorum } from '../membership/lost-state.ts'
 import { type ClaimedDirectory, OtherCluster } from '../membership/other-cluster.ts'
 import { PROBE_TIMEOUT_MS, REGISTRATION_WAIT_MS, whenReachable } from '../membership/reachability.ts'
+import { DEPOSED_ELECTIONS } from '../membership/metadata-lease.ts'
 import { Registration } from '../membership/registration.ts'
 
 /** Interval between `quorum.awaited` or `cluster.join-delayed` log events during startup. */
 const WAIT_LOG_INTERVAL_MS = 5000
-
-/** A controller detects the loss of its quorum within this many election timeouts. */
-const DEPOSED_ELECTIONS = 2
 
 /** Backoff between attempts to join the quorum. */
 const JOIN_RETRY_MS = 200
