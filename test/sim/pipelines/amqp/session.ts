@@ -67,7 +67,7 @@ export class SimSession {
       await new Promise<void>((resolve) => this.#process.timers.after(delayMs, resolve))
       return this.isOpen ? { result: await method(this.#channel) } : undefined
     }
-    const outcome = await Promise.race([run().catch((error: unknown) => void this.close(ExchangeError.from(error))), this.#ended.promise])
+    const outcome = await Promise.race([run().catch((error: unknown) => this.close(ExchangeError.from(error))), this.#ended.promise])
     if (outcome === undefined) throw this.error ?? new ExchangeError('CONNECTION_FORCED', 'the session has ended')
     return outcome.result
   }
