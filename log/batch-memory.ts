@@ -8,7 +8,7 @@
  * message is freed with its last batch instead.
  */
 import { isArrayBuffer } from 'node:util/types'
-import { detachSlice } from '../protocol/buffers.ts'
+import { detachSlice, totalBytes } from '../protocol/buffers.ts'
 
 export interface Allocation {
   readonly memory: ArrayBufferLike
@@ -23,6 +23,13 @@ const exclusiveMessages = new WeakSet<ArrayBufferLike>()
 export function freeAfterEviction(message: Buffer): void {
   // A small buffer is a slice of Node's pool.
   if (message.length === message.buffer.byteLength) exclusiveMessages.add(message.buffer)
+}
+
+/** Whether `batches` keep more than twice their size, plus `slackBytes`, in memory. A reader that may hold them for long must then copy them. */
+export function retainsTooMuch(batches: readonly Buffer[], slackBytes = 0): boolean {
+  let retainedBytes = 0
+  for (const memory of new Set(batches.map(({ buffer }) => buffer))) retainedBytes += memory.byteLength
+  return retainedBytes > 2 * totalBytes(batches) + slackBytes
 }
 
 export class BatchMemory {

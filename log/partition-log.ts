@@ -21,12 +21,14 @@ import {
   stampAppendTime,
 } from '../protocol/records/batch-header.ts'
 import { buildMarker, type StoredMarker } from '../protocol/records/control-batch.ts'
+import { detachSlice } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { OFFSET_MAX } from '../protocol/ids.ts'
 import type { TopicConfig } from '../protocol/settings/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { AbortedTransaction } from './transactions/aborted-index.ts'
 import { type BatchInspector, checkBatch, checkReplicatedBatch, producerOf } from './append-checks.ts'
+import { retainsTooMuch } from './batch-memory.ts'
 import type { ReadRange } from './segments/batch-walk.ts'
 import { LogCompactor } from './compaction/compaction.ts'
 import { asStorageError } from './directory/directory-health.ts'
@@ -353,7 +355,7 @@ export class PartitionLog {
     checkOffsetIn(this, offset, this.logStartOffset)
   }
 
-  /** Like `read`, but synchronous and from the tail cache only. Returns undefined on a cache miss. */
+  /** Like `read`, but synchronous and from the tail cache only. Returns undefined on a cache miss. See `retainsTooMuch`. */
   readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {
     this.checkOffset(offset)
     if (offset >= Math.min(endOffset, this.#logEndOffset)) return []
@@ -370,7 +372,7 @@ export class PartitionLog {
    */
   async read(offset: number, maxBytes: number, endOffset: number, isSuspect = false): Promise<Buffer[]> {
     const cached = this.readCached(offset, maxBytes, endOffset)
-    if (cached !== undefined && !isSuspect) return cached
+    if (cached !== undefined && !isSuspect) return retainsTooMuch(cached) ? cached.map(detachSlice) : cached
     if (offset >= this.#writer.storedOffset) await this.storeJournaled()
     return this.#retryOnSegmentRemoval((end, sparseBelow) =>
       this.#readFromDisk({ offset, maxBytes, endOffset: Math.min(endOffset, end), sparseBelow, checkCrc: isSuspect }),

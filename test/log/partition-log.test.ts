@@ -495,3 +495,13 @@ describe('retention', () => {
     expect(await log.applyRetention(0)).toBe(0)
   })
 })
+
+it('copies cached batches for a reader only if they are a small part of their message', async () => {
+  const { log } = await openFresh(configOf(), { tailCacheBytes: 1 << 20 })
+  const batch = batchOf([BIG])
+  const message = Buffer.alloc(4 * batch.length, batch)
+  for (const slice of splitBatches(message)) log.append(slice, { leaderEpoch: 0 })
+  await log.flush()
+  const retainedBytes = async (endOffset: number) => (await log.read(0, message.length, endOffset))[0]?.buffer.byteLength
+  expect([await retainedBytes(1), await retainedBytes(4)]).toEqual([batch.length, message.length])
+})

@@ -17,6 +17,7 @@
  *
  * Only the leader serves a fetch, unless the consumer has a rack (`../rack-fetch.ts`).
  */
+import { retainsTooMuch } from '../../../log/batch-memory.ts'
 import {
   type BatchesWithAborted,
   readCachedWithAborted,
@@ -25,7 +26,7 @@ import {
   withoutAborted,
 } from '../../../log/transactions/committed-reads.ts'
 import { readBatchSize, readLastOffset, readLeaderEpoch } from '../../../protocol/records/batch-header.ts'
-import { totalBytes } from '../../../protocol/buffers.ts'
+import { detachSlice, totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { gapAt } from '../../../protocol/offset-gaps.ts'
 import type { Access } from '../../access/access.ts'
@@ -43,6 +44,9 @@ export type FetchDeps = RackDeps &
 
 /** The response size for requests without `maxBytes`. By default, gRPC clients reject messages larger than 4 MiB. */
 const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
+
+/** The uncharged bytes that a stream's only unsent response may retain. This saves a copy per subscriber in a broadcast. */
+const RETAINED_SLACK_BYTES = 64 * 1024
 
 /** A read starts no further download from the archive once it waits for this many. */
 const DOWNLOADS_MAX = 16
@@ -491,11 +495,20 @@ class FetchOperation implements PendingFetch {
 
   #respond(results: FetchResult[], bytes: number, isPushed = false): void {
     this.#isDone = !isPushed
+    this.#detachBatches(results)
     this.#memory.take(bytes)
     this.#broker.counters.fetchedBytes += bytes
     this.#broker.quotas.count('consumer_byte_rate', this.#context, bytes)
     if (this.#rack !== undefined) this.#settleFollowerReads(this.#rack, results)
     this.#done({ results, bytes, isPushed })
+  }
+
+  /** Cached batches are slices of larger messages, which a stalled consumer would keep in memory without being charged for them. */
+  #detachBatches(results: FetchResult[]): void {
+    const batches: Buffer[] = []
+    for (const result of results) for (const batch of result.batches) batches.push(batch)
+    if (!retainsTooMuch(batches, this.#memory.isDrained ? RETAINED_SLACK_BYTES : 0)) return
+    for (const [index, result] of results.entries()) results[index] = { ...result, batches: result.batches.map(detachSlice) }
   }
 
   /** Counts the bytes that this node serves as a follower, and replaces a follower's errors. */
