@@ -1,6 +1,6 @@
 /**
  * Fuzz target that sends raw bytes to the port of a real node. It covers HTTP/2 frames, header blocks and gRPC framing, the layers below
- * tidemark's own decoders.
+ * tidemark's own decoders, and the direct streams that carry unary calls.
  */
 import net from 'node:net'
 import v8 from 'node:v8'
@@ -11,6 +11,7 @@ import { fromPartial } from '../../support/partial-messages.ts'
 import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { startTidemark, type TestTidemark } from '../../../testing/index.ts'
 import { must, type Target } from '../target.ts'
+import { callStreamConversation } from './call-streams.ts'
 
 const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n')
 
@@ -133,6 +134,7 @@ function anyFrame(chance: Chance): Buffer {
 
 /** Generates all the bytes that a client sends on one connection. */
 function conversation(chance: Chance): Buffer {
+  if (chance() < 0.2) return callStreamConversation(chance)
   const parts: Buffer[] = [PREFACE, frame(TYPE.settings, 0, 0, Buffer.alloc(0))]
   const isSound = chance() < 0.5
   for (let count = 1 + Math.floor(chance() * 3), stream = 1; count > 0; count--) {
