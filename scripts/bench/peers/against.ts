@@ -7,7 +7,8 @@
  * cluster would add to the other's p99. The bursts come last, because a virtual disk can stall for 100 ms or more after one, whichever
  * program wrote it. Set `TMPDIR` to a RAM disk of 8 GB to exclude those stalls.
  *
- * Each cluster is loaded for 23 times `--seconds`, so `--rounds 2 --seconds 2` takes about five minutes.
+ * Each cluster is loaded for 23 times `--seconds`, so `--rounds 2 --seconds 2` takes about five minutes. That is too short to
+ * compare a p99, which varies tenfold between two-second steps.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'

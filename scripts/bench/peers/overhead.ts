@@ -1,7 +1,7 @@
 /**
  * Compares the CPU time per record of three tidemark nodes with that of three minimal Node.js programs (`minimal-node.ts`).
  *
- *   node scripts/run.mjs scripts/bench/peers/overhead.ts [--rounds 7] [--warm-rounds 8] [--partitions 48] [--batch-records 15] [--no-build]
+ *   node scripts/run.mjs scripts/bench/peers/overhead.ts [--rounds 15] [--warm-rounds 8] [--partitions 48] [--batch-records 15] [--no-build]
  *
  * One client sends both the same produce requests. The defaults match Kafka's Java producer at full speed in `cluster.ts`: idempotent batches
  * of 16 KiB, one for each partition of the leader, with five requests in flight. There is no consumer.
@@ -44,7 +44,7 @@ interface Subject {
 
 const { values } = flagsOf({
   options: {
-    rounds: { type: 'string', default: '7' },
+    rounds: { type: 'string', default: '15' },
     'warm-rounds': { type: 'string', default: '8' },
     partitions: { type: 'string', default: '48' },
     'batch-records': { type: 'string', default: '15' },
@@ -82,13 +82,15 @@ async function compare(directory: string): Promise<void> {
   for (const path of pathsOf('minimal'))
     if (statSync(path).size < allRounds * roundRecords * RECORD_BYTES) throw new Error(`${path} lacks acknowledged records`)
   const summary = (all: readonly number[]): string => summaryOf(all.slice(warmRounds))
+  // The minimal program's rounds alternate between two levels of CPU time, so a median of ratios would jump between them.
+  const total = (rounds: Subject['rounds']): number => rounds.slice(warmRounds).reduce((sum, { cpuMicros }) => sum + cpuMicros, 0)
   const rows = subjects.map(({ name, rounds }) => [
     name,
     summary(rounds.map(({ mbs }) => mbs)),
     summary(rounds.map(({ cpuMicros }) => cpuMicros)),
-    summary(rounds.map(({ cpuMicros }, at) => cpuMicros / (minimal.rounds[at]?.cpuMicros ?? Number.NaN))),
+    (total(rounds) / total(minimal.rounds)).toFixed(2),
   ])
-  console.log(markdown(['median (range)', 'MB/s', 'CPU time per record, µs', 'CPU time ÷ minimal program'], rows))
+  console.log(markdown(['median (range)', 'MB/s', 'CPU time per record, µs', 'total CPU time ÷ minimal program'], rows))
 }
 
 async function minimalNodes(files: readonly string[]): Promise<Launch[]> {
