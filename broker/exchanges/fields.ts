@@ -2,16 +2,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { FieldTable, FieldValue } from './message.ts'
 import { decodeTable, encodeTable } from './operations/field-codec.ts'
+import { textField, textOf } from './operations/text-fields.ts'
+
+export { textField, textOf }
 
 const DECODED = new WeakMap<Buffer, FieldTable>()
-
-export function textField(text: string): FieldValue {
-  return { type: 'S', value: Buffer.from(text) }
-}
-
-export function textOf(field: FieldValue | undefined): string | undefined {
-  return field?.type === 'S' ? field.value.toString() : undefined
-}
 
 export function integerOf(field: FieldValue | undefined): number | undefined {
   return field !== undefined && 'bBsuIil'.includes(field.type) ? Number(field.value) : undefined

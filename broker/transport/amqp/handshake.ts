@@ -1,9 +1,9 @@
 /** The content of the handshake: capabilities, authentication and limits. */
 import type { Access } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
-import { textField, textOf } from '../../exchanges/fields.ts'
 import type { FieldTable, FieldValue } from '../../exchanges/message.ts'
 import { FieldReader } from '../../exchanges/operations/field-codec.ts'
+import { textField, textOf } from '../../exchanges/operations/text-fields.ts'
 import type { ConnectionContext } from '../connection-context.ts'
 import { admit, authorizationOf } from '../session-login.ts'
 import { AmqpError } from './errors.ts'
