@@ -15,6 +15,11 @@ const ERLANG_FLAGS = '+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none -start_epmd
 
 /** Resolves with the server's URL. */
 export async function startRabbitMq(directory: string): Promise<string> {
+  return (await startRabbitMqNode(directory, {})).url
+}
+
+/** `overrides` replaces environment variables of the server. `pid` is an ancestor of all its processes. */
+export async function startRabbitMqNode(directory: string, overrides: NodeJS.ProcessEnv): Promise<{ url: string; pid: number }> {
   const program = join(PREFIX, 'lib/rabbitmq/sbin/rabbitmq-server')
   if (!existsSync(program)) throw new Error('RabbitMQ is not installed; run .ci/install-rabbitmq')
   const port = await reservePorts(3)
@@ -35,6 +40,7 @@ export async function startRabbitMq(directory: string): Promise<string> {
     RABBITMQ_LOG_BASE: directory,
     RABBITMQ_CONFIG_FILE: join(directory, 'none'),
     RABBITMQ_ENABLED_PLUGINS_FILE: join(directory, 'plugins'),
+    ...overrides,
   }
   const child = spawn('/bin/sh', ['-c', SUPERVISOR, 'sh', program], {
     cwd: directory,
@@ -45,7 +51,7 @@ export async function startRabbitMq(directory: string): Promise<string> {
   process.prependListener('exit', () => child.signalCode === null && process.kill(-(child.pid as number), 'SIGKILL'))
   let output = ''
   for await (const line of createInterface(child.stdout)) {
-    if (line.includes('completed with')) return `amqp://127.0.0.1:${port}`
+    if (line.includes('completed with')) return { url: `amqp://127.0.0.1:${port}`, pid: child.pid as number }
     output += `${line}\n`
   }
   throw new Error(`RabbitMQ did not start:\n${output}`)

@@ -57,8 +57,8 @@ export class JavaProgram {
   readonly #lines: AsyncIterator<string>
   #errors = ''
 
-  constructor(file: string) {
-    this.#child = spawn('java', [...JAVA, ...TOOLS_HEAP, ...classes, join(import.meta.dirname, file)], { stdio: ['pipe', 'pipe', 'pipe'] })
+  constructor(file: string, jarDirectory: string = libraries) {
+    this.#child = spawn('java', [...JAVA, ...TOOLS_HEAP, '-cp', join(jarDirectory, '*'), join(import.meta.dirname, file)])
     this.#child.stderr?.on('data', (chunk: Buffer) => {
       this.#errors = `${this.#errors}${chunk.toString()}`.slice(-ERROR_CHARACTERS_MAX)
     })

@@ -74,7 +74,7 @@ export class ServerProcess {
 
   /** CPU seconds used so far, including threads and children that have exited. */
   get processorSeconds(): number {
-    return this.pids.reduce((sum, pid) => sum + ticksOf(pid), 0) / TICKS_PER_SECOND
+    return this.#child.pid === undefined ? 0 : processorSecondsOf(this.#child.pid)
   }
 
   /** Throws if the server has exited. */
@@ -122,6 +122,11 @@ const READY_TIMEOUT_MS = 300_000
 const STOP_TIMEOUT_MS = 20_000
 /** The unit of the CPU times in /proc/PID/stat. It is the same on every Linux platform that Node.js supports. */
 const TICKS_PER_SECOND = 100
+
+/** The CPU seconds that a process and its descendants have used. */
+export function processorSecondsOf(pid: number): number {
+  return treeOf(pid).reduce((sum, member) => sum + ticksOf(member), 0) / TICKS_PER_SECOND
+}
 
 /** The pids of a process and its descendants. */
 function treeOf(pid: number): number[] {

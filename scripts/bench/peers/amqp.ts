@@ -1,0 +1,94 @@
+/**
+ * Compares tidemark with RabbitMQ over AMQP in one run.
+ *
+ *   node scripts/run.mjs scripts/bench/peers/amqp.ts [perf-test] [celery] [temporary] [--nodes 1] [--rounds 3] [--warm-up 3] [--seconds 5]
+ *     [--python PATH] [--json out.json]
+ *
+ * README.md describes the installation and the method.
+ */
+import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { countOf, flagsOf, knownOf, refuse } from '../../flags.ts'
+import { runTool } from '../../tools.ts'
+import { median, type Result, ratioResult } from '../harness.ts'
+import { beginReport, show, table, textOfRange, writeReport } from '../report.ts'
+import { type AmqpBroker, startRabbitMqBroker, startTidemarkBroker } from './amqp-brokers.ts'
+import { celery, declareQuorumQueue, type Measurement, perfTest, temporaryQueues } from './amqp-loads.ts'
+import { JavaProgram } from './kafka.ts'
+import { turns } from './peer.ts'
+
+const PARTS = ['perf-test', 'celery', 'temporary']
+const WINDOWS = [1000, 100, 10]
+const JARS = join(import.meta.dirname, 'bin/perf-test')
+
+type Load = (broker: AmqpBroker, url: string) => Promise<Measurement[]>
+
+const { values, positionals } = flagsOf({
+  allowPositionals: true,
+  options: {
+    nodes: { type: 'string', default: '1' },
+    rounds: { type: 'string', default: '3' },
+    'warm-up': { type: 'string', default: '3' },
+    seconds: { type: 'string', default: '5' },
+    python: { type: 'string', default: join(import.meta.dirname, 'node_modules/.celery/bin/python') },
+    json: { type: 'string' },
+  },
+})
+knownOf('part', positionals, PARTS)
+const parts = positionals.length > 0 ? positionals : PARTS
+const nodeCount = countOf('nodes', values.nodes, 1)
+const rounds = countOf('rounds', values.rounds, 1)
+const warmUpRounds = countOf('warm-up', values['warm-up'], 0)
+const seconds = countOf('seconds', values.seconds, 1)
+if (parts.includes('perf-test') && !existsSync(JARS)) refuse('PerfTest is not installed; see scripts/bench/peers/README.md')
+if (parts.includes('celery') && !existsSync(values.python)) refuse('Celery is not installed; see scripts/bench/peers/README.md')
+for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
+if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
+
+const report = beginReport()
+console.log(`${report.heading}; cluster size ${nodeCount}`)
+const directory = mkdtempSync(join(tmpdir(), 'tidemark-bench-'))
+const theirs = await startRabbitMqBroker(directory, nodeCount)
+const ours = await startTidemarkBroker(directory, nodeCount)
+// This listener runs after those that kill the servers.
+process.on('exit', () => rmSync(directory, { recursive: true, force: true, maxRetries: 3 }))
+for (const broker of [ours, theirs]) await declareQuorumQueue(broker)
+
+const results: Result[] = []
+if (parts.includes('perf-test')) {
+  const java = new JavaProgram('PerfTestRuns.java', JARS)
+  results.push(...(await compare(WINDOWS.map((window) => (broker, url) => perfTest(broker, url, java, window, seconds)))))
+  java.close()
+}
+if (parts.includes('celery')) results.push(...(await compare([(_, url) => celery(url, values.python)])))
+if (parts.includes('temporary')) results.push(...(await compare([temporaryQueues])))
+console.log(`\n${table(results)}`)
+if (values.json !== undefined) writeReport(values.json, report.finish({ nodeCount, results }))
+process.exit()
+
+/** The brokers take turns, and each round connects to the next node. The warm-up uses only the first load. */
+async function compare(loads: readonly Load[]): Promise<Result[]> {
+  const all: (Measurement & { readonly broker: AmqpBroker })[] = []
+  for (let round = 0; round < warmUpRounds + rounds; round++) {
+    const isWarmUp = round < warmUpRounds
+    for (const load of isWarmUp ? loads.slice(0, 1) : loads)
+      for (const broker of turns([ours, theirs], round)) {
+        const measurements = await load(broker, broker.urls[round % nodeCount] as string)
+        console.error(isWarmUp ? 'warm-up' : 'round', broker.name, ...measurements.map(({ value, unit }) => `${show(value)} ${unit}`))
+        if (!isWarmUp) all.push(...measurements.map((measurement) => ({ ...measurement, broker })))
+      }
+  }
+  return [...Map.groupBy(all, ({ name }) => name)].map(([name, own]) => {
+    const valuesOf = (wanted: AmqpBroker): number[] => own.filter(({ broker }) => broker === wanted).map(({ value }) => value)
+    const rangeOf = (broker: AmqpBroker): [number, number] => [Math.min(...valuesOf(broker)), Math.max(...valuesOf(broker))]
+    return ratioResult({
+      name,
+      unit: (own[0] as Measurement).unit,
+      ours: median(valuesOf(ours)),
+      range: rangeOf(ours),
+      baseline: median(valuesOf(theirs)),
+      against: theirs.name + textOfRange(rangeOf(theirs)),
+    })
+  })
+}
