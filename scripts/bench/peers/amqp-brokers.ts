@@ -42,7 +42,10 @@ export async function startRabbitMqBroker(directory: string, nodeCount: number):
     RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS: '-start_epmd false',
   }
   writeFileSync(join(directory, '.erlang.cookie'), randomUUID(), { mode: 0o400 })
-  writeFileSync(shared.RABBITMQ_CONFIG_FILE, names.map((name, at) => `cluster_formation.classic_config.nodes.${at + 1} = ${name}\n`).join(''))
+  writeFileSync(
+    shared.RABBITMQ_CONFIG_FILE,
+    names.map((name, at) => `cluster_formation.classic_config.nodes.${at + 1} = ${name}\n`).join(''),
+  )
   const nodes = await Promise.all(names.map((name) => startRabbitMqNode(join(directory, name), { ...shared, RABBITMQ_NODENAME: name })))
   return {
     name: 'RabbitMQ',

@@ -25,7 +25,13 @@ export async function declareQuorumQueue({ urls }: AmqpBroker): Promise<void> {
 }
 
 /** `window` is both the producer's limit of unconfirmed messages and the consumer's prefetch count. */
-export async function perfTest(broker: AmqpBroker, url: string, java: JavaProgram, window: number, seconds: number): Promise<Measurement[]> {
+export async function perfTest(
+  broker: AmqpBroker,
+  url: string,
+  java: JavaProgram,
+  window: number,
+  seconds: number,
+): Promise<Measurement[]> {
   const before = broker.processorSeconds()
   const output = await java.run(
     `--uri ${url} --queue ${QUEUE} --quorum-queue --flag persistent --size 1000 --confirm ${window} --qos ${window} --time ${seconds}`,
@@ -40,12 +46,12 @@ export async function perfTest(broker: AmqpBroker, url: string, java: JavaProgra
   ]
 }
 
-export async function celery(url: string, python: string): Promise<Measurement[]> {
-  const args = [join(import.meta.dirname, 'celery_load.py'), url, `tasks-${randomUUID()}`, String(CELERY_TASKS)]
+export async function celery(url: string, python: string, queueType: 'classic' | 'quorum'): Promise<Measurement[]> {
+  const args = [join(import.meta.dirname, 'celery_load.py'), url, `${queueType}-${randomUUID()}`, String(CELERY_TASKS)]
   // On SIGINT, the program stops its worker.
   const { stdout } = await promisify(execFile)(python, args, { timeout: CELERY_TIMEOUT_MS, killSignal: 'SIGINT' })
   const rates = JSON.parse(stdout) as Record<string, number>
-  return Object.entries(rates).map(([phase, value]) => ({ name: `Celery, ${phase} tasks`, unit: 'tasks/s', value }))
+  return Object.entries(rates).map(([phase, value]) => ({ name: `Celery, ${queueType} queue, ${phase} tasks`, unit: 'tasks/s', value }))
 }
 
 export function temporaryQueues(broker: AmqpBroker, url: string): Promise<Measurement[]> {

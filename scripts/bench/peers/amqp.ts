@@ -20,6 +20,7 @@ import { turns } from './peer.ts'
 
 const PARTS = ['perf-test', 'celery', 'temporary']
 const WINDOWS = [1000, 100, 10]
+const QUEUE_TYPES = ['classic', 'quorum'] as const
 const JARS = join(import.meta.dirname, 'bin/perf-test')
 
 type Load = (broker: AmqpBroker, url: string) => Promise<Measurement[]>
@@ -61,7 +62,7 @@ if (parts.includes('perf-test')) {
   results.push(...(await compare(WINDOWS.map((window) => (broker, url) => perfTest(broker, url, java, window, seconds)))))
   java.close()
 }
-if (parts.includes('celery')) results.push(...(await compare([(_, url) => celery(url, values.python)])))
+if (parts.includes('celery')) results.push(...(await compare(QUEUE_TYPES.map((type) => (_, url) => celery(url, values.python, type)))))
 if (parts.includes('temporary')) results.push(...(await compare([temporaryQueues])))
 console.log(`\n${table(results)}`)
 if (values.json !== undefined) writeReport(values.json, report.finish({ nodeCount, results }))

@@ -1,4 +1,4 @@
-"""One round of celery.ts: `celery_load.py BROKER_URL QUEUE COUNT` sends tasks, runs them, and prints both rates as JSON."""
+"""One benchmark round: `celery_load.py BROKER_URL QUEUE COUNT` sends tasks, runs them, and prints both rates as JSON."""
 import json
 import os
 import subprocess
@@ -12,6 +12,7 @@ app = Celery("bench", broker=broker)
 app.conf.update(
     broker_transport_options={"polling_interval": 0.01, "wait_time_seconds": 1} if broker.startswith("sqs:") else {"confirm_publish": True},
     task_default_queue=queue,
+    task_default_queue_type="quorum" if queue.startswith("quorum-") else "classic",
     task_acks_late=True,
     worker_prefetch_multiplier=16,
     worker_enable_remote_control=False,
