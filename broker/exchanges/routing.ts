@@ -15,6 +15,16 @@ type Matcher = (key: string, headers: Headers) => readonly StoredBinding[]
 /** The bindings of an exchange are immutable, so a change replaces the key. */
 const MATCHERS = new WeakMap<Bindings, Matcher>()
 
+interface Route {
+  readonly virtualHost: string
+  readonly exchange: string
+  readonly key: string
+  readonly queues: ReadonlyMap<StoredQueue, number>
+}
+
+/** The route of the last message without headers. Consecutive messages usually share it. */
+const LAST_ROUTES = new WeakMap<MetadataImage, Route>()
+
 /** Returns each queue once, with the delay of the message in milliseconds. */
 export function route(
   image: MetadataImage,
@@ -22,7 +32,23 @@ export function route(
   exchange: string,
   keys: readonly string[],
   headers: Headers,
-): Map<StoredQueue, number> {
+): Route['queues'] {
+  const [key] = keys
+  if (key === undefined || keys.length > 1 || (headers?.size ?? 0) > 0) return findQueues(image, virtualHost, exchange, keys, headers)
+  const last = LAST_ROUTES.get(image)
+  if (last?.key === key && last.exchange === exchange && last.virtualHost === virtualHost) return last.queues
+  const queues = findQueues(image, virtualHost, exchange, keys, headers)
+  LAST_ROUTES.set(image, { virtualHost, exchange, key, queues })
+  return queues
+}
+
+function findQueues(
+  image: MetadataImage,
+  virtualHost: string,
+  exchange: string,
+  keys: readonly string[],
+  headers: Headers,
+): Route['queues'] {
   const queues = new Map<StoredQueue, number>()
   const reach = (resource: string, delayMs: number): void => {
     const queue = findQueue(image, resource)
