@@ -56,11 +56,14 @@ const UNUSED_FLAGS = 0x0003
 export class FieldReader {
   readonly #bytes: Buffer
   readonly #depth: number
-  #position = 0
+  readonly #end: number
+  #position: number
 
-  constructor(bytes: Buffer, depth = 0) {
+  constructor(bytes: Buffer, start = 0, end: number = bytes.length, depth = 0) {
     if (depth > DEPTH_MAX) throw syntaxError(`tables and arrays are nested more than ${DEPTH_MAX} levels deep`)
     this.#bytes = bytes
+    this.#position = start
+    this.#end = end
     this.#depth = depth
   }
 
@@ -82,8 +85,11 @@ export class FieldReader {
 
   /** If the string is not UTF-8, as in a binary correlation id, each byte becomes a lone surrogate, from which the writer restores it. */
   shortString(): string {
-    const bytes = this.#slice(this.octet())
-    return isUtf8(bytes) ? bytes.toString() : String.fromCharCode(...Array.from(bytes, (byte) => 0xdc00 + byte))
+    const start = this.#skip(this.octet())
+    const text = this.#bytes.toString(undefined, start, this.#position)
+    if (!text.includes('\ufffd')) return text
+    const bytes = this.#bytes.subarray(start, this.#position)
+    return isUtf8(bytes) ? text : String.fromCharCode(...Array.from(bytes, (byte) => 0xdc00 + byte))
   }
 
   longString(): Buffer {
@@ -145,11 +151,11 @@ export class FieldReader {
   }
 
   #nested(): FieldReader {
-    return new FieldReader(this.longString(), this.#depth + 1)
+    return new FieldReader(this.#bytes, this.#skip(this.long()), this.#position, this.#depth + 1)
   }
 
   get #bytesLeft(): number {
-    return this.#bytes.length - this.#position
+    return this.#end - this.#position
   }
 
   #slice(size: number): Buffer {
@@ -165,8 +171,12 @@ export class FieldReader {
 }
 
 export class FieldWriter {
-  #bytes = Buffer.allocUnsafe(128)
+  #bytes: Buffer
   #length = 0
+
+  constructor(expectedBytes = 128) {
+    this.#bytes = Buffer.allocUnsafe(expectedBytes)
+  }
 
   get length(): number {
     return this.#length
@@ -174,6 +184,10 @@ export class FieldWriter {
 
   finish(): Buffer {
     return this.#bytes.subarray(0, this.#length)
+  }
+
+  truncate(length: number): void {
+    this.#length = length
   }
 
   octet(value: number): void {
@@ -193,6 +207,7 @@ export class FieldWriter {
   }
 
   shortString(value: string): void {
+    if (this.#tryAscii(value)) return
     const encoding = value.isWellFormed() ? 'utf8' : 'latin1'
     const size = Buffer.byteLength(value, encoding)
     if (size > SHORT_STRING_BYTES_MAX) throw syntaxError(`a name or property has ${size} bytes, more than ${SHORT_STRING_BYTES_MAX}`)
@@ -213,7 +228,33 @@ export class FieldWriter {
   }
 
   raw(value: Buffer): void {
-    this.#length += value.copy(this.#reserve(value.length), this.#length)
+    this.#reserve(value.length).set(value, this.#length)
+    this.#length += value.length
+  }
+
+  /** Starts a long string whose bytes are written next. Returns the argument for `endLongString`. */
+  beginLongString(): number {
+    this.long(0)
+    return this.#length
+  }
+
+  endLongString(start: number): void {
+    this.#bytes.writeUInt32BE(this.#length - start, start - 4)
+  }
+
+  /** Writes a short string if it is ASCII, which needs no calls into native code. */
+  #tryAscii(value: string): boolean {
+    if (value.length > SHORT_STRING_BYTES_MAX) return false
+    const bytes = this.#reserve(1 + value.length)
+    let end = this.#length
+    bytes[end++] = value.length
+    for (let at = 0; at < value.length; at++) {
+      const code = value.charCodeAt(at)
+      if (code > 0x7f) return false
+      bytes[end++] = code
+    }
+    this.#length = end
+    return true
   }
 
   #value({ type, value }: FieldValue): void {
@@ -243,14 +284,17 @@ export class FieldWriter {
   }
 
   #withLength<Item>(items: Iterable<Item>, write: (item: Item) => void): void {
-    this.long(0)
-    const start = this.#length
+    const start = this.beginLongString()
     for (const item of items) write(item)
-    this.#bytes.writeUInt32BE(this.#length - start, start - 4)
+    this.endLongString(start)
   }
 
   #reserve(size: number): Buffer {
-    if (this.#length + size > this.#bytes.length) this.#bytes = Buffer.concat([this.finish()], this.#bytes.length * 2 + size)
+    if (this.#length + size > this.#bytes.length) {
+      const written = this.finish()
+      this.#bytes = Buffer.allocUnsafe(2 * this.#length + size)
+      this.#bytes.set(written)
+    }
     return this.#bytes
   }
 }

@@ -20,7 +20,7 @@ const ENTRY_OVERHEAD_BYTES = 6
 /** Copies the scalar headers as text for other protocols, except for those that would control the queue engine. */
 export function recordOf(message: QueuedMessage, nowMs: number): NewRecord {
   const { exchange, routingKey, properties, body, path, delayMs } = message
-  const envelope = new FieldWriter()
+  const envelope = new FieldWriter(4 + exchange.length + routingKey.length + properties.length)
   envelope.shortString(exchange)
   envelope.shortString(routingKey)
   envelope.short(path.length)

@@ -1,5 +1,5 @@
 /** The methods of AMQP 0-9-1 with RabbitMQ's extensions. Their types and codecs derive from one table. */
-import { FieldReader, type FieldTypes, FieldWriter } from '../../exchanges/operations/field-codec.ts'
+import { type FieldReader, type FieldTypes, FieldWriter } from '../../exchanges/operations/field-codec.ts'
 import { AmqpError } from './errors.ts'
 
 type Types = FieldTypes & { bit: boolean }
@@ -86,8 +86,7 @@ const NAMES = new Map(DEFINITIONS.map(([name, [classId, methodId]]) => [(classId
 const FIELDS = new Map(DEFINITIONS.map(([name, [, , fields]]) => [name, Object.entries(fields)]))
 
 /** The bits of a method are adjacent, and share one octet. */
-export function decodeMethod(payload: Buffer): Method {
-  const reader = new FieldReader(payload)
+export function readMethod(reader: FieldReader): Method {
   const [classId, methodId] = [reader.short(), reader.short()]
   const name = NAMES.get((classId << 16) + methodId)
   if (name === undefined) throw new AmqpError('NOT_IMPLEMENTED', `method ${methodId} of class ${classId} is not supported`)
@@ -108,10 +107,16 @@ export function decodeMethod(payload: Buffer): Method {
 
 export function encodeMethod(method: Method): Buffer {
   const writer = new FieldWriter()
+  writeMethod(writer, method)
+  return writer.finish()
+}
+
+export function writeMethod(writer: FieldWriter, method: Method): void {
   const [classId, methodId] = METHODS[method.is]
-  const fields = FIELDS.get(method.is) ?? []
   writer.short(classId)
   writer.short(methodId)
+  if (method.is === 'basic.deliver') return writeDeliver(writer, method)
+  const fields = FIELDS.get(method.is) ?? []
   let [bits, bitCount] = [0, 0]
   for (const [at, [field, type]] of fields.entries()) {
     const value = Reflect.get(method, field) as never
@@ -121,7 +126,15 @@ export function encodeMethod(method: Method): Buffer {
       if (fields[at + 1]?.[1] !== 'bit') writer.octet(bits)
     }
   }
-  return writer.finish()
+}
+
+/** Bypasses the table, because this runs for every message. */
+function writeDeliver(writer: FieldWriter, method: Method<'basic.deliver'>): void {
+  writer.shortString(method.consumerTag)
+  writer.longLong(method.tag)
+  writer.octet(Number(method.redelivered))
+  writer.shortString(method.exchange)
+  writer.shortString(method.routingKey)
 }
 
 /** `cause` is the client's method that has failed. */

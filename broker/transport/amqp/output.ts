@@ -4,8 +4,8 @@ import type { Broker } from '../../broker.ts'
 import type { Message } from '../../exchanges/message.ts'
 import { FieldWriter } from '../../exchanges/operations/field-codec.ts'
 import { SendBuffer, type SendEvents } from '../send-buffer.ts'
-import { encodeContentHeader, FRAME_BYTES_MAX, FRAME_OVERHEAD_BYTES, FRAME_TYPES, writeFrame } from './frames.ts'
-import { encodeMethod, type Method } from './methods.ts'
+import { FRAME_BYTES_MAX, FRAME_OVERHEAD_BYTES, FRAME_TYPES, writeFrame, writeHeaderFrame, writeMethodFrame } from './frames.ts'
+import type { Method } from './methods.ts'
 
 const WRITE_BYTES = 64 * 1024
 
@@ -14,7 +14,11 @@ export class Output {
   readonly #socket: net.Socket
   readonly #broker: Broker
   readonly #buffer: SendBuffer
-  #batch: { readonly writer: FieldWriter; replyBytes: number } | undefined
+  #batch: FieldWriter | undefined
+  /** The part of the batch that is not deliveries or heartbeats. */
+  #replyBytes = 0
+  /** The size of the last batch, which predicts that of the next. */
+  #expectedBytes = 0
 
   constructor(socket: net.Socket, broker: Broker, events: SendEvents) {
     this.#socket = socket
@@ -28,16 +32,21 @@ export class Output {
 
   send(channel: number, method: Method, message?: Message): void {
     const isReply = method.is !== 'basic.deliver'
-    this.#add(FRAME_TYPES.method, channel, encodeMethod(method), isReply)
+    this.#add(isReply, (writer) => {
+      writeMethodFrame(writer, channel, method)
+      if (message !== undefined) writeHeaderFrame(writer, channel, message.body.length, message.properties)
+    })
     if (message === undefined) return
-    const { properties, body } = message
+    const { body } = message
     const step = this.frameMax - FRAME_OVERHEAD_BYTES
-    this.#add(FRAME_TYPES.header, channel, encodeContentHeader(body.length, properties), isReply)
-    for (let at = 0; at < body.length; at += step) this.#add(FRAME_TYPES.body, channel, body.subarray(at, at + step), isReply)
+    for (let at = 0; at < body.length; at += step)
+      this.#add(isReply, (writer) =>
+        writeFrame(writer, FRAME_TYPES.body, channel, body.length > step ? body.subarray(at, at + step) : body),
+      )
   }
 
   heartbeat(): void {
-    this.#add(FRAME_TYPES.heartbeat, 0, Buffer.alloc(0), false)
+    this.#add(false, (writer) => writeFrame(writer, FRAME_TYPES.heartbeat, 0, Buffer.alloc(0)))
   }
 
   end(): void {
@@ -45,19 +54,21 @@ export class Output {
     this.#socket.end()
   }
 
-  #add(type: number, channel: number, payload: Buffer, isReply: boolean): void {
+  #add(isReply: boolean, write: (writer: FieldWriter) => void): void {
     if (this.#batch === undefined) this.#broker.runtime.timers.nextTurn(() => this.#flush())
-    const batch = (this.#batch ??= { writer: new FieldWriter(), replyBytes: 0 })
-    writeFrame(batch.writer, type, channel, payload)
-    if (isReply) batch.replyBytes += payload.length + FRAME_OVERHEAD_BYTES
-    if (batch.writer.length >= WRITE_BYTES) this.#flush()
+    const batch = (this.#batch ??= new FieldWriter(this.#expectedBytes))
+    const start = batch.length
+    write(batch)
+    if (isReply) this.#replyBytes += batch.length - start
+    if (batch.length >= WRITE_BYTES) this.#flush()
   }
 
   #flush(): void {
-    const batch = this.#batch
+    const [batch, replyBytes] = [this.#batch, this.#replyBytes]
     this.#batch = undefined
+    this.#replyBytes = 0
     if (batch === undefined || !this.#socket.writable) return
-    const { writer, replyBytes } = batch
-    this.#buffer.add(writer.length, replyBytes, (sent) => this.#socket.write(writer.finish(), sent))
+    this.#expectedBytes = batch.length
+    this.#buffer.add(batch.length, replyBytes, (sent) => this.#socket.write(batch.finish(), sent))
   }
 }

@@ -1,10 +1,10 @@
 /** Fuzz targets for the parsers of AMQP. */
 import { isDeepStrictEqual } from 'node:util'
 import type { FieldValue } from '../../../broker/exchanges/message.ts'
-import { decodeProperties, encodeProperties, FieldWriter } from '../../../broker/exchanges/operations/field-codec.ts'
+import { decodeProperties, encodeProperties, FieldReader, FieldWriter } from '../../../broker/exchanges/operations/field-codec.ts'
 import { AmqpError } from '../../../broker/transport/amqp/errors.ts'
-import { encodeContentHeader, FRAME_TYPES, FrameDecoder, PROTOCOL_HEADER, writeFrame } from '../../../broker/transport/amqp/frames.ts'
-import { decodeMethod, encodeMethod, METHODS, type Method } from '../../../broker/transport/amqp/methods.ts'
+import { FRAME_TYPES, FrameDecoder, PROTOCOL_HEADER, writeFrame, writeHeaderFrame } from '../../../broker/transport/amqp/frames.ts'
+import { encodeMethod, METHODS, type Method, readMethod } from '../../../broker/transport/amqp/methods.ts'
 import { must, type Target } from '../target.ts'
 
 const VALUES: readonly FieldValue[] = [
@@ -26,7 +26,7 @@ function frameSeeds(): Buffer[] {
     const values = Object.entries<keyof typeof SAMPLES>(fields).map(([name, type]) => [name, SAMPLES[type]])
     const writer = new FieldWriter()
     writeFrame(writer, FRAME_TYPES.method, 1, encodeMethod({ is, ...Object.fromEntries(values) } as Method))
-    writeFrame(writer, FRAME_TYPES.header, 1, encodeContentHeader(0, encodeProperties({})))
+    writeHeaderFrame(writer, 1, 0, encodeProperties({}))
     return writer.finish()
   })
 }
@@ -34,7 +34,7 @@ function frameSeeds(): Buffer[] {
 export const amqpTargets: readonly Target[] = [
   {
     name: 'amqp-frames',
-    what: 'the frames of an AMQP connection (FrameDecoder, decodeMethod)',
+    what: 'the frames of an AMQP connection (FrameDecoder, readMethod)',
     seeds: frameSeeds,
     isTyped,
     outputBytesMax: 128 * 1024,
@@ -44,7 +44,10 @@ export const amqpTargets: readonly Target[] = [
         frames.push(chunk)
         for (let frame = frames.next(); frame !== undefined; frame = frames.next())
           if (frame.payload.is in METHODS)
-            must(isDeepStrictEqual(decodeMethod(encodeMethod(frame.payload as Method)), frame.payload), 'the method survives a round trip')
+            must(
+              isDeepStrictEqual(readMethod(new FieldReader(encodeMethod(frame.payload as Method))), frame.payload),
+              'the method survives a round trip',
+            )
       }
     },
   },

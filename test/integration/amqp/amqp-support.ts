@@ -5,12 +5,12 @@ import { type ChannelModel, connect } from 'amqplib'
 import { onTestFinished } from 'vitest'
 import { FieldWriter } from '../../../broker/exchanges/operations/field-codec.ts'
 import {
-  encodeContentHeader,
   FRAME_TYPES,
   FrameDecoder,
   type Payload,
   PROTOCOL_HEADER,
   writeFrame,
+  writeHeaderFrame,
 } from '../../../broker/transport/amqp/frames.ts'
 import { encodeMethod, type Method } from '../../../broker/transport/amqp/methods.ts'
 import type { TestNode } from '../cluster-support.ts'
@@ -44,7 +44,9 @@ export const PUBLISH = { is: 'basic.publish', reserved: 0, exchange: '', routing
 
 /** The frames of an unroutable mandatory message, up to its body. */
 export function publishHead(bodyBytes: number, channel = 1, properties: Buffer = Buffer.alloc(2)): Buffer {
-  return Buffer.concat([method(PUBLISH, channel), frame(FRAME_TYPES.header, encodeContentHeader(bodyBytes, properties), channel)])
+  const writer = new FieldWriter()
+  writeHeaderFrame(writer, channel, bodyBytes, properties)
+  return Buffer.concat([method(PUBLISH, channel), writer.finish()])
 }
 
 /** Reads its socket only during `next`. */
