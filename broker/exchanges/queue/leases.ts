@@ -47,6 +47,8 @@ export class Leases {
   readonly #unsent: Batch[] = []
   #worker: string
   #isFlushing = false
+  /** Whether a `take` with settlements is in flight. It does not wait for messages. */
+  #isTakeSettling = false
   /** Requests that lease messages and retirements run one at a time. */
   #turn: Promise<unknown> = Promise.resolve()
 
@@ -62,7 +64,11 @@ export class Leases {
     return this.#inTurn(async () => {
       const worker = this.#worker
       const batch = this.#unsent[0]?.worker === worker ? this.#unsent.shift() : undefined
-      const leased = await this.#send(worker, batch, { max: Math.min(max, WORK_MESSAGES_MAX), waitMs })
+      this.#isTakeSettling = batch !== undefined
+      const leased = await this.#send(worker, batch, { max: Math.min(max, WORK_MESSAGES_MAX), waitMs }).finally(() => {
+        this.#isTakeSettling = false
+        this.#flushSoon()
+      })
       const extendAtMs = this.#broker.runtime.clock.monotonic() + EXTEND_AFTER_MS
       return leased.map(({ offset, attempt, enqueuedMs, message }) => {
         const lease = { holder: this, worker, offset, attempt, extendAtMs }
@@ -106,6 +112,11 @@ export class Leases {
     if (this.#isFlushing || this.#unsent.length === 0) return
     this.#isFlushing = true
     this.#broker.runtime.timers.nextTurn(() => {
+      // The next `take` can include one batch, which saves a commit.
+      if (this.#isTakeSettling && this.#unsent.length === 1) {
+        this.#isFlushing = false
+        return
+      }
       void Promise.allSettled(this.#unsent.splice(0).map((batch) => this.#send(batch.worker, batch, {}))).then(() => {
         this.#isFlushing = false
         this.#flushSoon()
