@@ -1,4 +1,4 @@
-/** The sending side of a connection: combines the frames of one turn into one write. */
+/** The sending side of a connection: combines the frames that are sent together, such as a batch of deliveries, into one write. */
 import type net from 'node:net'
 import type { Broker } from '../../broker.ts'
 import type { Message } from '../../exchanges/message.ts'
@@ -12,7 +12,6 @@ const WRITE_BYTES = 64 * 1024
 export class Output {
   frameMax: number = FRAME_BYTES_MAX
   readonly #socket: net.Socket
-  readonly #broker: Broker
   readonly #buffer: SendBuffer
   #batch: FieldWriter | undefined
   /** The part of the batch that is not deliveries or heartbeats. */
@@ -22,7 +21,6 @@ export class Output {
 
   constructor(socket: net.Socket, broker: Broker, events: SendEvents) {
     this.#socket = socket
-    this.#broker = broker
     this.#buffer = new SendBuffer(socket, broker, events)
   }
 
@@ -55,7 +53,7 @@ export class Output {
   }
 
   #add(isReply: boolean, write: (writer: FieldWriter) => void): void {
-    if (this.#batch === undefined) this.#broker.runtime.timers.nextTurn(() => this.#flush())
+    if (this.#batch === undefined) queueMicrotask(() => this.#flush())
     const batch = (this.#batch ??= new FieldWriter(this.#expectedBytes))
     const start = batch.length
     write(batch)
