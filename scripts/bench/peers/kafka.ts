@@ -8,7 +8,6 @@ import { valuesOf } from '../workload.ts'
 import { type Client, type ClusterOptions, type Launch, outputOf, type Peer, ServerProcess } from './peer.ts'
 
 const libraries = join(import.meta.dirname, 'kafka')
-const classes = ['-cp', join(libraries, '*')]
 /** The JVM options and heap sizes that Kafka's start scripts set. */
 export const JAVA = ['-server', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20', '-XX:InitiatingHeapOccupancyPercent=35']
 const BROKER_HEAP = ['-Xmx1G', '-Xms1G']
