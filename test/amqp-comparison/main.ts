@@ -15,7 +15,7 @@ import { Lazy } from '../../runtime/lazy.ts'
 import { flagsOf, knownOf } from '../../scripts/flags.ts'
 import { startAmqpCluster, startAmqpNode } from '../support/amqp-servers.ts'
 import { compare, describe, shrink } from './compare.ts'
-import { startRabbitMq } from './rabbitmq.ts'
+import { startRabbitMq } from '../support/rabbitmq.ts'
 import { FEATURES, sequenceOf } from './sequences.ts'
 
 const CONCURRENCY = 6

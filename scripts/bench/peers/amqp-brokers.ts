@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { startRabbitMqNode } from '../../../test/amqp-comparison/rabbitmq.ts'
+import { startRabbitMqNode } from '../../../test/support/rabbitmq.ts'
 import { freePort } from '../../../test/support/node-process.ts'
 import { processorSecondsOf } from './peer.ts'
 import { tidemarkNodes, untilReady } from './tidemark.ts'

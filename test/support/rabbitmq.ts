@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { existsSync, mkdirSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { reservePorts } from '../support/ports.ts'
+import { reservePorts } from './ports.ts'
 
 const PREFIX = join(import.meta.dirname, '../../.rabbitmq')
 
