@@ -16,7 +16,7 @@ import { flagsOf, knownOf } from '../../scripts/flags.ts'
 import { startAmqpCluster, startAmqpNode } from '../support/amqp-servers.ts'
 import { reservePorts } from '../support/ports.ts'
 import { compare, describe, shrink } from './compare.ts'
-import { startRabbitMqNode } from './rabbitmq.ts'
+import { startRabbitMqNode } from '../support/rabbitmq.ts'
 import { FEATURES, sequenceOf } from './sequences.ts'
 import { compareStomp } from './stomp.ts'
 

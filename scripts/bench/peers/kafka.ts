@@ -8,7 +8,6 @@ import { valuesOf } from '../workload.ts'
 import { type Client, type ClusterOptions, type Launch, outputOf, type Peer, ServerProcess } from './peer.ts'
 
 const libraries = join(import.meta.dirname, 'kafka')
-const classes = ['-cp', join(libraries, '*')]
 /** The JVM options and heap sizes that Kafka's start scripts set. */
 export const JAVA = ['-server', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20', '-XX:InitiatingHeapOccupancyPercent=35']
 const BROKER_HEAP = ['-Xmx1G', '-Xms1G']
@@ -57,8 +56,8 @@ export class JavaProgram {
   readonly #lines: AsyncIterator<string>
   #errors = ''
 
-  constructor(file: string) {
-    this.#child = spawn('java', [...JAVA, ...TOOLS_HEAP, ...classes, join(import.meta.dirname, file)], { stdio: ['pipe', 'pipe', 'pipe'] })
+  constructor(file: string, jarDirectory: string = libraries) {
+    this.#child = spawn('java', [...JAVA, ...TOOLS_HEAP, '-cp', join(jarDirectory, '*'), join(import.meta.dirname, file)])
     this.#child.stderr?.on('data', (chunk: Buffer) => {
       this.#errors = `${this.#errors}${chunk.toString()}`.slice(-ERROR_CHARACTERS_MAX)
     })
