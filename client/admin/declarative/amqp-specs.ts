@@ -65,9 +65,14 @@ export function currentTopology(client: ClusterClient, call: AdminCall): Promise
   })
 }
 
-/** Omits the temporary queues and their bindings, which belong to running applications. */
+/** Such a name is reserved, so no configuration can declare it. */
+export function isServerNamed({ name }: { readonly name: string }): boolean {
+  return name.startsWith('amq.')
+}
+
+/** Omits the temporary and server-named queues and their bindings, which belong to running applications. */
 export function amqpSpec(topology: AmqpTopology): AmqpConfiguration {
-  const temporary = new Set(topology.queues.filter(({ topic }) => topic === undefined).map(idOf))
+  const temporary = new Set(topology.queues.filter((queue) => queue.topic === undefined || isServerNamed(queue)).map(idOf))
   const sections = (Object.entries(topology) as [string, Required<AmqpResource>[]][]).flatMap(([name, resources]) => {
     const kept = resources.filter((one) => !temporary.has(one.kind === 'binding' ? destinationOf(one) : idOf(one)))
     return kept.length === 0 ? [] : [[name, kept.map(specOf)]]

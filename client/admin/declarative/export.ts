@@ -15,7 +15,7 @@ import { QuotaAdmin } from '../quota-admin.ts'
 import { RouteAdmin } from '../route-admin.ts'
 import { PushAdmin } from '../webhook-admin.ts'
 import { isExpressible } from './acls.ts'
-import { amqpSpec, currentTopology } from './amqp-specs.ts'
+import { amqpSpec, currentTopology, isServerNamed } from './amqp-specs.ts'
 import { aclSpec, newReference, quotaSpec, routeSpec, scheduleSpec, topicSpec, webhookSpec } from './export-specs.ts'
 import type { ExportedConfiguration, ExportedMirror, ExportOptions } from './export-types.ts'
 import { inRequests } from '../../transport/transport.ts'
@@ -51,13 +51,13 @@ class Exporter {
     const routes = await this.#list('routes', new RouteAdmin(client).list(call))
     const variables = new Set<string>()
     const mirrors = await this.#list('mirrors', this.#mirrors(variables))
-    const amqp = amqpSpec(await currentTopology(client, call))
+    const topology = await currentTopology(client, call)
     const used = [
       ...schedules.map(([, { to }]) => to),
       ...webhooks.map(({ topic }) => topic),
       ...routes.flatMap(({ from, to }) => [from, to]),
     ]
-    const topics = await this.#topics(new Set(used))
+    const topics = await this.#topics(new Set(used), new Set(topology.queues.filter(isServerNamed).map(({ topic }) => topic)))
     // Checked last, so that a permission that was revoked during the export is noticed.
     await this.#checkVisibility(rules.length === 0 ? rules : await listRules())
     const sections = {
@@ -68,7 +68,7 @@ class Exporter {
       webhooks: Object.fromEntries(webhooks.map((webhook) => [webhook.name, webhookSpec(webhook, variables)])),
       routes: Object.fromEntries(routes.map((route) => [route.name, routeSpec(route)])),
       mirrors: Object.fromEntries(mirrors),
-      amqp,
+      amqp: amqpSpec(topology),
     }
     const configuration = Object.fromEntries(Object.entries(sections).filter(([, section]) => Object.keys(section).length > 0))
     return { configuration, omitted: this.#omitted }
@@ -119,9 +119,10 @@ class Exporter {
     })
   }
 
-  async #topics(used: ReadonlySet<unknown>): Promise<(readonly [string, TopicSpec])[]> {
+  async #topics(used: ReadonlySet<unknown>, serverNamed: ReadonlySet<unknown>): Promise<(readonly [string, TopicSpec])[]> {
     const all = await currentTopics(this.#client, this.#call)
-    const isSkipped = (topic: TopicDescription): boolean => this.#options.derived !== true && !used.has(topic.name) && isDerived(topic, all)
+    const isSkipped = (topic: TopicDescription): boolean =>
+      this.#options.derived !== true && !used.has(topic.name) && (isDerived(topic, all) || serverNamed.has(topic.name))
     for (const { name, mirror } of all.values()) if (mirror !== undefined) this.#omitted.push(`topic ${name}: mirror ${mirror} creates it`)
     const visible = [...all.values()].filter(({ internal, mirror }) => !internal && mirror === undefined)
     for (const { name } of visible.filter(isSkipped)) this.#omitted.push(`topic ${name}: its queue creates it when it is needed`)

@@ -35,7 +35,7 @@ export async function planTopics(planner: Planner, listed: readonly DesiredTopic
       maxMessageBytes,
     })
   const desired = listed.map((topic) =>
-    withoutAmbiguities(planner, withQueueSettings(planner, topic, current.has(topic.name)), current.get(topic.name)),
+    withoutAmbiguities(planner, withQueueSettings(planner, topic, current.get(topic.name)), current.get(topic.name)),
   )
   const missing = desired.filter(({ name }) => !current.has(name))
   const hasArchive = desired.some(({ settings }) => needsArchive(settings.keys())) ? await archiveEnabled(client, call) : undefined

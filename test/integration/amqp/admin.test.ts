@@ -122,6 +122,30 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect(admin.describeTopic('new')).rejects.toMatchObject({ code: 'UNKNOWN_TOPIC' })
   })
 
+  it('refuses topic settings that would make a new or existing queue lose messages', async () => {
+    const { admin } = cluster().tm
+    await admin.amqp.declare({ kind: 'queue', name: 'present' })
+    const hold = 'retention.hold.unfinished'
+    for (const settings of [{ [hold]: false }, { [hold]: null }, { 'cleanup.policy': 'compact' }, { 'jobs.retention.ms': '1d' }] as const)
+      for (const name of ['absent', 'present'])
+        await expect(plan({ topics: { [name]: settings }, amqp: { queues: [{ name: 'absent' }] } })).rejects.toThrow('lose messages')
+  })
+
+  it('validates the topic names of new queues in the plan', async () => {
+    await cluster().createTopic('taken.name', { partitions: 1 })
+    for (const names of [['x.y', 'x_y'], ['taken_name'], ['..']])
+      await expect(plan({ amqp: { queues: names.map((name) => ({ name })) } })).rejects.toThrow('topic name')
+  })
+
+  it('does not export a server-named durable queue, which cannot be declared', async () => {
+    const channel = await channelTo(cluster())
+    const { queue } = await channel.assertQueue('', { durable: true })
+    await channel.bindQueue(queue, 'amq.fanout', '')
+    const { configuration, omitted } = await cluster().admin.admin.export()
+    expect(JSON.stringify(configuration)).not.toContain(queue)
+    expect(omitted.join()).toContain(queue)
+  })
+
   it.runIf(isSecured)('hides what the caller may not describe, and needs both permissions of a binding', async () => {
     const { token } = await cluster().createUser('ann', [{ operation: 'all', topic: 'ann' }])
     const bindings = [
