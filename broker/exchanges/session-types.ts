@@ -130,6 +130,8 @@ export interface Channel {
   openTransaction(): ChannelTransaction
   /** Whether this node's metadata has the queue. */
   hasQueue(name: string): boolean
+  /** Checks the permissions and arguments of a consumer before its queue is declared. */
+  checkConsumer(queue: QueueDeclaration, table: FieldTable): void
   /** Resolves when the earlier publishes and settlements are complete, and any failure has been reported. */
   flush(): Promise<void>
   /** Completes the earlier publishes and requeues the unacknowledged deliveries. Idempotent, and never rejects. */

@@ -26,7 +26,15 @@ export function socketWire(socket: net.Socket): Wire {
   socket.allowHalfOpen = true
   return {
     partialBytes: 0,
-    listen: ({ received, ended }) => socket.on('data', received).on('end', ended).on('close', ended),
+    listen({ received, ended }) {
+      socket.on('data', received).on('end', ended)
+      socket.on('close', () => {
+        // A client that closes with unread input resets the connection. A paused socket then still holds its last frames.
+        socket.off('data', received)
+        for (let chunk: unknown = socket.read(); Buffer.isBuffer(chunk); chunk = socket.read()) received(chunk)
+        ended()
+      })
+    },
     setReading: (isReading) => (isReading ? socket.resume() : socket.pause()),
     write: (frame, sent) => socket.write(frame, sent),
     end: () => socket.end(),

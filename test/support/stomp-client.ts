@@ -22,7 +22,11 @@ export class StompClient {
   #receiptCount = 0
 
   /** The schemes are `tcp`, `tls`, `ws` and `wss`. */
-  constructor(url: string, options: Pick<WebSocket.ClientOptions, 'headers' | 'origin' | 'cert' | 'key'> = {}) {
+  constructor(
+    url: string,
+    options: Pick<WebSocket.ClientOptions, 'headers' | 'origin' | 'cert' | 'key'> &
+      Pick<tls.ConnectionOptions, 'servername' | 'rejectUnauthorized'> = {},
+  ) {
     const { protocol, hostname, port } = new URL(url)
     const address = { host: hostname, port: Number(port), ...options }
     if (protocol.startsWith('ws')) this.stream = createWebSocketStream(new WebSocket(`${url}/ws`, options))

@@ -1,6 +1,8 @@
 /** A channel. See `../session-types.ts` for its contract. */
 import { sleep } from '../../../protocol/retry.ts'
-import type { Message } from '../message.ts'
+import { CONSUMER_RULES, checkArguments } from '../arguments.ts'
+import type { FieldTable, Message } from '../message.ts'
+import { queueNameOf } from '../names.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import { messageBytesMax } from '../services.ts'
 import type * as types from '../session-types.ts'
@@ -141,6 +143,12 @@ export class SessionChannel implements types.Channel {
 
   hasQueue(name: string): boolean {
     return this.#scope.findQueue('describe', name) !== undefined
+  }
+
+  checkConsumer({ name, durable, exclusive }: types.QueueDeclaration, table: FieldTable): void {
+    const { group } = queueNameOf(this.#scope.authorize('read', name))
+    if (durable && !exclusive) this.#scope.context.access.check('read', 'group', group)
+    checkArguments(`a consumer of ${this.#scope.title('queue', name)}`, CONSUMER_RULES, table)
   }
 
   async flush(): Promise<void> {

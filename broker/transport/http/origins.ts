@@ -97,9 +97,14 @@ function hostnameOf(host: string): string {
   return (URL.parse(`http://${host}`)?.hostname ?? '').replace(/^\[|\]$/g, '').replace(/\.$/, '')
 }
 
-function isOwnName(name: string, { config, view }: Broker): boolean {
+function isOwnName(name: string, broker: Broker): boolean {
   if (isIP(name) !== 0 || PRIVATE_NAMES.test(name)) return true
-  const { listen, advertise, voters, corsOrigins } = config
+  return isNodeName(name, broker) || broker.config.corsOrigins.some((origin) => URL.parse(origin)?.hostname === name)
+}
+
+/** `name` must be in lower case. */
+export function isNodeName(name: string, { config, view }: Broker): boolean {
+  const { listen, advertise, voters } = config
   const known = [...listen, ...advertise, ...voters, ...view.image.nodes.values()].map(({ host }) => host.toLowerCase())
-  return known.includes(name) || corsOrigins.some((origin) => URL.parse(origin)?.hostname === name)
+  return known.includes(name)
 }

@@ -15,7 +15,7 @@ import { socketWire, type Wire } from '../wire.ts'
 import { Commands } from './commands.ts'
 import { checkedName } from './destinations.ts'
 import { errorFrame, type Frame } from './frames.ts'
-import { authenticate, connectedFrame, type Handshake, negotiate } from './handshake.ts'
+import { authenticate, connectedFrame, type Handshake, isServerName, negotiate } from './handshake.ts'
 import { Input } from './input.ts'
 
 const HEARTBEAT = Buffer.from('\n')
@@ -108,7 +108,7 @@ export class StompConnection {
   async #connect(frame: Frame): Promise<void> {
     const { broker, socket } = this.#options
     const context = this.#context
-    const handshake = negotiate(frame)
+    const handshake = negotiate(frame, (name) => isServerName(name, this.#options))
     context.clientId = checkedName(frame.headers.get('client-id') ?? '') || undefined
     if (broker.guard !== undefined) context.access = await authenticate(broker.guard, context.peer, frame, this.#wire.loginReason)
     this.#session = await openSession(context, broker, handshake.virtualHost, {

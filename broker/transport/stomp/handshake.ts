@@ -3,7 +3,9 @@ import { isIP } from 'node:net'
 import type { Access } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
 import { ExchangeError } from '../../exchanges/operations/exchange-error.ts'
+import { isNodeName } from '../http/origins.ts'
 import { admit, authorizationOf } from '../session-login.ts'
+import type { ConnectionOptions } from '../session-server.ts'
 import { checkedName } from './destinations.ts'
 import { encodeFrame, type Frame, malformed, quoted, VERSIONS } from './frames.ts'
 
@@ -17,7 +19,7 @@ export interface Handshake {
   readonly receiveMs: number
 }
 
-export function negotiate({ command, headers }: Frame): Handshake {
+export function negotiate({ command, headers }: Frame, isServer: (name: string) => boolean): Handshake {
   if (command !== 'CONNECT' && command !== 'STOMP')
     throw new ExchangeError('COMMAND_INVALID', `expected CONNECT, but received ${quoted(command)}`)
   const accepted = (headers.get('accept-version') ?? '1.0').split(/[ ,]/)
@@ -28,7 +30,12 @@ export function negotiate({ command, headers }: Frame): Handshake {
   const [receiveMs = 0, sendMs = 0] = intervals.slice(1).map((ms) => Number(ms) && Math.max(Number(ms), HEARTBEAT_MIN_MS))
   const host = checkedName(headers.get('host')?.trimStart() || '/')
   // Many clients send the server's address by default. Every virtual host exists, so they would silently get one of their own.
-  return { version, virtualHost: host === 'localhost' || isIP(host) !== 0 ? '/' : host, sendMs, receiveMs }
+  return { version, virtualHost: isServer(host.toLowerCase()) ? '/' : host, sendMs, receiveMs }
+}
+
+export function isServerName(name: string, { broker, socket }: ConnectionOptions): boolean {
+  const isTlsName = 'servername' in socket && typeof socket.servername === 'string' && socket.servername.toLowerCase() === name
+  return isTlsName || name === 'localhost' || isIP(name) !== 0 || isNodeName(name, broker)
 }
 
 /** If `loginReason` is set, neither a client certificate nor anonymous access is enough. */

@@ -145,8 +145,9 @@ export class Subscriptions {
   async #bindQueue(destination: Destination, headers: Headers): Promise<string> {
     const { exchange: source, routingKey } = destination
     const queue = subscriptionQueue(destination, headers, `${this.#sessionId}-${this.#queueCount++}`)
-    // A missing exchange must not leave a queue behind.
+    // A missing exchange or a refused consumer must not leave a queue behind.
     await this.#channel.declareExchange({ ...queue, name: source, passive: true, type: '', internal: false })
+    this.#channel.checkConsumer(queue, argumentsIn(headers, CONSUMER_ARGUMENTS))
     await this.#channel.declareQueue(queue)
     await this.#channel.bind({ source, destination: queue.name, destinationType: 'queue', routingKey, arguments: new Map() })
     return queue.name

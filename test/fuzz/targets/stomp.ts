@@ -41,7 +41,9 @@ export const stompTargets: readonly Target[] = [
     run(input) {
       const frames = decode(input)
       must(isDeepStrictEqual(decode(input, 1 + (input.length % 13) + (input.length >> 8)), frames), 'chunk boundaries do not matter')
-      for (const frame of frames) (frame.command === 'CONNECT' ? negotiate : translate)(frame)
+      for (const frame of frames)
+        if (frame.command === 'CONNECT') negotiate(frame, () => false)
+        else translate(frame)
     },
   },
 ]

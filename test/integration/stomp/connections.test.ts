@@ -1,7 +1,9 @@
 /** STOMP connections: protocol detection, WebSocket upgrades, invalid frames, heartbeats and memory limits. */
 import { once } from 'node:events'
 import http from 'node:http'
+import net from 'node:net'
 import { describe, expect, it } from 'vitest'
+import { socketWire } from '../../../broker/transport/wire.ts'
 import { channelTo, readyIn, send } from '../amqp/channel-support.ts'
 import { ADMIN, guardedNodes } from '../auth/auth-support.ts'
 import type { TestNode } from '../cluster-support.ts'
@@ -129,6 +131,36 @@ it('accepts a client certificate, except from a page that only the origin * allo
   const { cert, key } = certificate({ commonName: ADMIN.user })
   for (const scheme of ['tls', 'wss']) await stompAt(`${scheme}://${node.address}`, { cert, key }).connect()
   await expect(stompAt(`wss://${node.address}`, { cert, key, origin: 'https://other.example' }).connect()).rejects.toThrow('cors_origins')
+})
+
+it('does not mistake the name of the server for a virtual host', async () => {
+  const [node] = (await guardedNodes(1)) as [TestNode]
+  await giveCertificate(node)
+  node.settings = { ...node.settings, advertise: [{ host: 'db1.localhost', port: node.port }] }
+  await node.start()
+  for (const [host, vhost] of Object.entries({ 'DB1.localhost': '/', 'balancer.example': '/', Shop: 'Shop' })) {
+    const client = stompAt(`tls://${node.address}`, { servername: 'balancer.example', rejectUnauthorized: false })
+    await client.connect({ host, login: ADMIN.user, passcode: ADMIN.password })
+    await expect(client.call('SEND', { destination: '/exchange/none' })).rejects.toThrow(`in vhost '${vhost}'`)
+  }
+})
+
+it('keeps the bytes that a paused socket has received before a reset', async () => {
+  await using server = net.createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const client = net.connect((server.address() as net.AddressInfo).port, '127.0.0.1')
+  const [socket] = (await once(server, 'connection')) as [net.Socket]
+  const wire = socketWire(socket.on('error', () => {}))
+  const chunks: string[] = []
+  const ended = new Promise<void>((resolve, failed) =>
+    wire.listen({ received: (chunk) => chunks.push(String(chunk)), ended: resolve, failed }),
+  )
+  wire.setReading(false)
+  client.write(SEND)
+  await expect.poll(() => socket.readableLength).toBe(SEND.length)
+  client.resetAndDestroy()
+  await ended
+  expect(chunks.join('')).toBe(SEND)
 })
 
 it('counts connections, and closes them when the node stops', async () => {

@@ -146,6 +146,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await drain(channel, 'deleted')).toEqual(['a'])
   })
 
+  it('leaves no queue to collect messages after a refused subscription', async () => {
+    const headers = { id: 'a', destination: '/topic/a', durable: 'true', 'auto-delete': 'false', 'x-queue-name': 'refused' }
+    const [client, channel] = await clients()
+    await expect(client.call('SUBSCRIBE', { ...headers, 'x-stream-offset': 'first' })).rejects.toThrow('x-stream-offset')
+    if (isSecured) {
+      const user = await cluster().createUser('groupless', [{ operation: 'all', topic: '*' }])
+      await expect((await stompTo(cluster(), { user })).call('SUBSCRIBE', headers)).rejects.toThrow('may not read group')
+    }
+    await expect(channel.checkQueue('refused')).rejects.toThrow('NOT_FOUND')
+  })
+
   if (!isSecured) return
 
   it('refuses missing and wrong credentials, and a connection without TLS', async () => {
