@@ -6,7 +6,7 @@ import { parseGroupConfig } from '../../protocol/settings/group-config.ts'
 import { keptSetting } from '../../protocol/settings/kept-settings.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
-import { checkTopicConfig, topicSetting } from '../../protocol/settings/topic-config.ts'
+import { checkTopicConfig, keepsUnfinishedJobs, parseTopicConfig, topicSetting } from '../../protocol/settings/topic-config.ts'
 import type { AlterConfig, AlterConfigResult, AlterConfigsRequest, AlterConfigsResponse } from '../requests.ts'
 import { applyBatch } from './apply.ts'
 import { checkCompactable } from './archives.ts'
@@ -111,7 +111,13 @@ function alterTopicConfig(
   }
   checkNewSettings(image, set)
   checkCompactable(topic, set)
-  checkSqsQueue(image, topic.name, changed(topic.configs, { set, reset }), topic.partitions.length)
+  const configs = changed(topic.configs, { set, reset })
+  checkSqsQueue(image, topic.name, configs, topic.partitions.length)
+  if (image.topology.queues.get(topic.name)?.id === topic.topicId && !keepsUnfinishedJobs(parseTopicConfig(configs, image.clusterConfigs)))
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `topic ${topic.name} stores an AMQP queue, so it needs retention.hold.unfinished=true, and neither compaction nor jobs.retention.ms`,
+    )
   checkMinIsrSupported(image, set, Math.min(...topic.partitions.map((state) => targetReplicas(state).length)))
   const { topicId } = topic
   const changesTarget = Object.hasOwn(set, TARGET_KEY) || reset.includes(TARGET_KEY)

@@ -478,3 +478,8 @@ export function topicFeatureOf(key: string): 'backlog-limit' | 'job-options' | '
   if (key === 'jobs.dedupe.window.ms' || key === 'jobs.overdue') return 'job-options'
   return /^(jobs|sqs)\./.test(key) && Object.hasOwn(TOPIC_SETTINGS, key) ? 'sqs' : undefined
 }
+
+/** Whether neither retention nor compaction removes an unfinished job. */
+export function keepsUnfinishedJobs(config: TopicConfig): boolean {
+  return config.holdsUnfinished && !isCompacted(config) && !Number.isFinite(config.jobRetentionMs)
+}

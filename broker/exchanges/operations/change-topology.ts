@@ -118,7 +118,7 @@ function declarationOf(resource: AmqpResource = { kind: '' }): Declaration {
   const texts = { vhost, name, type, source, destination, routingKey }
   for (const [field, text] of Object.entries(texts))
     if (Buffer.byteLength(text) > SHORT_STRING_BYTES_MAX) throw invalidRequest(`${field} exceeds ${SHORT_STRING_BYTES_MAX} bytes`)
-  for (const [field, text] of Object.entries(kind === 'binding' ? { source, destination } : { name }))
+  for (const [field, text] of Object.entries(kind === 'binding' ? { vhost, source, destination } : { vhost, name }))
     if (text === '') throw invalidRequest(`the ${kind} needs a ${field}`)
   const flags = { durable, autoDelete, internal, passive: false, exclusive: false }
   return { kind, destinationType, ...texts, ...flags, arguments: parseArguments(resource.arguments) }

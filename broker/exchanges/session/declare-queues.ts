@@ -3,7 +3,7 @@ import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { deletedOwnerOf } from '../../../controller/metadata/owners.ts'
 import { consumersOf } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isCompacted } from '../../../protocol/settings/topic-config.ts'
+import { keepsUnfinishedJobs } from '../../../protocol/settings/topic-config.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import { createManagedQueue, deleteManagedQueue } from '../../queues/operations/managed-queues.ts'
 import { checkArguments, checkSame, checkSameArguments, invalidArgument, QUEUE_RULES, queueOptionsOf } from '../arguments.ts'
@@ -120,7 +120,7 @@ async function createTopic({ context, broker }: Scope, resource: string): Promis
 function checkTopic(resource: string, topic: TopicMetadata | undefined): string {
   if (topic === undefined) throw new TidemarkError('UNAVAILABLE', `topic ${resource} was deleted during its creation`)
   const { config, partitions, topicId } = topic
-  if (partitions.length === 1 && config.holdsUnfinished && !isCompacted(config) && !Number.isFinite(config.jobRetentionMs)) return topicId
+  if (partitions.length === 1 && keepsUnfinishedJobs(config)) return topicId
   const needs = 'one partition, retention.hold.unfinished=true, and neither compaction nor jobs.retention.ms'
   throw new ExchangeError('PRECONDITION_FAILED', `topic ${resource} exists, and to become a queue it needs ${needs}`)
 }

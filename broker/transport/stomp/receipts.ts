@@ -1,4 +1,4 @@
-/** Sends receipts in the order of their frames, because a receipt also confirms all earlier frames. */
+/** Sends receipts in the order of their frames, because a receipt implies that all earlier frames were handled. */
 import { encodeFrame } from './frames.ts'
 
 const PENDING_BYTES_MAX = 256 * 1024

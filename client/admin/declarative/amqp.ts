@@ -1,7 +1,7 @@
 /** Plans the `amqp` section. AMQP resources are immutable, so a plan only creates them, and prunes bindings. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { TopicDescription } from '../../../protocol/gen/tidemark/v1/cluster.ts'
-import { isCompacted, parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
+import { keepsUnfinishedJobs, parseTopicConfig } from '../../../protocol/settings/topic-config.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { inRequests } from '../../transport/transport.ts'
 import { AmqpAdmin, wireResource } from '../amqp-admin.ts'
@@ -69,8 +69,7 @@ async function validateNames({ client, call }: Planner, batch: readonly (readonl
 function losesMessages(key: string, text: string | null): boolean {
   const hold = 'retention.hold.unfinished'
   if (text === null) return key === hold
-  const config = parseTopicConfig({ [hold]: 'true', [key]: text })
-  return !config.holdsUnfinished || isCompacted(config) || Number.isFinite(config.jobRetentionMs)
+  return !keepsUnfinishedJobs(parseTopicConfig({ [hold]: 'true', [key]: text }))
 }
 
 /** A new topic that is also a queue starts with the settings that the queue would give it. */

@@ -194,6 +194,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       .poll(() => channel.get('shared'))
       .toMatchObject({ content: Buffer.from('native'), properties: { headers: { city: 'Oslo' } } })
     await expect(tm.admin.growTopic('shared', 2)).rejects.toThrow('one partition')
+    for (const configs of [{ 'cleanup.policy': 'compact' }, { 'retention.hold.unfinished': 'false' }, { 'jobs.retention.ms': '1h' }])
+      await expect(tm.admin.alterConfigs('shared', { set: configs })).rejects.toThrow('stores an AMQP queue')
     await tm.admin.deleteTopic('shared')
     await eventually(() => expect(check('shared')).rejects.toThrow('404'))
   })
