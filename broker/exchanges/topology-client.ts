@@ -1,7 +1,7 @@
 /** Changes the topology, and ensures that no node routes with an older one afterwards. */
 import type { MetadataImage, NodeMetadata } from '../../controller/metadata/image.ts'
 import { allBrokers } from '../../controller/metadata/lookup.ts'
-import type { Topology, TopologyEntry } from '../../controller/metadata/topology.ts'
+import { findEntry, type Topology, type TopologyEntry } from '../../controller/metadata/topology.ts'
 import type { TopologyChange, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { NodeRun, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { sleep } from '../../protocol/retry.ts'
@@ -26,8 +26,8 @@ export class TopologyClient {
   /** The last topology that has reached all nodes. */
   #propagated: Topology | undefined
   #nodes: MetadataImage['nodes']
-  /** When the metadata lease of each fenced node expires at the latest (monotonic). */
-  readonly #staleLeases = new Map<number, number>()
+  /** When the metadata lease of each fenced node expires at the latest (monotonic), and the topology when it was fenced. */
+  readonly #staleLeases = new Map<number, { readonly untilMs: number; readonly topology: Topology }>()
 
   constructor(broker: ExchangeDeps) {
     this.#broker = broker
@@ -40,21 +40,23 @@ export class TopologyClient {
   }
 
   /** A node that was mistaken for crashed, for example behind a firewall, keeps routing until its lease expires. */
-  applyNodes({ nodes }: MetadataImage, changedNodes: Iterable<NodeMetadata>): void {
+  applyNodes({ nodes, topology }: MetadataImage, changedNodes: Iterable<NodeMetadata>): void {
     const { config, runtime } = this.#broker
+    const untilMs = runtime.clock.monotonic() + config.sessionTimeoutMs + DEPOSED_ELECTIONS * config.electionTimeoutMs
     for (const { nodeId, nodeEpoch, fenced } of changedNodes) {
       const before = this.#nodes.get(nodeId)
       if (before?.nodeEpoch !== nodeEpoch) this.#staleLeases.delete(nodeId)
       else if (fenced && !before.fenced && !before.shuttingDown && nodeId !== config.nodeId)
-        this.#staleLeases.set(nodeId, runtime.clock.monotonic() + config.sessionTimeoutMs + DEPOSED_ELECTIONS * config.electionTimeoutMs)
+        this.#staleLeases.set(nodeId, { untilMs, topology })
     }
     this.#nodes = nodes
   }
 
-  /** Resolves when no fenced node can still route with an older topology. */
-  async awaitStaleLeases(): Promise<void> {
+  /** Resolves when no fenced node can still route with an older topology. Skips the nodes that were fenced after `existing` was added. */
+  async awaitStaleLeases(existing?: TopologyEntry): Promise<void> {
     const { clock, timers } = this.#broker.runtime
-    for (const [nodeId, untilMs] of new Map(this.#staleLeases)) {
+    for (const [nodeId, { untilMs, topology }] of new Map(this.#staleLeases)) {
+      if (existing !== undefined && findEntry(topology, existing) !== undefined) continue
       while (this.#staleLeases.has(nodeId) && clock.monotonic() < untilMs) {
         this.#broker.checkServing()
         await sleep(RETRY_MS, timers)

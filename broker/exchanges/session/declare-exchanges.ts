@@ -70,7 +70,11 @@ export async function changeBinding(scope: Scope, binding: BindingDeclaration, a
   const entry = { $case: 'binding', value } as const
   const exists = findEntry(scope.broker.view.image.topology, entry) !== undefined
   // Another client's identical change may still be on its way to the other nodes.
-  if (exists === (action === 'bind')) return topology.propagate()
+  if (exists === (action === 'bind')) {
+    await topology.propagate()
+    if (exists) await topology.awaitStaleLeases(entry)
+    return
+  }
   const change = { action, type: 'exchange', name: source, details: `${binding.destinationType} ${destination}` }
   await scope.audit(change, () => (exists ? topology.remove(entry) : topology.add(entry)))
 }

@@ -170,7 +170,7 @@ it.each(['new', 'standby'])('a %s consumer on another node than the home begins 
   }),
 )
 
-it('a node that is mistaken for crashed does not confirm a message without a new binding', () =>
+it.each(['first', 'repeated'])('a node that is mistaken for crashed does not confirm a message after the %s bind', (which) =>
   play(OPTIONS, async (scenario) => {
     const { cluster } = scenario
     const [subscriber, publisher] = [await declare(scenario, {}, { durable: false }), await open(scenario, 3)]
@@ -178,9 +178,14 @@ it('a node that is mistaken for crashed does not confirm a message without a new
     cluster.network.hold(({ to, isAnswer }) => to === 'n3' && isAnswer)
     for (const host of ['n1', 'n2']) cluster.network.refuse(host, 'n3')
     await scenario.until('the node is fenced', () => !cluster.isWhole)
+    if (which === 'repeated') {
+      void (await open(scenario, 1)).bind(QUEUE, 'new').catch(() => {})
+      await scenario.advance(100)
+    }
     await cluster.run(subscriber.bind(QUEUE, 'new'))
     expect(await cluster.run(publisher.publish('new', 'a'))).toBe('unknown')
-  }))
+  }),
+)
 
 it('an isolated node closes its sessions, and refuses new ones until it is back', () =>
   play(OPTIONS, async (scenario) => {
