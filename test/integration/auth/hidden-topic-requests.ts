@@ -1,6 +1,7 @@
 /** Requests for every gRPC call, Kafka API and HTTP route, each addressed to a topic and a group. */
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
+import * as amqp from '../../../protocol/gen/tidemark/v1/amqp.ts'
 import * as archive from '../../../protocol/gen/tidemark/v1/archive.ts'
 import * as backlogs from '../../../protocol/gen/tidemark/v1/backlogs.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
@@ -34,6 +35,7 @@ export interface Target {
 
 const CONTRACT: Readonly<Record<string, unknown>> = {
   ...access,
+  ...amqp,
   ...archive,
   ...backlogs,
   ...cluster,
@@ -101,6 +103,8 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     CancelJob: { offset: 1e9 },
     RestoreTopic: { topicId: '', target: '' },
     CreateRoute: { source: topic, target: 'orders' },
+    DeclareAmqp: { resource: { kind: 'queue', name: topic } },
+    DeleteAmqp: { resource: { kind: 'exchange', name: topic } },
     ChangeSchedule: { action: 1 },
     AlterQuorum: { action: 2, nodeId: 99 },
     CreateToken: { user: 'sweep' },

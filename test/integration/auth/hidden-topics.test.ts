@@ -96,6 +96,7 @@ async function useHiddenTopic(cluster: Deployment, url: string): Promise<string>
   await producer.send(HIDDEN, { value: VALUE, delay: '1h' })
   await tm.admin.schedules.create('hook', { cron: '@yearly', to: HIDDEN, value: VALUE })
   await tm.admin.push.create('hook', { topic: HIDDEN, url })
+  await tm.admin.amqp.declare({ kind: 'exchange', name: HIDDEN })
   await tm.admin.routes.create('copy', { from: HIDDEN, to: 'orders', filter: 'key=none' })
   for (const [group, topics] of [
     ['named', [HIDDEN, 'orders']],
@@ -171,8 +172,8 @@ it('no gRPC call, Kafka API or HTTP route reveals a topic that the user may not 
   const found: string[] = []
   for (const group of GROUPS)
     found.push(...containing(await observe({ group, url }, isGroupOperation), HIDDEN).map((one) => one.replace(/ at .*/, '')))
-  expect(containing(await observe({ group: 'named', url }, (name) => name === '/metrics'), HIDDEN)).not.toEqual([])
-  expect(containing(await observe({ group: 'named', url }, (name) => name === 'Archive/DescribeArchive'), HIDDEN)).not.toEqual([])
+  for (const listing of ['/metrics', 'Archive/DescribeArchive', 'Amqp/ListAmqp'])
+    expect(containing(await observe({ group: 'named', url }, (name) => name === listing), HIDDEN), listing).not.toEqual([])
   const listings = ['Groups/ListGroups', 'Groups/DescribeGroups', 'Queues/DescribeQueues', 'Push/ListSubscriptions', 'Routes/ListRoutes']
   const ofTransactions = ['TransactionAdmin/ListTransactions', 'TransactionAdmin/ListOpenTransactions', 'DescribeTransactions']
   expect(found).toEqual(
@@ -194,7 +195,7 @@ it('no gRPC call, Kafka API or HTTP route reveals a topic that the user may not 
     }
     await expectNoLeak({ group: 'sweep' })
     await expectNoLeak({ group: 'named', topicId })
-    await expectNoLeak({ group: 'sweep', topic: 'merger_plans' }, (name) => name.endsWith('CreateTopics'))
+    await expectNoLeak({ group: 'sweep', topic: 'merger_plans' }, (name) => /(CreateTopics|DeclareAmqp)$/.test(name))
     for (const group of GROUPS) await expectNoLeak({ group }, isGroupOperation)
     for (const topic of INTERNAL_TOPICS.keys()) await expectNoLeak({ topic, group: 'sweep' }, isRead)
     expect
