@@ -1,4 +1,4 @@
-/** Reads RabbitMQ's definitions file. Of the entries that can hold credentials, it reads only the names. Pure. */
+/** Reads RabbitMQ's definitions file. It reads only the names of entries that can hold credentials. Pure. */
 import { formatProblem } from '../../client/admin/declarative/errors.ts'
 import { Field, isMapping } from '../../client/admin/declarative/field.ts'
 import type { AmqpQueueSpec, AmqpTopology } from '../../client/index.ts'

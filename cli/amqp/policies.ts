@@ -53,7 +53,7 @@ export function matchingPolicies(policies: readonly Policy[], target: PolicyTarg
   return matching.sort((a, b) => b.priority - a.priority)
 }
 
-/** Of two limits, the lower one applies, and a negative one is unlimited. Otherwise an argument takes precedence. */
+/** An argument overrides the policy, except that the lower limit applies. A negative limit means unlimited. */
 export function withPolicy(table: Policy['definition'], target: PolicyTarget, { definition }: Policy): Record<string, unknown> {
   const result = { ...table }
   for (const key of POLICY_KEYS[target].filter((one) => one in definition)) {
