@@ -1,7 +1,8 @@
 /** Validates and compares the arguments of declarations. An unknown argument is refused if it starts with `x-`, and else ignored. Pure. */
 import { isUtf8 } from 'node:buffer'
 import { DELAY_MAX_MS } from '../../protocol/delays.ts'
-import { integerOf, isSameField, itemsOf, scalarText, textOf } from './fields.ts'
+import { integerOf, isSameField, itemsOf, scalarText } from './fields.ts'
+import { textOf } from './operations/text-fields.ts'
 import type { FieldTable, FieldValue } from './message.ts'
 import { ExchangeError } from './operations/exchange-error.ts'
 import { SHORT_STRING_BYTES_MAX } from './operations/field-codec.ts'

@@ -2,9 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { FieldTable, FieldValue } from './message.ts'
 import { decodeTable, encodeTable } from './operations/field-codec.ts'
-import { textField, textOf } from './operations/text-fields.ts'
-
-export { textField, textOf }
+import { textOf } from './operations/text-fields.ts'
 
 const DECODED = new WeakMap<Buffer, FieldTable>()
 

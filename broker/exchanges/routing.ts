@@ -4,7 +4,8 @@ import { type Exchange, findExchange, findQueue } from '../../controller/metadat
 import { DELAY_MAX_MS } from '../../protocol/delays.ts'
 import type { StoredBinding, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { DELAYED_TYPE } from './arguments.ts'
-import { argumentsOf, isSameField, itemsOf, scalarText, textOf } from './fields.ts'
+import { argumentsOf, isSameField, itemsOf, scalarText } from './fields.ts'
+import { textOf } from './operations/text-fields.ts'
 import type { FieldTable, FieldValue } from './message.ts'
 import { resourceOf } from './names.ts'
 

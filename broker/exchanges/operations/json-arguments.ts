@@ -1,7 +1,8 @@
 /** Converts the arguments of declarations to JSON and back. Only the width of integers is lost, which routing ignores. Pure. */
 import { thrownMessage } from '../../../runtime/identity.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
-import { integerOf, textField } from '../fields.ts'
+import { integerOf } from '../fields.ts'
+import { textField } from './text-fields.ts'
 import type { FieldTable, FieldValue } from '../message.ts'
 import { decodeTable, encodeTable } from './field-codec.ts'
 

@@ -1,7 +1,8 @@
 /** Builds a dead letter, with RabbitMQ's `x-death` headers. Pure. */
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import type { QueueOptions } from '../arguments.ts'
-import { integerOf, itemsOf, textField, textOf } from '../fields.ts'
+import { integerOf, itemsOf } from '../fields.ts'
+import { textField, textOf } from '../operations/text-fields.ts'
 import type { FieldTable, FieldValue } from '../message.ts'
 import { decodeProperties, encodeProperties } from '../operations/field-codec.ts'
 import { routingKeysOf } from '../routing.ts'

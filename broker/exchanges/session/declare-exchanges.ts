@@ -10,7 +10,8 @@ import {
   invalidArgument,
   MATCH_RULE,
 } from '../arguments.ts'
-import { argumentsOf, storedArguments, textOf } from '../fields.ts'
+import { argumentsOf, storedArguments } from '../fields.ts'
+import { textOf } from '../operations/text-fields.ts'
 import { resourceOf } from '../names.ts'
 import { ExchangeError } from '../operations/exchange-error.ts'
 import { routingTypeOf } from '../routing.ts'

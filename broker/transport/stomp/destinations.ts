@@ -2,6 +2,7 @@
 import { createHash } from 'node:crypto'
 import type { FieldTable, FieldValue, Message } from '../../exchanges/message.ts'
 import { SHORT_STRING_BYTES_MAX } from '../../exchanges/operations/field-codec.ts'
+import { textField } from '../../exchanges/operations/text-fields.ts'
 import type { QueueDeclaration } from '../../exchanges/session-types.ts'
 import { booleanIn, type Headers, integerIn, malformed, quoted } from './frames.ts'
 
@@ -69,7 +70,7 @@ export function argumentsIn(headers: Headers, { integers, texts }: typeof QUEUE_
   const table = new Map<string, FieldValue>()
   for (const [name, text] of headers) {
     if (integers.includes(name)) table.set(name, { type: 'l', value: BigInt(integerIn(headers, name) as number) })
-    if (texts.includes(name)) table.set(name, { type: 'S', value: Buffer.from(text) })
+    if (texts.includes(name)) table.set(name, textField(text))
   }
   return table
 }

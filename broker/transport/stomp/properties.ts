@@ -1,6 +1,7 @@
 /** Maps the headers of a STOMP message to AMQP's properties, and back. Pure. */
 import type { FieldValue, Properties } from '../../exchanges/message.ts'
 import { decodeProperties, encodeProperties } from '../../exchanges/operations/field-codec.ts'
+import { textField } from '../../exchanges/operations/text-fields.ts'
 import { REPLY_QUEUE } from './destinations.ts'
 import { booleanIn, type Headers, integerIn, malformed } from './frames.ts'
 
@@ -25,7 +26,7 @@ export function propertiesOf(headers: Headers, replyTo: string | undefined): Buf
   for (const [name, text] of headers) {
     const property = TEXT_PROPERTIES.get(name)
     if (property !== undefined) texts[property] = text
-    else if (!OTHER_HEADERS.has(name)) table.set(name, { type: 'S', value: Buffer.from(text) })
+    else if (!OTHER_HEADERS.has(name)) table.set(name, textField(text))
   }
   const timestamp = integerIn(headers, 'timestamp')
   return encodeProperties({

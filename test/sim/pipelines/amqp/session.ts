@@ -1,7 +1,7 @@
 /** A client's session with one channel. It takes the place of a transport, so it runs in the node's process, and pauses and dies with it. */
 // Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import '../../../../broker/exchanges/exchanges.ts'
-import { textField } from '../../../../broker/exchanges/fields.ts'
+import { textField } from '../../../../broker/exchanges/operations/text-fields.ts'
 import type { FieldValue } from '../../../../broker/exchanges/message.ts'
 import { ExchangeError } from '../../../../broker/exchanges/operations/exchange-error.ts'
 import { encodeProperties } from '../../../../broker/exchanges/operations/field-codec.ts'
