@@ -32,6 +32,8 @@ export class Dispatcher {
   #isPolling = false
   /** Since when consumers have had credit without interruption. A later message is delivered even if its TTL is 0. */
   #waitingSinceMs: number | undefined
+  /** When the last request to a durable queue started (monotonic), if it used all credit. */
+  #filledAtMs: number | undefined
 
   constructor(queue: QueueParts, leases: Leases) {
     this.#queue = queue
@@ -109,11 +111,16 @@ export class Dispatcher {
   }
 
   async #serve(waitMs: number): Promise<void> {
-    const { broker, options } = this.#queue
+    const { broker, options, stored } = this.#queue
+    if (this.#filledAtMs !== undefined) await this.#leases.linger(this.#filledAtMs)
+    const { credit } = this
+    if (credit === 0) return
+    const requestedAtMs = broker.runtime.clock.monotonic()
     const startedMs = Math.floor(broker.time.now())
     this.#waitingSinceMs ??= startedMs
     const cutoffMs = Math.max(this.#waitingSinceMs, startedMs - EXPIRY_GRACE_MS)
-    const batch = await this.#leases.take(this.credit, waitMs)
+    const batch = await this.#leases.take(credit, waitMs)
+    this.#filledAtMs = stored.node === undefined && batch.length === credit ? requestedAtMs : undefined
     // A consumer whose connection becomes congested still gets its part of this batch.
     const turns = new Set(this.#ready())
     const settling = new Set<Promise<void>>()

@@ -5,18 +5,23 @@
  */
 import type { MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import type { NodeRun } from '../../../protocol/gen/tidemark/v1/topology.ts'
-import { withRetries } from '../../../protocol/retry.ts'
+import { sleep, withRetries } from '../../../protocol/retry.ts'
 import { type ExchangeDeps, randomId } from '../services.ts'
 import { type Action, LEASE_MS, type LeasedMessage, NO_WORK, type Store, WORK_MESSAGES_MAX } from '../stores/store.ts'
 
 /** Leaves most of the lease for a failover. */
 const EXTEND_AFTER_MS = LEASE_MS / 6
+/** The limits of `linger`: an absolute one, and a share of the time for which the client has held the message. */
+const LINGER_MAX_MS = 5
+const LINGER_SHARE = 1 / 8
 
 export interface Lease {
   readonly holder: Leases
   readonly worker: string
   readonly offset: number
   readonly attempt: number
+  /** Monotonic. */
+  readonly takenAtMs: number
   /** When to extend the lease (monotonic). */
   extendAtMs: number
 }
@@ -30,6 +35,7 @@ interface Batch {
   readonly worker: string
   readonly entries: { readonly lease: Lease; readonly action: Action }[]
   readonly done: PromiseWithResolvers<void>
+  lingerMs: number
 }
 
 /** Returns undefined for the worker of another protocol. */
@@ -47,7 +53,7 @@ export class Leases {
   readonly #unsent: Batch[] = []
   #worker: string
   #isFlushing = false
-  /** Whether a `take` with settlements is in flight. It does not wait for messages. */
+  /** True during `linger`, and during a `take` with settlements, which does not wait for messages. */
   #isTakeSettling = false
   /** Requests that lease messages and retirements run one at a time. */
   #turn: Promise<unknown> = Promise.resolve()
@@ -69,13 +75,22 @@ export class Leases {
         this.#isTakeSettling = false
         this.#flushSoon()
       })
-      const extendAtMs = this.#broker.runtime.clock.monotonic() + EXTEND_AFTER_MS
+      const takenAtMs = this.#broker.runtime.clock.monotonic()
       return leased.map(({ offset, attempt, enqueuedMs, message }) => {
-        const lease = { holder: this, worker, offset, attempt, extendAtMs }
+        const lease = { holder: this, worker, offset, attempt, takenAtMs, extendAtMs: takenAtMs + EXTEND_AFTER_MS }
         this.#held.add(lease)
         return { offset, attempt, enqueuedMs, message, lease }
       })
     })
+  }
+
+  /** Collects more settlements for the next `take`, because each costs a commit. The time since `sinceMs` (monotonic) counts as waited. */
+  async linger(sinceMs: number): Promise<void> {
+    const { clock, timers } = this.#broker.runtime
+    this.#isTakeSettling = true
+    while (clock.monotonic() + 1 <= sinceMs + (this.#unsent[0]?.lingerMs ?? 0)) await sleep(1, timers)
+    this.#isTakeSettling = false
+    this.#flushSoon()
   }
 
   /** If this fails, the long poll ends at its timeout. */
@@ -87,11 +102,12 @@ export class Leases {
   settle(lease: Lease, action: Action): Promise<void> {
     let batch = this.#unsent.findLast(({ worker }) => worker === lease.worker)
     if (batch === undefined || batch.entries.length >= WORK_MESSAGES_MAX) {
-      batch = { worker: lease.worker, entries: [], done: Promise.withResolvers() }
+      batch = { worker: lease.worker, entries: [], done: Promise.withResolvers(), lingerMs: LINGER_MAX_MS }
       this.#unsent.push(batch)
       this.#flushSoon()
     }
     batch.entries.push({ lease, action })
+    batch.lingerMs = Math.min(batch.lingerMs, LINGER_SHARE * (this.#broker.runtime.clock.monotonic() - lease.takenAtMs))
     return batch.done.promise
   }
 

@@ -1,8 +1,10 @@
 /** AMQP queues during deletions, node failures and blocked writes. */
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { NODE_ACCESS } from '../../../broker/access/access.ts'
 import type { Broker } from '../../../broker/broker.ts'
 import { healthWarnings } from '../../../broker/exchanges/monitoring.ts'
+import type { Delivery } from '../../../broker/exchanges/session-types.ts'
+import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { ARCHIVE_CONFIG } from '../archive-workload.ts'
 import type { SimNode } from '../node.ts'
 import { idOf, SimSession } from '../pipelines/amqp/session.ts'
@@ -235,4 +237,38 @@ it('the warning about a failed dead letter ends after a consumer has acknowledge
     void session.consume(QUEUE, 1, ({ tag }) => void session.call((channel) => channel.settle(tag, false, tag === 1 ? 'reject' : 'ack')))
     await scenario.until('the task fails', () => failingTasks.list().length > 0)
     await scenario.until('the warning ends', () => failingTasks.list().length === 0, 130_000)
+  }))
+
+/** Fills the queue, and has a consumer on its home process the messages after the first `heldCount` one at a time. */
+async function drain(scenario: Scenario, prefetch: number, heldCount: number, workMs: number) {
+  const { cluster } = scenario
+  const [session, count] = [await declare(scenario), 300]
+  // Commits must be faster than the consumer.
+  cluster.network.slowness = 0.01
+  for (const nodeId of [1, 2, 3]) cluster.node(nodeId).disk.slowness = 0.01
+  await cluster.run(Promise.all(Array.from({ length: prefetch + count }, (_, at) => session.publish(QUEUE, `${at}`))))
+  const { store } = brokerOf(cluster.node(2)).lazyExchanges.loaded.queueOf(cluster.image.topology.queues.get(QUEUE) as StoredQueue)
+  const requests = vi.spyOn(store, 'work')
+  const { clock } = brokerOf(cluster.node(2)).runtime
+  const times: number[] = []
+  let turn: Promise<unknown> = Promise.resolve()
+  const receive = ({ tag }: Delivery): void => {
+    if (tag <= heldCount || tag > heldCount + count) return
+    turn = turn.then(() => session.call((channel) => channel.settle(tag, false, 'ack'), workMs)).then(() => times.push(clock.monotonic()))
+  }
+  await cluster.run(session.consume(QUEUE, prefetch, receive))
+  await scenario.until('all messages are acknowledged', () => times.length === count)
+  return { requestsPerMessage: requests.mock.calls.length / count, msPerMessage: (Math.max(...times) - Math.min(...times)) / count }
+}
+
+it('the acknowledgements of a busy consumer share commits, without slowing it', () =>
+  play(OPTIONS, async (scenario) => {
+    const { requestsPerMessage, msPerMessage } = await drain(scenario, 64, 0, 1)
+    expect(requestsPerMessage).toBeLessThan(0.4)
+    expect(msPerMessage).toBeLessThanOrEqual(1)
+  }))
+
+it('a consumer that holds most of its window receives the next message without lingering', () =>
+  play(OPTIONS, async (scenario) => {
+    expect((await drain(scenario, 64, 63, 0)).msPerMessage).toBeLessThan(2)
   }))
