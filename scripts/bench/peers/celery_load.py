@@ -1,6 +1,7 @@
 """One benchmark round: `celery_load.py BROKER_URL QUEUE COUNT` sends tasks, runs them, and prints both rates as JSON."""
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -34,7 +35,7 @@ def rate_of(step):
 
 
 def run_tasks():
-    with subprocess.Popen([sys.executable, *sys.argv, "worker"], stdout=subprocess.PIPE) as worker:
+    with subprocess.Popen([sys.executable, *sys.argv, "worker"], stdout=subprocess.PIPE, start_new_session=True) as worker:
 
         def await_task():
             if worker.stdout.read(1) != b".":
@@ -43,7 +44,8 @@ def run_tasks():
         try:
             return rate_of(await_task)
         finally:
-            worker.terminate()
+            # A graceful shutdown of the process pool sometimes takes 30 s.
+            os.killpg(worker.pid, signal.SIGKILL)
             worker.communicate()
 
 
