@@ -3,7 +3,7 @@
  *
  *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
  *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
- *     [--transactions 0] [--all-features] [--racks] [--cores 4] [--lasting]
+ *     [--transactions 0] [--all-features] [--racks] [--cores 4] [--lasting] [--overload]
  *
  * `--network proxy`, the default, needs no privileges; `namespaces` injects packet-level faults and needs root.
  * `--roles split`: three dedicated controllers and three dedicated brokers.
@@ -13,6 +13,7 @@
  * `--transactions 1`: adds the transaction workload.
  * `--all-features`: implies `--auth` and transactions, adds the workloads in `features/`, and has defaults that fit two cores.
  * `--lasting`: injects one long fault at a time (`lasting-faults.ts`), and checks progress and health during it.
+ * `--overload`: overloads the machine around each period of faults (`overload.ts`). The cluster must recover within a minute afterwards.
  * Runs until both `--minutes` and `--faults` are reached. Prints a table, writes `result.json` next to the histories, and exits with status 1
  * if there is an anomaly.
  */
@@ -59,6 +60,7 @@ const { values: flags } = flagsOf({
     'all-features': { type: 'boolean', default: false },
     racks: { type: 'boolean', default: false },
     lasting: { type: 'boolean', default: false },
+    overload: { type: 'boolean', default: false },
     producers: { type: 'string' },
     readers: { type: 'string' },
     members: { type: 'string' },
@@ -93,6 +95,7 @@ const hasMachines = nodeCountFor(cores) > 1
 if (hasMachines && (flags.roles !== 'combined' || flags.network !== 'proxy')) refuse('--cores needs --roles combined and --network proxy')
 if (flags.lasting && (hasMachines || flags.roles !== 'combined' || flags.network !== 'proxy'))
   refuse('--lasting needs --roles combined, --network proxy and one node per machine')
+if (flags.lasting && flags.overload) refuse('--lasting checks response times, so it cannot be combined with --overload')
 const seed = countOf('seed', flags.seed)
 const faultCount = countOf('faults', flags.faults)
 const { http: httpClients, transactions: transactionClients } = counts
@@ -102,7 +105,7 @@ knownOf('roles', [flags.roles], ['combined', 'split'])
 const libraries = knownOf('library', flags.libraries.split(','), KAFKA_LIBRARIES)
 /** The suite name for the recorded results: `chaos`, or a variant such as `chaos-namespaces` or `chaos-split`. */
 const suite = ['chaos', flags.network, flags.roles, ...(hasAllFeatures ? ['all-features'] : []), ...(flags.racks ? ['racks'] : [])]
-  .concat(hasMachines ? ['machines'] : [], flags.lasting ? ['lasting'] : [])
+  .concat(hasMachines ? ['machines'] : [], flags.lasting ? ['lasting'] : [], flags.overload ? ['overload'] : [])
   .filter((word) => word !== 'proxy' && word !== 'combined')
   .join('-')
 const directory = resolve(flags.out ?? mkdtempSync(join(tmpdir(), `tidemark-chaos-${seed}-`)))
@@ -196,7 +199,15 @@ async function startStore(): Promise<S3Server | undefined> {
 }
 
 async function injectFaults(world: World, auth: Authentication | undefined, log: (text: string) => void): Promise<void> {
-  const nemesis = new Nemesis(world, { seed, kinds, isLasting: flags.lasting, minutes, faults: faultCount, patienceMs: PATIENCE_MS })
+  const nemesis = new Nemesis(world, {
+    seed,
+    kinds,
+    isLasting: flags.lasting,
+    isOverloaded: flags.overload,
+    minutes,
+    faults: faultCount,
+    patienceMs: PATIENCE_MS,
+  })
   const trouble = await nemesis.whole()
   if (trouble !== undefined) throw new Error(`it does not even begin: ${trouble}`)
   await checkNetwork(world)

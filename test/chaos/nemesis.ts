@@ -2,7 +2,7 @@
  * Schedules faults from a seed. A run is a sequence of periods. A quarter of the periods are quiet: they have no faults, and all consumers
  * must catch up. The others have a single fault or a storm (several rounds of simultaneous faults), drawn from a rotating subset of the
  * fault kinds. After each period, all faults are healed and the cluster must recover. In a run with lasting faults, each period has the
- * next of those faults.
+ * next of those faults. In an overloaded run, each period with faults overloads the machine before, during and after them.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { between, type Chance, pick, pickWeighted, streamOf } from '../support/random.ts'
@@ -13,6 +13,7 @@ import type { Begun, Fault } from './fault.ts'
 import { FAULTS, heal, holdMs, restart, restoreReplicas } from './faults.ts'
 import { LiveFollowers } from './followers.ts'
 import { holdLasting, LASTING_FAULTS, readmit } from './lasting-faults.ts'
+import { overload } from './overload.ts'
 import { until, type World } from './world.ts'
 
 export interface Plan {
@@ -20,6 +21,7 @@ export interface Plan {
   /** The kinds of faults to draw from. */
   readonly kinds: readonly string[]
   readonly isLasting: boolean
+  readonly isOverloaded: boolean
   /** The run ends when both `minutes` and `faults` are reached. */
   readonly minutes: number
   readonly faults: number
@@ -28,6 +30,8 @@ export interface Plan {
 }
 
 const QUIET = 0.25
+/** How long an overload lasts before the faults, and again after them. */
+const OVERLOAD_MS = 60_000
 /**
  * Faults are drawn from a subset of `SUBSET` kinds, which changes every `SUBSET_PERIODS` periods. A run that is limited only by its fault
  * count changes the subset every period; otherwise most kinds would never occur.
@@ -109,6 +113,8 @@ export class Nemesis {
   async #period(subset: readonly Fault[]): Promise<string> {
     const { nemesis } = this.#world
     nemesis.write({ op: 'period' })
+    const endOverload = this.#plan.isOverloaded ? overload(this.#world.directory) : undefined
+    if (endOverload !== undefined) await sleep(OVERLOAD_MS)
     const first = pickWeighted(this.#chance, subset)
     const isSingle = this.#chance() < SINGLE || first.alone === true
     const waves = isSingle ? 1 : pick(this.#chance, WAVES)
@@ -125,11 +131,12 @@ export class Nemesis {
     }
     heal(this.#world)
     await Promise.all(begun.map(async ({ end }) => end?.()))
+    if (endOverload !== undefined) await sleep(OVERLOAD_MS).then(endOverload)
     const healedMs = performance.now()
     nemesis.write({ op: 'heal' })
     const suspects = begun[0]?.expected?.suspects
     if (suspects !== undefined) await readmit(this.#world, suspects)
-    const trouble = await this.whole()
+    const trouble = await this.whole(endOverload && STALL_MS)
     nemesis.write(trouble === undefined ? { op: 'whole' } : { op: 'not whole', what: trouble })
     const what = begun.map(({ kind, target }) => `${kind} (${target})`).join(', ') || 'nobody was hit'
     return `${what}; ${trouble ?? `whole after ${Math.round(performance.now() - healedMs)} ms`}`
@@ -169,7 +176,7 @@ export class Nemesis {
   }
 
   /** Waits until all replicas are in sync and every partition has accepted a write. On timeout, returns a description of the problem. */
-  async whole(): Promise<string | undefined> {
+  async whole(patienceMs = this.#plan.patienceMs): Promise<string | undefined> {
     const world = this.#world
     let before: ReadonlyMap<number, number> | undefined
     let trouble: string | undefined = 'nobody answers'
@@ -188,6 +195,6 @@ export class Nemesis {
       trouble = idle === undefined ? undefined : `nothing is written to partition ${idle[0]}`
       return trouble === undefined
     }
-    return (await until(isWhole, this.#plan.patienceMs)) ? undefined : trouble
+    return (await until(isWhole, patienceMs)) ? undefined : trouble
   }
 }
