@@ -23,7 +23,7 @@ const FEATURES = [
   /^route, 1000/,
 ]
 
-const RATIO_BLOCKS: readonly PageReport[] = ['single-jobs', 'sqs', 'celery', 'broadcast']
+const RATIO_BLOCKS: readonly PageReport[] = ['single-jobs', 'sqs', 'celery', 'amqp', 'amqp-cluster', 'broadcast']
 
 /** The generated blocks of docs/reference/performance.md, by name. */
 export function performanceBlocks(): Record<string, string> {

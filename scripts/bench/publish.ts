@@ -19,6 +19,8 @@ const COMMANDS: Readonly<Record<PageReport, readonly [script: string, ...flags: 
   'single-jobs': ['peers/single-jobs.ts'],
   sqs: ['peers/sqs.ts', '--warm-rounds-max', '200'],
   celery: ['peers/celery.ts'],
+  amqp: ['peers/amqp.ts', '--warm-up', '6', '--rounds', '9', '--seconds', '3'],
+  'amqp-cluster': ['peers/amqp.ts', 'perf-test', 'temporary', '--nodes', '3', '--warm-up', '9', '--rounds', '6', '--seconds', '3'],
   broadcast: ['peers/broadcast.ts', '--rounds', '10'],
   peers: ['peers/main.ts', '--seconds', '1'],
   nodes: ['main.ts'],

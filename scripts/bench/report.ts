@@ -85,7 +85,19 @@ export function readReport(path: string): Report {
 }
 
 /** The reports that docs/reference/performance.md shows, in the order in which `publish.ts` measures them. */
-export const PAGE_REPORTS = ['queues', 'job-results', 'single-jobs', 'sqs', 'celery', 'broadcast', 'peers', 'nodes', 'cluster'] as const
+export const PAGE_REPORTS = [
+  'queues',
+  'job-results',
+  'single-jobs',
+  'sqs',
+  'celery',
+  'amqp',
+  'amqp-cluster',
+  'broadcast',
+  'peers',
+  'nodes',
+  'cluster',
+] as const
 export type PageReport = (typeof PAGE_REPORTS)[number]
 
 /** Stores a complete run in docs/benchmarks/. */

@@ -2,7 +2,7 @@
  * Compares tidemark with RabbitMQ over AMQP in one run.
  *
  *   node scripts/run.mjs scripts/bench/peers/amqp.ts [perf-test] [celery] [temporary] [--nodes 1] [--rounds 3] [--warm-up 3] [--seconds 5]
- *     [--python PATH] [--json out.json]
+ *     [--python PATH] [--json out.json] [--publish]
  *
  * README.md describes the installation and the method.
  */
@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { countOf, flagsOf, knownOf, refuse } from '../../flags.ts'
 import { runTool } from '../../tools.ts'
 import { median, type Result, ratioResult } from '../harness.ts'
-import { beginReport, show, table, textOfRange, writeReport } from '../report.ts'
+import { beginReport, publish, show, table, textOfRange, writeReport } from '../report.ts'
 import { type AmqpBroker, startRabbitMqBroker, startTidemarkBroker } from './amqp-brokers.ts'
 import { celery, declareQuorumQueue, type Measurement, perfTest, temporaryQueues } from './amqp-loads.ts'
 import { JavaProgram } from './kafka.ts'
@@ -34,6 +34,7 @@ const { values, positionals } = flagsOf({
     seconds: { type: 'string', default: '5' },
     python: { type: 'string', default: join(import.meta.dirname, 'node_modules/.celery/bin/python') },
     json: { type: 'string' },
+    publish: { type: 'boolean' },
   },
 })
 knownOf('part', positionals, PARTS)
@@ -65,7 +66,9 @@ if (parts.includes('perf-test')) {
 if (parts.includes('celery')) results.push(...(await compare(QUEUE_TYPES.map((type) => (_, url) => celery(url, values.python, type)))))
 if (parts.includes('temporary')) results.push(...(await compare([temporaryQueues])))
 console.log(`\n${table(results)}`)
-if (values.json !== undefined) writeReport(values.json, report.finish({ nodeCount, results }))
+const found = report.finish({ nodeCount, results })
+if (values.json !== undefined) writeReport(values.json, found)
+if (values.publish === true) publish(nodeCount === 1 ? 'amqp' : 'amqp-cluster', found)
 process.exit()
 
 /** The brokers take turns, and each round connects to the next node. The warm-up uses only the first load. */
