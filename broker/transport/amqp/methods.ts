@@ -1,5 +1,5 @@
 /** The methods of AMQP 0-9-1 with RabbitMQ's extensions. Their types and codecs derive from one table. */
-import { type FieldReader, type FieldTypes, FieldWriter } from '../../exchanges/operations/field-codec.ts'
+import type { FieldReader, FieldTypes, FieldWriter } from '../../exchanges/operations/field-codec.ts'
 import { AmqpError } from './errors.ts'
 
 type Types = FieldTypes & { bit: boolean }
@@ -104,12 +104,6 @@ export function readMethod(reader: FieldReader): Method {
   }
   reader.checkEnd()
   return method as Method
-}
-
-export function encodeMethod(method: Method): Buffer {
-  const writer = new FieldWriter()
-  writeMethod(writer, method)
-  return writer.finish()
 }
 
 export function writeMethod(writer: FieldWriter, method: Method): void {

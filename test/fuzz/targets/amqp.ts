@@ -4,7 +4,7 @@ import type { FieldValue } from '../../../broker/exchanges/message.ts'
 import { decodeProperties, encodeProperties, FieldReader, FieldWriter } from '../../../broker/exchanges/operations/field-codec.ts'
 import { AmqpError } from '../../../broker/transport/amqp/errors.ts'
 import { FRAME_TYPES, FrameDecoder, PROTOCOL_HEADER, writeFrame, writeHeaderFrame } from '../../../broker/transport/amqp/frames.ts'
-import { encodeMethod, METHODS, type Method, readMethod } from '../../../broker/transport/amqp/methods.ts'
+import { METHODS, type Method, readMethod, writeMethod } from '../../../broker/transport/amqp/methods.ts'
 import { must, type Target } from '../target.ts'
 
 const VALUES: readonly FieldValue[] = [
@@ -20,6 +20,12 @@ const SAMPLES = { bit: true, octet: 1, short: 2, long: 3, longLong: 4n, shortStr
 const properties = encodeProperties({ contentType: 'a/b', headers: table, priority: 1, correlationId: '\udcff\udc00', timestamp: 1n })
 
 const isTyped = (error: unknown): boolean => AmqpError.from(error).code !== 'INTERNAL_ERROR'
+
+function encodeMethod(method: Method): Buffer {
+  const writer = new FieldWriter()
+  writeMethod(writer, method)
+  return writer.finish()
+}
 
 function frameSeeds(): Buffer[] {
   return Object.entries(METHODS).map(([is, [, , fields]]) => {

@@ -12,8 +12,9 @@ import {
   PROTOCOL_HEADER,
   writeFrame,
   writeHeaderFrame,
+  writeMethodFrame,
 } from '../../../broker/transport/amqp/frames.ts'
-import { encodeMethod, type Method } from '../../../broker/transport/amqp/methods.ts'
+import type { Method } from '../../../broker/transport/amqp/methods.ts'
 import type { TestNode } from '../cluster-support.ts'
 import type { Deployment, User } from '../topologies.ts'
 
@@ -38,7 +39,12 @@ export function frame(type: number, payload: Buffer, channel = 1): Buffer {
   return writer.finish()
 }
 
-export const method = (fields: Method, channel = 1): Buffer => frame(FRAME_TYPES.method, encodeMethod(fields), channel)
+export function method(fields: Method, channel = 1): Buffer {
+  const writer = new FieldWriter()
+  writeMethodFrame(writer, channel, fields)
+  return writer.finish()
+}
+
 export const body = (bytes: number, channel = 1): Buffer => frame(FRAME_TYPES.body, Buffer.alloc(bytes), channel)
 
 export const PUBLISH = { is: 'basic.publish', reserved: 0, exchange: '', routingKey: 'none', mandatory: true, immediate: false } as const
