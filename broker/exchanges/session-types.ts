@@ -13,6 +13,8 @@ export interface Session {
   openChannel(events: ChannelEvents): Channel
   /** Pauses deliveries while the connection's send buffer is full. */
   setWritable(isWritable: boolean): void
+  /** Call it before accepting a message. Emits `blocked` if other connections have used up the produce quota. */
+  checkQuota(): void
   /** Call it after replacing the context's `access`, so that the session ends with the new login instead of the old one. */
   renewLogin(): void
   /** Closes the channels and deletes the exclusive queues. Idempotent, and never rejects. */

@@ -58,6 +58,10 @@ class NodeSession implements Session, OpenSession {
     if (isWritable) this.#wake()
   }
 
+  checkQuota(): void {
+    this.#scope.flow.addUnwritten(0)
+  }
+
   renewLogin(): void {
     const { broker, context } = this.#scope
     this.#unwatch?.()

@@ -66,6 +66,7 @@ export class AmqpChannel {
       case 'basic.publish':
         this.#lastAsynchronous = payload.is
         if (payload.immediate) throw unsupported('the immediate flag')
+        this.#host.session.checkQuota()
         return this.#host.incoming.begin(this.#number, payload)
       case 'basic.ack':
         this.#lastAsynchronous = payload.is

@@ -88,6 +88,7 @@ export class StompConnection {
       const frame = (this.#next ??= this.#input.frames.next())
       if (frame === undefined) return this.#hasEnded ? void this.#close() : this.#input.resume(this.#commands !== undefined)
       this.#input.pause()
+      if (frame.command === 'SEND') this.#session?.checkQuota()
       if (this.#isBlocked || this.#output.hasTooManyReplies || this.#commands?.hasTooManyReceipts) return
       this.#next = undefined
       void this.#handle(frame)

@@ -146,7 +146,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await RawClient.open(cluster()).send(updateSecret(token)).error()).toMatch(/^403 .*belongs to User:other/)
   })
 
-  it('reports that a quota blocks the connection', async () => {
+  it('reports that a quota blocks the connection, and a new one before its first message', async () => {
     await cluster().admin.admin.quotas.set({ user: 'limited' }, { produce: 1024 })
     const user = await cluster().createUser('limited', [
       { operation: 'all', topic: '*' },
@@ -158,7 +158,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       .assertQueue('', { exclusive: true, durable: false })
       .then(({ queue }) => channel.sendToQueue(queue, Buffer.alloc(400_000)))
     await once(connection, 'blocked')
+    const second = await amqpTo(cluster(), { user })
+    const confirmed = send(await second.createConfirmChannel(), 'unroutable', ['a'])
+    expect(await Promise.race([confirmed, once(second, 'blocked')])).toEqual([expect.stringContaining('quota')])
     await Promise.all([once(connection, 'unblocked'), cluster().admin.admin.quotas.set({ user: 'limited' }, { produce: null })])
+    await confirmed
     await channel.checkExchange('amq.direct')
   })
 })
