@@ -26,6 +26,8 @@ interface Subscription {
   readonly ackMode: string
   /** Delivery tags, in ascending order. */
   readonly unacked: Set<number>
+  /** Where the last cumulative acknowledgement ended. A new iterator would scan the deleted entries of `unacked` again. */
+  cursor?: SetIterator<number>
 }
 
 export class Subscriptions {
@@ -129,11 +131,11 @@ export class Subscriptions {
     const subscription = this.#unacked.get(last)
     if (subscription === undefined) throw unknownMessage(this.#messageId(last))
     const tags: number[] = []
-    for (const tag of subscription.ackMode === 'client' ? subscription.unacked : [last]) {
-      if (tag > last) break
+    for (const tag of subscription.ackMode === 'client' ? (subscription.cursor ??= subscription.unacked.values()) : [last]) {
       tags.push(tag)
       subscription.unacked.delete(tag)
       this.#unacked.delete(tag)
+      if (tag === last) break
     }
     return tags
   }

@@ -58,13 +58,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const [client, channel] = await clients()
     for (const [at, id] of ['kept', 'acked'].entries()) {
       await client.call('SUBSCRIBE', { id, destination: `/queue/${id}`, ack: 'client' })
-      await send(channel, id, ['a', 'b', 'c'])
-      await client.message(3 * at + 2)
+      await send(channel, id, ['a', 'b', 'c', 'd'])
+      await client.message(4 * at + 3)
     }
     await client.call('UNSUBSCRIBE', { id: 'acked' })
-    client.send('ACK', { id: (await client.message(4)).headers['ack'] })
+    for (const at of [5, 6]) client.send('ACK', { id: (await client.message(at)).headers['ack'] })
     await client.call('DISCONNECT')
-    expect([await drain(channel, 'kept'), await drain(channel, 'acked')]).toEqual([['a*', 'b*', 'c*'], ['c*']])
+    expect([await drain(channel, 'kept'), await drain(channel, 'acked')]).toEqual([['a*', 'b*', 'c*', 'd*'], ['d*']])
   })
 
   it('dead-letters a rejected message', async () => {
