@@ -12,12 +12,15 @@ export const REPLY_QUEUE = '/reply-queue/'
 const TOPIC_EXCHANGE = 'amq.topic'
 const FORMS = '/queue/NAME, /amq/queue/NAME, /topic/KEY, /exchange/NAME[/KEY] or /reply-queue/NAME, with %2F for a slash in a name'
 
-/** The headers that become arguments. The session refuses those that it does not support. */
+/**
+ * The headers that RabbitMQ turns into arguments. The session refuses those that it does not support. Any further argument would conflict
+ * with the declarations of applications that work on RabbitMQ.
+ */
 const QUEUE_ARGUMENTS = {
-  integers: ['x-message-ttl', 'x-expires', 'x-max-length', 'x-max-length-bytes', 'x-max-priority'],
-  texts: ['x-dead-letter-exchange', 'x-dead-letter-routing-key', 'x-overflow', 'x-queue-type', 'x-max-age'],
+  integers: ['x-message-ttl', 'x-expires', 'x-max-length', 'x-max-length-bytes', 'x-max-priority', 'x-stream-max-segment-size-bytes'],
+  texts: ['x-dead-letter-exchange', 'x-dead-letter-routing-key', 'x-queue-type', 'x-max-age'],
 }
-export const CONSUMER_ARGUMENTS = { integers: ['x-priority'], texts: ['x-stream-offset', 'x-stream-filter'] }
+export const CONSUMER_ARGUMENTS = { integers: ['x-priority'], texts: ['x-stream-offset', 'x-stream-filter', 'x-stream-match-unfiltered'] }
 
 /** With the default exchange, the routing key is the name of a queue. */
 export interface Destination extends Pick<Message, 'exchange' | 'routingKey'> {

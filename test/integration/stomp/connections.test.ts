@@ -28,6 +28,8 @@ const INVALID: readonly (readonly [string, () => string])[] = [
   ['exceeds 255 bytes', () => `SEND\ndestination:/topic/${'a'.repeat(256)}\n\n\0`],
   ['no unacknowledged message', () => 'ACK\nid:1\n\n\0'],
   ['x-max-priority', () => 'SEND\ndestination:/queue/a\nx-max-priority:3\n\n\0'],
+  ['x-stream-max-segment-size-bytes', () => 'SEND\ndestination:/queue/a\nx-stream-max-segment-size-bytes:1\n\n\0'],
+  ['x-stream-match-unfiltered', () => 'SUBSCRIBE\ndestination:/topic/a\nx-stream-match-unfiltered:true\n\n\0'],
 ]
 
 const cluster = shareCluster(OPEN_NODE.deploy, {
@@ -65,9 +67,9 @@ describe.each(WIRES)('%s', (wire) => {
   })
 })
 
-it('limits open transactions, and releases their memory with the connection', async () => {
+it.each(WIRES)('limits open transactions, and releases their memory with the %s connection', async (wire) => {
   const fill = async (bytes: number): Promise<void> => {
-    const client = await stompTo(cluster())
+    const client = await stompTo(cluster(), { wire })
     client.send('BEGIN', { transaction: 't' })
     client.send('SEND', { destination: '/topic/none', transaction: 't' }, Buffer.alloc(bytes))
     await client.call('DISCONNECT')

@@ -76,9 +76,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await client.message(1)).headers).toMatchObject({ subscription: 'dead', 'x-first-death-reason': 'rejected' })
   })
 
+  it('ignores the headers that RabbitMQ ignores', async () => {
+    const [client, channel] = await clients()
+    const ignored = { selector: "a = 'b'", 'x-overflow': 'reject-publish', 'x-delivery-limit': '1', 'x-single-active-consumer': 'true' }
+    await channel.assertQueue('plain')
+    await client.call('SUBSCRIBE', { id: 'a', destination: '/queue/plain', ...ignored })
+    await Promise.all([send(channel, 'plain', ['a']), client.message(0)])
+  })
+
   it('sends receipts in order, and none from a refused message on', async () => {
-    const client = await stompTo(cluster())
-    const limited = { destination: '/queue/limited', 'x-max-length': '1', 'x-overflow': 'reject-publish' }
+    const [client, channel] = await clients()
+    await channel.assertQueue('limited', { arguments: { 'x-max-length': 1, 'x-overflow': 'reject-publish' } })
+    const limited = { destination: '/amq/queue/limited' }
     for (const receipt of numbered(4)) client.send('SEND', { ...(Number(receipt) % 2 ? { destination: '/topic/none' } : limited), receipt })
     expect(await client.error()).toContain('full')
     expect(client.frames.slice(1).map(({ command, headers }) => `${command} ${headers['receipt-id']}`)).toEqual([
