@@ -58,13 +58,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const [client, channel] = await clients()
     for (const [at, id] of ['kept', 'acked'].entries()) {
       await client.call('SUBSCRIBE', { id, destination: `/queue/${id}`, ack: 'client' })
-      await send(channel, id, ['a', 'b', 'c'])
-      await client.message(3 * at + 2)
+      await send(channel, id, ['a', 'b', 'c', 'd'])
+      await client.message(4 * at + 3)
     }
     await client.call('UNSUBSCRIBE', { id: 'acked' })
-    client.send('ACK', { id: (await client.message(4)).headers['ack'] })
+    for (const at of [5, 6]) client.send('ACK', { id: (await client.message(at)).headers['ack'] })
     await client.call('DISCONNECT')
-    expect([await drain(channel, 'kept'), await drain(channel, 'acked')]).toEqual([['a*', 'b*', 'c*'], ['c*']])
+    expect([await drain(channel, 'kept'), await drain(channel, 'acked')]).toEqual([['a*', 'b*', 'c*', 'd*'], ['d*']])
   })
 
   it('dead-letters a rejected message', async () => {
@@ -76,9 +76,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await client.message(1)).headers).toMatchObject({ subscription: 'dead', 'x-first-death-reason': 'rejected' })
   })
 
+  it('ignores the headers that RabbitMQ ignores', async () => {
+    const [client, channel] = await clients()
+    const ignored = { selector: "a = 'b'", 'x-overflow': 'reject-publish', 'x-delivery-limit': '1', 'x-single-active-consumer': 'true' }
+    await channel.assertQueue('plain')
+    await client.call('SUBSCRIBE', { id: 'a', destination: '/queue/plain', ...ignored })
+    await Promise.all([send(channel, 'plain', ['a']), client.message(0)])
+  })
+
   it('sends receipts in order, and none from a refused message on', async () => {
-    const client = await stompTo(cluster())
-    const limited = { destination: '/queue/limited', 'x-max-length': '1', 'x-overflow': 'reject-publish' }
+    const [client, channel] = await clients()
+    await channel.assertQueue('limited', { arguments: { 'x-max-length': 1, 'x-overflow': 'reject-publish' } })
+    const limited = { destination: '/amq/queue/limited' }
     for (const receipt of numbered(4)) client.send('SEND', { ...(Number(receipt) % 2 ? { destination: '/topic/none' } : limited), receipt })
     expect(await client.error()).toContain('full')
     expect(client.frames.slice(1).map(({ command, headers }) => `${command} ${headers['receipt-id']}`)).toEqual([
