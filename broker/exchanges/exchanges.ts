@@ -71,6 +71,10 @@ export class Exchanges implements QueueHost {
     return queue
   }
 
+  keepQueue(stored: StoredQueue): void {
+    void this.queueOf(stored).deletion.cancelForWrite()
+  }
+
   close(reason: TidemarkError): void {
     this.#closed = reason
     this.#timer.cancel()

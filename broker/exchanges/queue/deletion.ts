@@ -23,6 +23,7 @@ export class Deletion {
   readonly #queue: StoredQueue
   /** The condition that was announced when the queue was deleted. */
   finalCondition: string | undefined
+  #isCancelling = false
 
   constructor(broker: ExchangeDeps, topology: TopologyClient, queue: StoredQueue) {
     this.#broker = broker
@@ -44,6 +45,9 @@ export class Deletion {
       if (announced?.deletionCondition !== condition || !(await holds())) throw this.#refusal(`not ${condition}`)
       await this.#delete(announced, ifUnused, true)
     } catch (error) {
+      // The leader would otherwise refuse the next write.
+      if (announced?.deletionCondition === 'empty' && condition === 'empty' && this.#current?.revision === announced.revision)
+        await this.#announce(undefined).catch(() => {})
       if (this.#current !== undefined) throw error
     }
   }
@@ -58,6 +62,14 @@ export class Deletion {
     await this.#topology.refresh()
     if (this.#current?.deletionCondition === condition) await this.#announce(undefined)
     return this.#current !== undefined
+  }
+
+  /** Lets the retry of a write succeed that the partition leader has refused. Never rejects, because that retry calls it again. */
+  async cancelForWrite(): Promise<void> {
+    if (this.#isCancelling) return
+    this.#isCancelling = true
+    await this.cancel('empty').catch(() => {})
+    this.#isCancelling = false
   }
 
   get #current(): StoredQueue | undefined {

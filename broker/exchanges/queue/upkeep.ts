@@ -52,7 +52,10 @@ export class Upkeep {
   /** Also counts the records that are not visible yet, because an open transaction or a failover can hide confirmed messages. */
   async countRemaining(): Promise<number> {
     const { broker, stored } = this.#queue
+    // The count stays valid only if this leader has the announcement of the deletion, and therefore refuses writes.
+    await broker.catchUp.requireSync()
     const partition = stored.node === undefined ? broker.partitions.find(stored.resource, 0, undefined) : undefined
+    partition?.checkLeadership(undefined)
     const hiddenCount = partition === undefined ? 0 : partition.log.logEndOffset - partition.stableOffset
     return hiddenCount + (await this.review())
   }

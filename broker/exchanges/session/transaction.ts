@@ -85,15 +85,9 @@ export class Transaction {
       )
     const receipts = acks.map(({ queue, lease }) => ({ ...queueNameOf(queue.stored.resource), ...lease, partition: 0 }))
     const acknowledgements = Array.from(chunksOf(receipts, WORK_MESSAGES_MAX), (chunk) => acknowledgeStep(context, broker, chunk, () => {}))
-    const keepQueues = (): Promise<void>[] => Array.from(new Set(copies.flatMap(({ queue }) => queue ?? [])), keepQueue)
     await broker.lazyTransactions.load()
-    await writeAtomically(context, broker, [...acknowledgements, writeStep(broker, topics, () => {}), keepQueues])
+    await writeAtomically(context, broker, [...acknowledgements, writeStep(broker, topics, () => {})])
   }
-}
-
-/** Aborts the transaction if a concurrent deletion has found the queue empty. */
-async function keepQueue({ deletion, signal }: LiveQueue): Promise<void> {
-  if (deletion.mayBePending('empty') && !(await deletion.cancel('empty'))) signal.throwIfAborted()
 }
 
 function isDurable(queue: LiveQueue): boolean {

@@ -19,10 +19,12 @@ import type { PartitionServices } from '../../partitions/services.ts'
 import type { AppendOrder } from '../append-order.ts'
 import { type BacklogCheckDeps, backlogRefusal } from '../backlog-check.ts'
 import type { FirstBatches } from '../first-batches.ts'
+import { checkQueueDeletion, type QueueDeletionDeps } from '../queue-deletion-check.ts'
 import { BatchCheck, type InvalidRecord, lookupPendingError, requiresSchema, type SchemaCheckDeps } from '../schema-check.ts'
 import { checkTransactionalBatch } from '../transactional-batches.ts'
 
 export type ProduceDeps = BacklogCheckDeps &
+  QueueDeletionDeps &
   SchemaCheckDeps & { readonly appendOrder: AppendOrder } & Pick<
     PartitionServices,
     'checkServing' | 'counters' | 'partitions' | 'produceBudget' | 'producerIds' | 'quotas' | 'runtime' | 'view'
@@ -202,6 +204,7 @@ function appendOne(
     if (!allowsAnyTimeUnit && partition.config.timestampType === 'create') checkTimestampUnit(entry.batch)
     if (isTransactionalBatch(entry.batch)) checkTransactionalBatch(partition, entry, request, broker.view.image)
     checkBacklog(context, broker, partition, entry.batch)
+    checkQueueDeletion(broker, partition)
     firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
     const appended = partition.append(entry.batch, check)

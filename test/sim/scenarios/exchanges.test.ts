@@ -82,6 +82,53 @@ it.each(['durable', 'transient', 'transactional'])('a %s message that is confirm
   }),
 )
 
+it.each(['plain', 'transactional', 'delayed'])('a %s write to the topic cancels an if-empty deletion that has found it empty', (kind) =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    await declare(scenario)
+    const { tm } = cluster.openClient('writer')
+    const [hold, deleter] = [holdChange(scenario, 3, 2), await open(scenario, 3)]
+    const deleting = remove(deleter, 'if-empty')
+    await scenario.until('the queue was found empty', hold.isReached)
+    const record = { value: 'a', ...(kind === 'delayed' && { delay: 100 }) }
+    if (kind === 'transactional') await cluster.run(tm.transaction((tx) => tx.send(QUEUE, record), { bufferBytes: 1 }))
+    else await cluster.run(tm.producer().send(QUEUE, record))
+    await scenario.until('the record is committed', () => cluster.partitionOf(scenario.node(2), QUEUE)?.stableOffset !== 0)
+    hold.release()
+    await cluster.run(deleting)
+    expect([exists(scenario), deleter.error?.code]).toEqual([true, 'PRECONDITION_FAILED'])
+  }),
+)
+
+it('a write to the topic withdraws the if-empty deletion of a crashed node', () =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    await declare(scenario)
+    const hold = holdChange(scenario, 3, 2)
+    void remove(await open(scenario, 3), 'if-empty')
+    await scenario.until('the queue was found empty', hold.isReached)
+    scenario.node(3).kill()
+    await scenario.until('the node is fenced', () => !cluster.isWhole)
+    await cluster.run(cluster.openClient('writer').tm.producer({ deliveryTimeout: '1s' }).send(QUEUE, { value: 'a' }))
+    expect(cluster.image.topology.queues.get(QUEUE)?.deletionCondition).toBeUndefined()
+  }))
+
+it('a leader that may have missed the announcement of a deletion does not report its queue as empty', () =>
+  play(OPTIONS, async (scenario) => {
+    await declare(scenario)
+    scenario.holdCalls(2, 'Controller/ReadMetadataVersion', 'asked by')
+    await scenario.cluster.run(remove(await open(scenario, 3), 'if-empty'))
+    expect(exists(scenario)).toBe(true)
+  }))
+
+it('a refused if-empty deletion leaves no announcement', () =>
+  play(OPTIONS, async (scenario) => {
+    const session = await declare(scenario)
+    await consume(scenario, session)
+    await scenario.cluster.run(session.call((channel) => channel.deleteQueue(QUEUE, { ifEmpty: true, ifUnused: true })).catch(() => {}))
+    expect(scenario.cluster.image.topology.queues.get(QUEUE)).toMatchObject({ deletionCondition: undefined, revision: 2 })
+  }))
+
 it('a message that is too late to cancel an if-empty deletion is not confirmed', () =>
   play(OPTIONS, async (scenario) => {
     const session = await declare(scenario)
@@ -89,7 +136,7 @@ it('a message that is too late to cancel an if-empty deletion is not confirmed',
     void remove(await open(scenario, 3), 'if-empty')
     await scenario.until('the queue was found empty', deletion.isReached)
     const confirm = session.publish(QUEUE, 'a')
-    await scenario.until('the message is stored', cancellation.isReached)
+    await scenario.until('the cancellation has begun', cancellation.isReached)
     deletion.release()
     await scenario.until('the queue is deleted', () => !exists(scenario))
     cancellation.release()
