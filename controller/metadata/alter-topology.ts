@@ -15,7 +15,7 @@ import { refusal } from './named-resources.ts'
 import { deletedOwnerOf } from './owners.ts'
 import { deleteTopics } from './topics.ts'
 import { applyTopology, findEntry, type TopologyEntry, topologyRecord } from './topology.ts'
-import { consumersOf, findExchange, findQueue } from './topology-lookup.ts'
+import { consumersOf, findExchange, findQueue, queueTopicProblem } from './topology-lookup.ts'
 
 type Refusal = TopologyResult | undefined
 type ChangeOptions = Partial<Omit<TopologyChange, 'record'>>
@@ -39,7 +39,7 @@ class TopologyDraft {
 
   add(entry: TopologyEntry, { ifUnchanged }: ChangeOptions): Refusal {
     if (entry.$case === 'queue' && ifUnchanged) this.#setDeletionCondition(entry.value)
-    else if (entry.$case === 'queue') this.#addQueue(entry.value)
+    else if (entry.$case === 'queue') return this.#addQueue(entry.value)
     else if (entry.$case === 'binding') return this.#addBinding(entry.value)
     else if (findEntry(this.#image.topology, entry) !== undefined) return undefined
     else if (entry.$case === 'consumer') return this.#addConsumer(entry.value)
@@ -70,13 +70,18 @@ class TopologyDraft {
     return undefined
   }
 
-  #addQueue(value: StoredQueue): void {
+  #addQueue(value: StoredQueue): Refusal {
+    // The topic may have changed since the declaring node checked it.
+    const topic = this.#image.topics.get(value.resource)
+    const reason = topic?.topicId === value.id ? queueTopicProblem(topic) : undefined
+    if (reason !== undefined) return { refusal: 'PRECONDITION_FAILED', reason }
     const stored = this.#image.topology.queues.get(value.resource)
     if (stored === undefined || findQueue(this.#image, value.resource) === undefined) {
       if (stored !== undefined) this.remove({ $case: 'queue', value: stored })
       this.#write({ $case: 'queue', value })
     } else if (deletedOwnerOf(stored) !== undefined && stored.id === value.id)
       this.#write({ $case: 'queue', value: { ...stored, owner: value.owner, ownerHost: value.ownerHost } })
+    return undefined
   }
 
   #setDeletionCondition({ resource, id, revision, deletionCondition }: StoredQueue): void {

@@ -6,7 +6,7 @@ import { parseGroupConfig } from '../../protocol/settings/group-config.ts'
 import { keptSetting } from '../../protocol/settings/kept-settings.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import { storedSpelling } from '../../protocol/settings/setting-spellings.ts'
-import { checkTopicConfig, keepsUnfinishedJobs, parseTopicConfig, topicSetting } from '../../protocol/settings/topic-config.ts'
+import { checkTopicConfig, keepsUnfinishedJobs, topicSetting } from '../../protocol/settings/topic-config.ts'
 import type { AlterConfig, AlterConfigResult, AlterConfigsRequest, AlterConfigsResponse } from '../requests.ts'
 import { applyBatch } from './apply.ts'
 import { checkCompactable } from './archives.ts'
@@ -19,7 +19,7 @@ import { existingTopic, targetReplicas } from './lookup.ts'
 import { alterNodeConfig } from './node-configs.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
 import { checkSqsQueue } from './sqs-queues.ts'
-import { MIN_ISR_KEY, needsImplicitMinIsr, USUAL_MIN_ISR } from './topic-defaults.ts'
+import { effectiveConfig, MIN_ISR_KEY, needsImplicitMinIsr, USUAL_MIN_ISR } from './topic-defaults.ts'
 import { isMirrored, isMirroredSetting, mirroredError } from './mirror-state.ts'
 
 type Texts = Readonly<Record<string, string>>
@@ -39,6 +39,8 @@ export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest)
       request.resources.flatMap(({ resource }) => (resource?.scope === scope ? [resource.name] : [])),
     )
   const checkUnique = { topic: checkerOf('topic', 'topic'), group: checkerOf('group', 'group'), cluster: checkerOf('cluster', 'node') }
+  // Includes the changes of the request's earlier entries.
+  let { clusterConfigs } = image
   const alter = (entry: AlterConfig): MetadataRecord[] => {
     if (entry.resource === undefined) throw new TidemarkError('INVALID_REQUEST', 'the settings change does not name a resource')
     const { scope, name } = entry.resource
@@ -50,9 +52,17 @@ export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest)
     checkUnique[scope](name)
     const both = entry.reset.find((key) => Object.hasOwn(entry.set, key))
     if (both !== undefined) throw new TidemarkError('INVALID_REQUEST', `${both} is both set and reset`)
-    if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), entry, targets)
+    if (scope === 'topic')
+      return alterTopicConfig({ ...image, clusterConfigs }, existingTopic(image, name, request.asOfVersion), entry, targets)
     checkLengths(entry.set)
-    return scope === 'group' ? alterGroupConfig(image, entry) : alterNodeConfig(image, name, entry, request.asOfVersion)
+    if (scope === 'group') return alterGroupConfig(image, entry)
+    const changes = alterNodeConfig(image, name, entry, request.asOfVersion)
+    if (name === '' && image.topology.queues.size > 0) {
+      const after = applyBatch(image, image.version, { records: [...records, ...changes] })
+      for (const topic of after.delta.changedTopics) checkAmqpQueue(after.image, topic)
+      clusterConfigs = after.image.clusterConfigs
+    }
+    return changes
   }
   const resources = request.resources.map((entry) =>
     decideEntry<AlterConfigResult>(
@@ -113,11 +123,7 @@ function alterTopicConfig(
   checkCompactable(topic, set)
   const configs = changed(topic.configs, { set, reset })
   checkSqsQueue(image, topic.name, configs, topic.partitions.length)
-  if (image.topology.queues.get(topic.name)?.id === topic.topicId && !keepsUnfinishedJobs(parseTopicConfig(configs, image.clusterConfigs)))
-    throw new TidemarkError(
-      'INVALID_CONFIG',
-      `topic ${topic.name} stores an AMQP queue, so it needs retention.hold.unfinished=true, and neither compaction nor jobs.retention.ms`,
-    )
+  checkAmqpQueue(image, { ...topic, configs })
   checkMinIsrSupported(image, set, Math.min(...topic.partitions.map((state) => targetReplicas(state).length)))
   const { topicId } = topic
   const changesTarget = Object.hasOwn(set, TARGET_KEY) || reset.includes(TARGET_KEY)
@@ -129,6 +135,15 @@ function alterTopicConfig(
     ...Object.entries(set).map(([key, value]) => configRecord(topicId, key, value)),
     ...(changesTarget ? deadLetterRecords(topicId, targets.set(topic.name, targetIn(set))) : []),
   ]
+}
+
+/** Checks the settings that a topic would have after a change, including the cluster-wide defaults that it inherits. */
+function checkAmqpQueue({ topology, clusterConfigs }: MetadataImage, topic: TopicMetadata): void {
+  if (topology.queues.get(topic.name)?.id === topic.topicId && !keepsUnfinishedJobs(effectiveConfig(clusterConfigs, topic)))
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `topic ${topic.name} stores an AMQP queue, so it needs retention.hold.unfinished=true, and neither compaction nor jobs.retention.ms; to change a cluster-wide default, first override it on the topic`,
+    )
 }
 
 /** Maximum number of groups with their own settings. The group of a route is exempt, so that the route can be paused. */

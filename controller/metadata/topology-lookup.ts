@@ -1,6 +1,7 @@
 /** Lookups in the topology. They skip the entries whose node or topic is gone, which are removed a moment later. Pure. */
 import type { NodeRun, StoredConsumer, StoredExchange, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
-import type { MetadataImage } from './image.ts'
+import { keepsUnfinishedJobs } from '../../protocol/settings/topic-config.ts'
+import type { MetadataImage, TopicMetadata } from './image.ts'
 
 /** Separates the virtual host from the name in a resource name. */
 export const HOST_SEPARATOR = '--.'
@@ -23,6 +24,13 @@ export function findQueue(image: MetadataImage, resource: string): StoredQueue |
   const queue = image.topology.queues.get(resource)
   if (queue === undefined) return undefined
   return (queue.node === undefined ? image.topicNamesById.has(queue.id) : isRunning(image, queue.node)) ? queue : undefined
+}
+
+/** Why a topic cannot store a queue, or undefined if it can. */
+export function queueTopicProblem({ name, partitions, config }: TopicMetadata): string | undefined {
+  if (partitions.length === 1 && keepsUnfinishedJobs(config)) return undefined
+  const needs = 'one partition, retention.hold.unfinished=true, and neither compaction nor jobs.retention.ms'
+  return `topic ${name} exists, and to become a queue it needs ${needs}`
 }
 
 export function consumersOf(image: MetadataImage, resource: string): StoredConsumer[] {

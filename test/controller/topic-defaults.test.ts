@@ -1,5 +1,6 @@
 /** Cluster-wide topic defaults, the implicit `min.insync.replicas`, and the per-node settings. */
 import { describe, expect, it } from 'vitest'
+import { alterTopology } from '../../controller/metadata/alter-topology.ts'
 import { applyBatch } from '../../controller/metadata/apply.ts'
 import { alterConfigs } from '../../controller/metadata/configs.ts'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
@@ -11,6 +12,7 @@ import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/sn
 import { createTopics } from '../../controller/metadata/topics.ts'
 import type { AlterConfig, CreateTopic } from '../../controller/requests.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { AUDIT_TOPIC, CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import { applyRecords, clusterOf, commit, createContext, enter } from './fixtures.ts'
 
@@ -195,5 +197,46 @@ describe('feature levels', () => {
   it('do not block changes that an older node can approximate', () => {
     const image = alter(mixed, ofOrders({ 'compression.type': 'lz4', 'retention.ms': '0' }), ofCluster({}, [RATE], '1'))
     expect([image.featureLevel, orders(image).config.retentionMs]).toEqual([1, 0])
+  })
+})
+
+describe('the topic of an AMQP queue', () => {
+  const HOLD = 'retention.hold.unfinished'
+  const UNHELD = create(UPGRADED, { name: 'orders', partitions: 1 })
+  const HELD = alter(UNHELD, ofCluster({ [HOLD]: 'true' }))
+
+  function declare(image: MetadataImage, resource = 'orders') {
+    const value = { ...StoredQueue.decode(Buffer.alloc(0)), resource, id: anyTopic(image, resource).topicId }
+    return alterTopology(image, { changes: [{ record: { entry: { $case: 'queue', value }, removed: false }, ifUnused: false }] })
+  }
+
+  it('cannot inherit a default that removes messages', () => {
+    const image = commit(HELD, declare(HELD))
+    const overridden = alter(image, ofOrders({ [HOLD]: 'true', 'cleanup.policy': 'delete' }))
+    for (const change of [ofCluster({ 'cleanup.policy': 'compact' }), ofCluster({ [HOLD]: 'false' }), ofCluster({}, [HOLD])]) {
+      expect(refusal(image, change)).toContain('INVALID_CONFIG: topic orders stores an AMQP queue')
+      alter(overridden, change)
+    }
+  })
+
+  it('cannot lose its own value and the default in one request', () => {
+    const image = alter(commit(HELD, declare(HELD)), ofOrders({ [HOLD]: 'true' }))
+    const changes = [ofOrders({}, [HOLD]), ofCluster({}, [HOLD])]
+    for (const resources of [changes, changes.toReversed()]) {
+      const { response } = alterConfigs(image, { resources, validateOnly: false })
+      expect(response.resources.map(({ error }) => error?.code)).toEqual([undefined, 'INVALID_CONFIG'])
+    }
+  })
+
+  it('cannot rely on a default that its name excludes', () => {
+    const name = 'orders.billing.dead'
+    const image = create(HELD, { name, partitions: 1, configs: { [HOLD]: 'true' } })
+    const reset: AlterConfig = { resource: { scope: 'topic', name }, set: {}, reset: [HOLD] }
+    expect(refusal(commit(image, declare(image, name)), reset)).toContain('stores an AMQP queue')
+  })
+
+  it('is checked again when the declaration reaches the controller', () => {
+    for (const decision of [declare(UNHELD), declare(create(HELD, { name: 'wide', partitions: 2 }), 'wide')])
+      expect(decision.response.results).toMatchObject([{ refusal: 'PRECONDITION_FAILED' }])
   })
 })

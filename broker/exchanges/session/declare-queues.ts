@@ -1,9 +1,8 @@
 /** Declares, purges and deletes queues. Repeating a declaration writes nothing. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { deletedOwnerOf } from '../../../controller/metadata/owners.ts'
-import { consumersOf } from '../../../controller/metadata/topology-lookup.ts'
+import { consumersOf, queueTopicProblem } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { keepsUnfinishedJobs } from '../../../protocol/settings/topic-config.ts'
 import { ownerOf } from '../../access/owner-access.ts'
 import { createManagedQueue, deleteManagedQueue } from '../../queues/operations/managed-queues.ts'
 import { checkArguments, checkSame, checkSameArguments, invalidArgument, QUEUE_RULES, queueOptionsOf } from '../arguments.ts'
@@ -119,10 +118,9 @@ async function createTopic({ context, broker }: Scope, resource: string): Promis
 
 function checkTopic(resource: string, topic: TopicMetadata | undefined): string {
   if (topic === undefined) throw new TidemarkError('UNAVAILABLE', `topic ${resource} was deleted during its creation`)
-  const { config, partitions, topicId } = topic
-  if (partitions.length === 1 && keepsUnfinishedJobs(config)) return topicId
-  const needs = 'one partition, retention.hold.unfinished=true, and neither compaction nor jobs.retention.ms'
-  throw new ExchangeError('PRECONDITION_FAILED', `topic ${resource} exists, and to become a queue it needs ${needs}`)
+  const problem = queueTopicProblem(topic)
+  if (problem !== undefined) throw new ExchangeError('PRECONDITION_FAILED', problem)
+  return topic.topicId
 }
 
 /** Also replaces a deleted owner, without whom the queue cannot dead-letter. */
