@@ -42,6 +42,7 @@ import { StateMemory } from './limits/state-memory.ts'
 import type { ClusterTime } from './membership/cluster-time.ts'
 import { MetadataCatchUp } from './membership/metadata-catch-up.ts'
 import { ProducerIds } from './membership/producer-ids.ts'
+import { type StaleLeases, trackStaleLeases } from './membership/stale-leases.ts'
 import type { Mirrors } from './mirrors/mirrors.ts'
 import type { RemoteMirrors } from './mirrors/services.ts'
 import type { OpenSource } from './mirrors/source.ts'
@@ -168,6 +169,7 @@ export class Broker implements PartitionServices {
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'send'>
   readonly catchUp: MetadataCatchUp
+  readonly staleLeases: StaleLeases
   readonly controllerId: () => number
   readonly partitions: PartitionRegistry
   readonly lazyGroups: LazyCoordinator<GroupCoordinator>
@@ -254,6 +256,7 @@ export class Broker implements PartitionServices {
     this.view = parts.view
     this.controller = parts.controller
     this.catchUp = new MetadataCatchUp(parts.controller, parts.view, runtime.timers)
+    this.staleLeases = trackStaleLeases(parts.view, runtime.clock, config)
     this.controllerId = parts.controllerId
     this.#ackTimeouts = new AckTimeouts(runtime)
     this.#openStore = parts.openStore

@@ -84,7 +84,6 @@ export class Exchanges implements QueueHost {
   }
 
   #apply(image: MetadataImage, { changedNodes, removedTopics, changedAccess }: MetadataDelta): void {
-    this.topology.applyNodes(image, changedNodes)
     // The other nodes now remove this node's consumers and temporary queues, and requeue its messages.
     if (changedNodes.some(({ nodeId, fenced }) => fenced && nodeId === this.broker.config.nodeId))
       for (const session of this.sessions.values()) session.fail(new TidemarkError('UNAVAILABLE', 'the node has left its cluster'))

@@ -7,6 +7,7 @@ import type {
   QueueHomeResponse,
 } from '../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import type { StaleLeases } from '../membership/stale-leases.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import type { ManagedQueueDeps } from '../queues/operations/managed-queues.ts'
 import type { PurgeQueuesDeps } from '../queues/operations/purge-queues.ts'
@@ -27,6 +28,7 @@ export type ExchangeDeps = {
   readonly lazyTransactions: LazyCoordinator<Transactions>
   /** See `../membership/metadata-lease.ts`. */
   readonly hasMetadataLease: () => boolean
+  readonly staleLeases: StaleLeases
 } & PartitionServices &
   ManagedQueueDeps &
   PurgeQueuesDeps &

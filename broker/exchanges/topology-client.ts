@@ -1,11 +1,9 @@
 /** Changes the topology, and ensures that no node routes with an older one afterwards. */
-import type { MetadataImage, NodeMetadata } from '../../controller/metadata/image.ts'
 import { allBrokers } from '../../controller/metadata/lookup.ts'
 import { findEntry, type Topology, type TopologyEntry } from '../../controller/metadata/topology.ts'
 import type { TopologyChange, TopologyResult } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { NodeRun, StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import { sleep } from '../../protocol/retry.ts'
-import { DEPOSED_ELECTIONS } from '../membership/metadata-lease.ts'
 import { THIS_NODE } from '../records/router.ts'
 import { Batcher } from './batcher.ts'
 import { ExchangeError, type ExchangeErrorCode } from './operations/exchange-error.ts'
@@ -25,13 +23,9 @@ export class TopologyClient {
   readonly #barriers = new Batcher<undefined, void>(() => this.#awaitNodes())
   /** The last topology that has reached all nodes. */
   #propagated: Topology | undefined
-  #nodes: MetadataImage['nodes']
-  /** When the metadata lease of each fenced node expires at the latest (monotonic), and the topology when it was fenced. */
-  readonly #staleLeases = new Map<number, { readonly untilMs: number; readonly topology: Topology }>()
 
   constructor(broker: ExchangeDeps) {
     this.#broker = broker
-    this.#nodes = broker.view.image.nodes
   }
 
   get thisNode(): NodeRun {
@@ -39,27 +33,15 @@ export class TopologyClient {
     return { nodeId, nodeEpoch: this.#broker.view.image.nodes.get(nodeId)?.nodeEpoch ?? 0 }
   }
 
-  /** A node that was mistaken for crashed, for example behind a firewall, keeps routing until its lease expires. */
-  applyNodes({ nodes, topology }: MetadataImage, changedNodes: Iterable<NodeMetadata>): void {
-    const { config, runtime } = this.#broker
-    const untilMs = runtime.clock.monotonic() + config.sessionTimeoutMs + DEPOSED_ELECTIONS * config.electionTimeoutMs
-    for (const { nodeId, nodeEpoch, fenced } of changedNodes) {
-      const before = this.#nodes.get(nodeId)
-      if (before?.nodeEpoch !== nodeEpoch) this.#staleLeases.delete(nodeId)
-      else if (fenced && !before.fenced && !before.shuttingDown && nodeId !== config.nodeId)
-        this.#staleLeases.set(nodeId, { untilMs, topology })
-    }
-    this.#nodes = nodes
-  }
-
   /** Resolves when no fenced node can still route with an older topology. Skips the nodes that were fenced after `existing` was added. */
   async awaitStaleLeases(existing?: TopologyEntry): Promise<void> {
-    const { clock, timers } = this.#broker.runtime
-    for (const [nodeId, { untilMs, topology }] of new Map(this.#staleLeases)) {
+    const { runtime, staleLeases, view } = this.#broker
+    for (const [nodeId, { untilMs, topology }] of new Map(staleLeases)) {
       if (existing !== undefined && findEntry(topology, existing) !== undefined) continue
-      while (this.#staleLeases.has(nodeId) && clock.monotonic() < untilMs) {
+      while (staleLeases.has(nodeId) && runtime.clock.monotonic() < untilMs) {
         this.#broker.checkServing()
-        await sleep(RETRY_MS, timers)
+        if (view.image.nodes.get(nodeId)?.fenced === false && (await this.#hasApplied(nodeId, view.image.version))) break
+        await sleep(RETRY_MS, runtime.timers)
       }
     }
   }
@@ -122,17 +104,22 @@ export class TopologyClient {
     const untilMs = runtime.clock.monotonic() + router.failoverMs
     while (view.image.nodes.get(nodeId)?.fenced === false && runtime.clock.monotonic() < untilMs) {
       this.#broker.checkServing()
-      try {
-        await router.toNode<unknown>(THIS_NODE, nodeId, {
-          kind: 'read',
-          timeoutMs: METADATA_WAIT_MS,
-          local: () => undefined,
-          remote: (node) => node.awaitMetadata({ metadataVersion }),
-        })
-        return
-      } catch {
-        await sleep(RETRY_MS, runtime.timers)
-      }
+      if (await this.#hasApplied(nodeId, metadataVersion)) return
+      await sleep(RETRY_MS, runtime.timers)
+    }
+  }
+
+  async #hasApplied(nodeId: number, metadataVersion: number): Promise<boolean> {
+    try {
+      await this.#broker.router.toNode<unknown>(THIS_NODE, nodeId, {
+        kind: 'read',
+        timeoutMs: METADATA_WAIT_MS,
+        local: () => undefined,
+        remote: (node) => node.awaitMetadata({ metadataVersion }),
+      })
+      return true
+    } catch {
+      return false
     }
   }
 

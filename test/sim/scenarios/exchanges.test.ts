@@ -234,6 +234,37 @@ it.each(['first', 'repeated'])('a node that is mistaken for crashed does not con
   }),
 )
 
+it.each(['opens its first session', 'restarts'])('a node that %s after a mistaken fencing waits for the stale lease', (event) =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    await scenario.advance(1000)
+    cluster.network.hold(({ to, isAnswer }) => to === 'n3' && isAnswer)
+    for (const host of ['n1', 'n2']) cluster.network.refuse(host, 'n3')
+    await scenario.until('the node is fenced', () => brokerOf(scenario.node(2)).view.image.nodes.get(3)?.fenced === true)
+    if (event === 'restarts') {
+      scenario.node(2).kill()
+      scenario.node(2).start()
+      await scenario.until('the node is back', () => brokerOf(scenario.node(2))?.hasMetadataLease())
+    }
+    const { hasMetadataLease } = brokerOf(scenario.node(3))
+    expect(hasMetadataLease()).toBe(true)
+    await declare(scenario, {}, { durable: false })
+    expect(hasMetadataLease()).toBe(false)
+  }),
+)
+
+it('a declaration does not wait for the lease of a node that was fenced and has caught up', () =>
+  play(OPTIONS, async (scenario) => {
+    const heartbeats = scenario.holdCalls(3, 'Controller/Heartbeat', 'asked by')
+    await open(scenario, 2)
+    await scenario.until('the node is fenced', () => !scenario.cluster.isWhole)
+    heartbeats.release()
+    await scenario.until('the node is back', () => scenario.cluster.isWhole)
+    await scenario.cluster.run(brokerOf(scenario.node(2)).catchUp.sync())
+    void (await open(scenario, 2)).declare(QUEUE, {}, { durable: false })
+    await scenario.until('the queue is declared', () => exists(scenario), 1500)
+  }))
+
 it('an isolated node closes its sessions, and refuses new ones until it is back', () =>
   play(OPTIONS, async (scenario) => {
     await declare(scenario)
