@@ -63,7 +63,7 @@ export class PartitionQueue {
   failureCount = 0
   /** The longest retry-after delay that a node has requested during the current recovery. The next backoff honours it. */
   retryAfterMs = 0
-  /** Failed batches that were definitely not written. Later batches reuse their sequence numbers. */
+  /** Failed batches that may have left a gap in the sequence. Later batches reuse the numbers of those that were definitely not written. */
   readonly gaps: ProducerBatch[] = []
   /** The partition needs a new producer id, because a batch failed with an unknown outcome or the leader's producer state has diverged. */
   needsRenewal = false

@@ -273,7 +273,7 @@ export class Sender {
       if (error.code === 'RECORD_TOO_LARGE') this.#client.invalidateLeaders(queue.topic)
       queue.finish(batch)
       if (batch.mayBeWritten || LOST_TRACK.has(error.code)) queue.needsRenewal = true
-      else queue.gaps.push(batch)
+      if (!LOST_TRACK.has(error.code)) queue.gaps.push(batch)
       if (invalid && !batch.mayBeWritten && !batch.isSettled && !batch.identity?.isTransactional)
         for (const [part, index] of queue.retryValid(batch, invalid))
           this.#accumulator.fail(
@@ -305,7 +305,7 @@ export class Sender {
   /** Repairs the queue's sequence state after all in-flight batches have completed, and retries after a backoff. */
   #recover(queue: PartitionQueue): void {
     queue.recovered()
-    for (const gap of queue.gaps.splice(0)) queue.closeGap(gap)
+    for (const gap of queue.gaps.splice(0)) if (!gap.mayBeWritten) queue.closeGap(gap)
     if (queue.needsRenewal) {
       this.#failWaiting(queue, (batch) => batch.mayBeWritten)
       this.#renewIdentity(queue)
@@ -412,7 +412,10 @@ export class Sender {
 
   #timedOut(batch: ProducerBatch): TidemarkError {
     const reason = batch.lastError === undefined ? '' : `; last error: ${batch.lastError.message} (${batch.lastError.code})`
-    const detail = `${batch.topic}-${batch.partition} did not acknowledge within ${this.#settings.deliveryTimeoutMs} ms${reason}`
+    const { deliveryTimeoutMs } = this.#settings
+    const isExpired = batch.createdMs <= this.#client.runtime.clock.monotonic() - deliveryTimeoutMs
+    const when = isExpired ? `within ${deliveryTimeoutMs} ms` : 'before another batch failed, after which a retry could create duplicates'
+    const detail = `${batch.topic}-${batch.partition} did not acknowledge ${when}${reason}`
     return new TidemarkError('DELIVERY_TIMED_OUT', detail, { cause: batch.lastError })
   }
 }

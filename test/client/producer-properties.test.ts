@@ -175,8 +175,6 @@ it('keeps them when sends are aborted between the faults', async () => {
       const signals = aborts.map(({ signal }) => signal)
       const sent = await sendAll(tm, [40, 40], signals)
       await expectKept(broker, sent)
-      // Without any abort, a permanent error among unacknowledged batches can also fail later sends with this code.
-      if (steps.includes('lie') || steps.includes('too large')) return
       for (const { outcome } of sent) expect(await outcome).not.toMatchObject({ code: 'OUT_OF_ORDER_SEQUENCE' })
     }),
     { numRuns: 40 },

@@ -51,6 +51,32 @@ describe('a batch that is rejected', () => {
     expect(initCalls()).toBe(1)
   })
 
+  it('permanently after a lost connection fails only the batches that may have been written', async () => {
+    await using patient = patientClientOf(broker)
+    const producer = patient.producer({ batchBytes: 120, maxInFlight: 8 })
+    const send = (name: string) => producer.send('t', { value: name.padEnd(100) })
+    await send('first')
+    broker.produceFault = () => ({ hang: 'before' })
+    const failures = [failureOf(send('large')), failureOf(send('lost'))]
+    // This batch stays open while the others are in flight.
+    const later = send('later')
+    await until(() => broker.produced.length === 3)
+    // A send during the retry closes it, so its first attempt follows the refused batch.
+    let last: Promise<unknown> | undefined
+    broker.produceFault = () => {
+      last ??= send('last')
+      return undefined
+    }
+    refuseOnce(1, new TidemarkError('RECORD_TOO_LARGE'))
+    broker.cut()
+    expect(await Promise.all(failures)).toMatchObject([
+      { code: 'RECORD_TOO_LARGE', outcome: 'indeterminate' },
+      { code: 'DELIVERY_TIMED_OUT', outcome: 'indeterminate', message: expect.stringContaining('another batch') },
+    ])
+    await Promise.all([later, last])
+    expect((await broker.values('t')).map((value) => value.trim())).toEqual(['first', 'later', 'last'])
+  })
+
   it('temporarily is retried with the same sequence after all in-flight requests have completed', async () => {
     const producer = tm.producer({ batchBytes: 120, maxInFlight: 5 })
     await producer.send('t', { value: 'first' })
