@@ -12,7 +12,6 @@ import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { refusal } from './named-resources.ts'
-import { deletedOwnerOf } from './owners.ts'
 import { deleteTopics } from './topics.ts'
 import { applyTopology, findEntry, type TopologyEntry, topologyRecord } from './topology.ts'
 import { consumersOf, findExchange, findQueue, queueTopicProblem } from './topology-lookup.ts'
@@ -79,7 +78,7 @@ class TopologyDraft {
     if (stored === undefined || findQueue(this.#image, value.resource) === undefined) {
       if (stored !== undefined) this.remove({ $case: 'queue', value: stored })
       this.#write({ $case: 'queue', value })
-    } else if (deletedOwnerOf(stored) !== undefined && stored.id === value.id)
+    } else if (replacesOwner(value, stored))
       this.#write({ $case: 'queue', value: { ...stored, owner: value.owner, ownerHost: value.ownerHost } })
     return undefined
   }
@@ -140,6 +139,11 @@ class TopologyDraft {
     this.records.push(topologyRecord(entry, removed))
     this.#image = { ...this.#image, topology: applyTopology(this.#image.topology, { entry, removed }) }
   }
+}
+
+/** A concurrent declaration with other arguments must not lend its permissions to the stored dead-letter exchange. */
+function replacesOwner(value: StoredQueue, { id, owner, ownerHost, arguments: table }: StoredQueue): boolean {
+  return value.id === id && value.arguments.equals(table) && (value.owner !== owner || value.ownerHost !== ownerHost)
 }
 
 function deleted(resource: string): Refusal {

@@ -3,7 +3,7 @@ import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { deletedOwnerOf } from '../../../controller/metadata/owners.ts'
 import { consumersOf, queueTopicProblem } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { ownerOf } from '../../access/owner-access.ts'
+import { accessOfOwner, ownerOf } from '../../access/owner-access.ts'
 import { createManagedQueue, deleteManagedQueue } from '../../queues/operations/managed-queues.ts'
 import { checkArguments, checkSame, checkSameArguments, invalidArgument, QUEUE_RULES, queueOptionsOf } from '../arguments.ts'
 import { argumentsOf, storedArguments } from '../fields.ts'
@@ -123,16 +123,17 @@ function checkTopic(resource: string, topic: TopicMetadata | undefined): string 
   return topic.topicId
 }
 
-/** Also replaces a deleted owner, without whom the queue cannot dead-letter. */
+/** Also replaces an owner who was deleted or may no longer read the queue, and therefore cannot dead-letter. */
 async function redeclare(scope: Scope, { stored, subject, options }: LiveQueue, declaration: QueueDeclaration): Promise<void> {
   const { broker, context, node } = scope
   if (declaration.exclusive !== (stored.session !== '')) throw scope.locked(stored.name)
   if (!declaration.exclusive) checkSame(subject.name, 'durable', declaration.durable, stored.durable)
   checkSame(subject.name, 'auto_delete', declaration.autoDelete, stored.autoDelete)
   checkSameArguments(subject.name, QUEUE_RULES, declaration.arguments, argumentsOf(stored))
+  const owned = broker.view.image.topology.queues.get(stored.resource) ?? stored
   const needsOwner =
     options.deadLetterExchange !== undefined &&
-    deletedOwnerOf(broker.view.image.topology.queues.get(stored.resource) ?? stored) !== undefined
+    (deletedOwnerOf(owned) !== undefined || !accessOfOwner(broker.guard, owned).allows('read', 'topic', stored.resource))
   if (!needsOwner || !context.access.allows('read', 'topic', stored.resource)) return node.topology.propagate()
   const value = { ...stored, ...ownerOf(context) }
   await scope.audit({ action: 'alter', type: 'queue', name: stored.resource, details: 'owner' }, () =>

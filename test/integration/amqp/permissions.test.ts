@@ -56,6 +56,21 @@ it('keeps a message whose dead-letter queue its owner may not write to', async (
   expect(await readyIn(app, 'guarded')).toBe(0)
 })
 
+it('lets a declaration replace an owner who may no longer read the queue', async () => {
+  const [app, channel] = [await channelTo(cluster()), await channelTo(cluster(), { user: await owning('former') })]
+  const options = { durable: false, ...deadLettersTo('inherited') }
+  await app.assertQueue('inherited', { durable: false })
+  await channel.assertQueue('former', options)
+  await collect(channel, 'former')
+  const revoked = errorOf(channel)
+  await cluster().admin.admin.rules.remove([{ user: 'former', resource: { topic: 'former' } }])
+  await revoked
+  await app.assertQueue('former', options)
+  await send(app, 'former', ['a'])
+  await app.consume('former', (message) => app.reject(message as Message, false))
+  await expect.poll(() => readyIn(app, 'inherited')).toBe(1)
+})
+
 it('ends a consumer whose permission is revoked, and requeues its messages', async () => {
   const channel = await channelTo(cluster(), { user: await owning('cat') })
   await channel.assertQueue('cat', { durable: false })
