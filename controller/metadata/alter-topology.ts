@@ -12,10 +12,9 @@ import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { refusal } from './named-resources.ts'
-import { deletedOwnerOf } from './owners.ts'
 import { deleteTopics } from './topics.ts'
 import { applyTopology, findEntry, type TopologyEntry, topologyRecord } from './topology.ts'
-import { consumersOf, findExchange, findQueue } from './topology-lookup.ts'
+import { consumersOf, findExchange, findQueue, queueTopicProblem } from './topology-lookup.ts'
 
 type Refusal = TopologyResult | undefined
 type ChangeOptions = Partial<Omit<TopologyChange, 'record'>>
@@ -39,7 +38,7 @@ class TopologyDraft {
 
   add(entry: TopologyEntry, { ifUnchanged }: ChangeOptions): Refusal {
     if (entry.$case === 'queue' && ifUnchanged) this.#setDeletionCondition(entry.value)
-    else if (entry.$case === 'queue') this.#addQueue(entry.value)
+    else if (entry.$case === 'queue') return this.#addQueue(entry.value)
     else if (entry.$case === 'binding') return this.#addBinding(entry.value)
     else if (findEntry(this.#image.topology, entry) !== undefined) return undefined
     else if (entry.$case === 'consumer') return this.#addConsumer(entry.value)
@@ -70,13 +69,18 @@ class TopologyDraft {
     return undefined
   }
 
-  #addQueue(value: StoredQueue): void {
+  #addQueue(value: StoredQueue): Refusal {
+    // The topic may have changed since the declaring node checked it.
+    const topic = this.#image.topics.get(value.resource)
+    const reason = topic?.topicId === value.id ? queueTopicProblem(topic) : undefined
+    if (reason !== undefined) return { refusal: 'PRECONDITION_FAILED', reason }
     const stored = this.#image.topology.queues.get(value.resource)
     if (stored === undefined || findQueue(this.#image, value.resource) === undefined) {
       if (stored !== undefined) this.remove({ $case: 'queue', value: stored })
       this.#write({ $case: 'queue', value })
-    } else if (deletedOwnerOf(stored) !== undefined && stored.id === value.id)
+    } else if (replacesOwner(value, stored))
       this.#write({ $case: 'queue', value: { ...stored, owner: value.owner, ownerHost: value.ownerHost } })
+    return undefined
   }
 
   #setDeletionCondition({ resource, id, revision, deletionCondition }: StoredQueue): void {
@@ -135,6 +139,11 @@ class TopologyDraft {
     this.records.push(topologyRecord(entry, removed))
     this.#image = { ...this.#image, topology: applyTopology(this.#image.topology, { entry, removed }) }
   }
+}
+
+/** A concurrent declaration with other arguments must not lend its permissions to the stored dead-letter exchange. */
+function replacesOwner(value: StoredQueue, { id, owner, ownerHost, arguments: table }: StoredQueue): boolean {
+  return value.id === id && value.arguments.equals(table) && (value.owner !== owner || value.ownerHost !== ownerHost)
 }
 
 function deleted(resource: string): Refusal {
