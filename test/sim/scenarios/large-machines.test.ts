@@ -5,16 +5,22 @@ import { checkRecovery } from '../recovery-checks.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const NODES = 57
+const CONTROLLERS = ['n1', 'n2', 'n3']
 const IDLE_SECONDS = 10
 
-/** The messages per second and the peers of an average node, while no client is active. */
-async function idleTraffic({ cluster }: Scenario): Promise<{ messages: number; peers: number }> {
-  const { onFrame } = cluster.network
+/** The messages per second and the peers of an average node, while no client is active. The pings that detect degraded nodes are separate. */
+async function idleTraffic({ cluster }: Scenario): Promise<{ messages: number; peers: number; pings: number }> {
   const links: string[] = []
-  cluster.network.onFrame = (from, to) => void links.push(`${from} ${to}`)
+  let pingMessages = 0
+  const observer = cluster.network.hold(({ from, to, path, isAnswer }) => {
+    // A ping is an empty Raft request.
+    if (!path.endsWith('Quorum/Send') || [from, to].every((host) => CONTROLLERS.includes(host))) links.push(`${from} ${to}`)
+    else if (!isAnswer) pingMessages++
+    return false
+  })
   await cluster.advance(IDLE_SECONDS * 1000)
-  cluster.network.onFrame = onFrame
-  return { messages: links.length / IDLE_SECONDS / NODES, peers: new Set(links).size / NODES }
+  observer.release()
+  return { messages: links.length / IDLE_SECONDS / NODES, peers: new Set(links).size / NODES, pings: pingMessages / IDLE_SECONDS / NODES }
 }
 
 it('57 nodes on three machines are quiet when idle, and lose no record when each machine in turn loses power', () =>
@@ -28,6 +34,8 @@ it('57 nodes on three machines are quiet when idle, and lose no record when each
     const idle = await idleTraffic(s)
     expect(idle.messages).toBeLessThan(20)
     expect(idle.peers).toBeLessThan(12)
+    // Four pings from the controller and one from a broker, with two messages for each request.
+    expect(idle.pings).toBeLessThan(11)
     s.producer('load').start(['wide'], 200)
     for (const machine of [1, 2, 3]) {
       const nodes = cluster.nodes.filter(({ nodeId }) => nodeId % 1000 === machine)
