@@ -27,7 +27,7 @@ const ROWS = {
     field: 'listen',
     type: { kind: 'ports' },
     defaultText: '127.0.0.1:9092',
-    text: 'Addresses to listen on, usually one. Each listener serves gRPC, the Kafka protocol and HTTP. Port 0 picks a free port.',
+    text: 'Addresses to listen on, usually one. Each listener serves gRPC, the Kafka protocol, AMQP, STOMP and HTTP. Port 0 picks a free port.',
   },
   advertise: {
     field: 'advertise',
@@ -550,7 +550,7 @@ const ROWS = {
     field: 'limits.stateMemoryBytes',
     type: size(0, 1024 * GIB),
     defaultText: '0',
-    text: 'Memory budget for partitions, groups, queues, jobs, transactions, delayed records and schemas. At the limit, the node refuses new state. 0 derives it from the heap limit and the memory of the container or machine.',
+    text: 'Memory budget for partitions, groups, queues, jobs, transactions, delayed records, schemas, exchanges and temporary AMQP queues. At the limit, the node refuses new state. 0 derives it from the heap limit and the memory of the container or machine.',
   },
   'limits.compaction_memory': {
     field: 'limits.compactionMemoryBytes',
