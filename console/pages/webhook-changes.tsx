@@ -28,7 +28,8 @@ const LABELS: Readonly<Record<Change, string>> = {
 
 export function WebhookChanges({ isPaused, isFailing, ...props }: ChangesProps) {
   const [change, setChange] = useState<Change>()
-  const changes: readonly Change[] = [isPaused || isFailing ? 'resume' : 'pause', 'settings', 'secret', 'delete']
+  const changes: Change[] = [isPaused ? 'resume' : 'pause', 'settings', 'secret', 'delete']
+  if (isFailing && !isPaused) changes.unshift('resume')
   return (
     <>
       <Test name={props.subscription.name} />

@@ -14,6 +14,7 @@ const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
   ['#/routes', 'New route'],
   ['#/webhooks', 'New webhook'],
   ['#/webhooks/invoices', 'Send now'],
+  ['#/webhooks/invoices', 'Pause'],
   ['#/access', 'New user'],
   ['#/access/clerk', 'New password'],
   ['#/access/clerk', 'New token'],
