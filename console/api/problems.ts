@@ -99,7 +99,7 @@ function webhookKey({ subscription }: Webhook): string {
   return queueKey({ topic: subscription?.topic ?? '', group: subscription?.name ?? '' })
 }
 
-function clusterFindings({ nodes, health, partitionTrouble, queues, archive }: ClusterState): Finding[] {
+function clusterFindings({ nodes, health, partitionTrouble, queues, archive, webhooks, schedules }: ClusterState): Finding[] {
   const subjectOf = (nodeId: number | string): Subject => ({ name: `Node ${nodeId}`, href: hrefOf(['cluster']) })
   const errors: Finding[] = nodes
     .filter(({ alive }) => !alive)
@@ -110,8 +110,10 @@ function clusterFindings({ nodes, health, partitionTrouble, queues, archive }: C
   const seen = new Set<string>()
   const isNew = ({ code, message }: Reason): boolean => {
     const key = `${code} ${message}`
-    // The archive and blocked routes have their own sections.
+    // The archive, webhooks, blocked schedules and blocked routes have their own sections.
     if (code === 'ARCHIVE_BEHIND' && archive !== undefined) return false
+    if (code.startsWith('WEBHOOK_') && webhooks.length > 0) return false
+    if (code === 'SCHEDULE_BLOCKED' && schedules.length > 0) return false
     if (code === 'ROUTE_BLOCKED' || queueCodes.has(code) || seen.has(key)) return false
     // Only queue warnings are deduplicated across nodes. Any other warning is about the node that reports it, even if the texts are equal.
     if (code.startsWith('QUEUE_')) seen.add(key)

@@ -140,6 +140,17 @@ it('reports a blocked schedule, and an unhealthy node whose reasons are hidden',
   ])
 })
 
+it("omits the nodes' warnings about webhooks and schedules once those have loaded", () => {
+  const warnings = ['WEBHOOK_BLOCKED', 'WEBHOOK_FAILING', 'SCHEDULE_BLOCKED'].map((code) => ({ code, message: code }))
+  const health = [{ nodeId: 1, status: 'healthy' as const, warnings }]
+  const schedules = [{ ...Schedule.decode(NONE), record: undefined, name: 'nightly', blocked: 'no topic' }]
+  expect(lines({ health })).toHaveLength(3)
+  expect(lines({ health, schedules, webhooks: [webhook({ trouble: 'no topic' })] })).toEqual([
+    'blocked Webhook mail: no topic',
+    'blocked Schedule nightly: no topic',
+  ])
+})
+
 describe('dead letters', () => {
   it('reports each source once, with a count where its dead-letter topic is visible', () => {
     const queues = [
