@@ -1,7 +1,7 @@
 /**
  * Metadata and DescribeCluster: topics, partition leaders and brokers.
  *
- * Each node reports itself as the controller, and forwards controller requests to the active controller.
+ * Each live broker reports itself as the controller, and forwards controller requests to the active controller.
  */
 import type { NodeMetadata, TopicMetadata } from '../../../../controller/metadata/image.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
@@ -22,6 +22,12 @@ type Topic = Response['topics'][number]
 /** The first version in which null means all topics. In version 0, an empty list does. */
 const NULL_TOPICS_SINCE = 1
 
+/**
+ * How long a Metadata request waits while all brokers are fenced, as a single node briefly is at startup and after a stall. kafkajs does
+ * not retry an admin request after a response without brokers.
+ */
+const NO_BROKER_WAIT_MS = 3000
+
 export async function handleMetadata(call: KafkaCall, request: Request): Promise<Response> {
   const { broker, context, version } = call
   const isAll = request.topics === null || (request.topics.length === 0 && version < NULL_TOPICS_SINCE)
@@ -39,12 +45,12 @@ export async function handleMetadata(call: KafkaCall, request: Request): Promise
   }))
   const names = [...new Set(requested.flatMap(({ name }) => name ?? []))]
   const topics = await describe(call, names, isAll, request.allowAutoTopicCreation)
-  const { clusterId, live } = await liveNodes(call)
+  const { clusterId, controllerId, live } = await liveNodes(call)
   const isLive = (nodeId: number): boolean => live.some((node) => node.nodeId === nodeId)
   return {
     brokers: live.map(({ nodeId, host, port, rack }) => ({ nodeId, host, port, rack: rack || null })),
     clusterId,
-    controllerId: broker.config.nodeId,
+    controllerId,
     clusterAuthorizedOperations: request.includeClusterAuthorizedOperations ? clusterOperations(call) : undefined,
     topics: [
       ...topics.map(({ name, topic, error }) =>
@@ -68,10 +74,16 @@ function clusterOperations({ context }: KafkaCall): number {
   return authorizedOperations(context.access, 'cluster', CLUSTER_NAME)
 }
 
-/** The brokers that are not fenced. */
-async function liveNodes({ broker, context }: KafkaCall): Promise<{ readonly clusterId: string; readonly live: readonly NodeMetadata[] }> {
+function isLiveBroker({ fenced, roles }: NodeMetadata): boolean {
+  return !fenced && roles.includes('broker')
+}
+
+/** The brokers that are not fenced. The reported controller is one of them, because clients look up its address in that list. */
+async function liveNodes({ broker, context }: KafkaCall): Promise<{ clusterId: string; controllerId: number; live: NodeMetadata[] }> {
   const { clusterId, nodes } = await describeCluster(context, broker)
-  return { clusterId, live: nodes.filter(({ fenced, roles }) => !fenced && roles.includes('broker')) }
+  const live = nodes.filter(isLiveBroker)
+  const controller = live.find(({ nodeId }) => nodeId === broker.config.nodeId) ?? live[0]
+  return { clusterId, controllerId: controller?.nodeId ?? -1, live }
 }
 
 /** Endpoint types of DescribeCluster. Kafka clients cannot connect to the controllers, so only brokers are supported. */
@@ -87,11 +99,11 @@ export async function handleDescribeCluster(
     return { errorCode, errorMessage: 'only the broker endpoint type is supported', clusterId: '', brokers: [] }
   }
   try {
-    const { clusterId, live } = await liveNodes(call)
+    const { clusterId, controllerId, live } = await liveNodes(call)
     return {
       errorCode: KAFKA_CODE.none,
       clusterId,
-      controllerId: call.broker.config.nodeId,
+      controllerId,
       brokers: live.map(({ nodeId, host, port, rack }) => ({ brokerId: nodeId, host, port, rack: rack || null })),
       clusterAuthorizedOperations: includeClusterAuthorizedOperations ? clusterOperations(call) : undefined,
     }
@@ -108,13 +120,14 @@ async function describe(
   all: boolean,
   mayCreate: boolean,
 ): Promise<readonly DescribedTopic[]> {
+  const { version, nodes } = broker.view.image
   const requested = {
     topics: names,
     all,
     create: mayCreate ? names : [],
     configs: CREATED_WITH,
-    afterVersion: 0,
-    maxWaitMs: 0,
+    afterVersion: version,
+    maxWaitMs: [...nodes.values()].some(isLiveBroker) ? 0 : NO_BROKER_WAIT_MS,
     current: false,
   }
   try {
