@@ -206,10 +206,14 @@ export class Ports {
 
   /** Peeks at the first bytes of the connection, and calls `route` with them. */
   #sniff(socket: net.Socket, peer: string, route: (start: string) => void): void {
-    const deadline = this.#timers.after(this.#options.handshakeTimeoutMs, () => {
+    let isDetected = false
+    const closeIfSilent = (): void => {
+      if (isDetected) return
       this.#log.info('connection.silent', { peer })
       socket.destroy()
-    })
+    }
+    // After a stall, timers run before the bytes that have arrived meanwhile are read.
+    const deadline = this.#timers.after(this.#options.handshakeTimeoutMs, () => this.#timers.nextTurn(closeIfSilent))
     let size = SNIFF_BYTES
     const readable = (): void => {
       const start: Buffer | null = socket.read(size)
@@ -221,6 +225,7 @@ export class Ports {
       }
       socket.removeListener('readable', readable)
       deadline.cancel()
+      isDetected = true
       route(start.toString('latin1'))
     }
     socket.on('readable', readable)
