@@ -27,7 +27,7 @@ const COLUMNS: readonly Column<Row>[] = [
     cell: ({ nodeId }) => <a href={hrefOf(['cluster'], { tab: 'settings', node: nodeId })}>{nodeId}</a>,
   },
   { title: 'Address', isWide: true, value: ({ host, port }) => `${host}:${port}` },
-  { title: 'State', value: ({ alive }) => (alive ? 1 : 0), cell: (node) => <NodeState node={node} /> },
+  { title: 'State', isProse: true, value: ({ alive }) => (alive ? 1 : 0), cell: (node) => <NodeState node={node} /> },
   { title: 'Rack', value: ({ rack }) => rack || '–' },
   { title: 'Version', value: ({ version }) => version },
 ]

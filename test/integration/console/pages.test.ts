@@ -2,7 +2,7 @@
 import type { Page } from 'playwright-core'
 import { describe, expect, it } from 'vitest'
 import { Receiver } from '../webhooks/push-support.ts'
-import { TOPOLOGIES } from '../topologies.ts'
+import { OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 import { faultsOf } from './visit.ts'
 
@@ -114,4 +114,17 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     }
     expect(faults).toEqual([])
   })
+})
+
+it('wraps the reason why a node is degraded', async (context) => {
+  const page = await open(context, await deployConsole(OPEN_NODE), '')
+  await page.route('**/DescribeCluster', async (route) => {
+    const cluster = (await (await route.fetch()).json()) as { nodes: object[] }
+    const degraded = 'unreachable: neither the active controller nor another node could reach it for 1000 ms'
+    await route.fulfill({ json: { ...cluster, nodes: cluster.nodes.map((node) => ({ ...node, degraded })) } })
+  })
+  await page.reload()
+  await page.getByRole('row', { name: /degraded .*iB/ }).waitFor()
+  expect(await overflowingTables(page)).toEqual([])
+  await page.unrouteAll({ behavior: 'wait' })
 })
