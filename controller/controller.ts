@@ -140,7 +140,7 @@ export class Controller implements requests.ControllerCalls {
         this.#trackShutdowns(image, delta.changedNodes)
         this.#conditions.recordVersion(image.version)
         this.#balancer.follow(image, delta)
-        this.#demotions.follow(delta, this.leadership.isActive)
+        this.#demotions.follow(image, delta, this.leadership.isActive)
       }),
     ]
     this.#balanceTimer = parts.runtime.timers.every(parts.sessionTimeoutMs * BALANCE_INTERVAL_RATIO, () => {

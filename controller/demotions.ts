@@ -4,7 +4,8 @@
  */
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Runtime } from '../runtime/runtime.ts'
-import { demote, mayDemote, readmit } from './metadata/degradation.ts'
+import { machineCount } from './machines.ts'
+import { demote, mayDemote, peersOf, readmit } from './metadata/degradation.ts'
 import { allNodesSupport } from './metadata/feature-levels.ts'
 import type { MetadataDelta, MetadataImage, NodeMetadata } from './metadata/image.ts'
 import { isAvailable } from './metadata/lookup.ts'
@@ -14,6 +15,8 @@ import type { NodeConditions } from './node-conditions.ts'
 export const PROBATION_MS = 3000
 export const SLOW_DISK_PROBATION_MS = 30_000
 export const DOUBLINGS_MAX = 5
+/** The longest probation while most machines have relapses. Their cause is then shared, such as an overload, and no node is a safer choice. */
+const SHARED_PROBATION_MAX_MS = 30_000
 
 /** Relapses are forgotten when a node has not been degraded for this long. */
 const RELAPSE_WINDOW_MS = 30 * 60_000
@@ -36,10 +39,15 @@ export class Demotions {
   }
 
   /** Called after each metadata change. Standby controllers count relapses too, so that a failover does not shorten a probation. */
-  follow({ changedNodes, removedNodes }: Pick<MetadataDelta, 'changedNodes' | 'removedNodes'>, isActive: boolean): void {
+  follow(
+    image: MetadataImage,
+    { changedNodes, removedNodes }: Pick<MetadataDelta, 'changedNodes' | 'removedNodes'>,
+    isActive: boolean,
+  ): void {
     const { clock, log } = this.#runtime
     for (const nodeId of removedNodes) this.#histories.delete(nodeId)
-    for (const { nodeId, nodeEpoch, degradation } of changedNodes) {
+    for (const node of changedNodes) {
+      const { nodeId, nodeEpoch, degradation } = node
       if (this.#histories.get(nodeId)?.nodeEpoch !== nodeEpoch) this.#histories.delete(nodeId)
       const before = this.#histories.get(nodeId)
       const wasDegraded = before !== undefined && before.readmittedAtMs === undefined
@@ -47,10 +55,9 @@ export class Demotions {
         this.#histories.set(nodeId, { ...before, readmittedAtMs: clock.monotonic() })
         if (isActive) log.info('node.readmitted', { nodeId })
       } else if (degradation !== undefined && !wasDegraded) {
-        const isRelapse = before?.readmittedAtMs !== undefined && clock.monotonic() - before.readmittedAtMs < RELAPSE_WINDOW_MS
-        const relapses = isRelapse ? before.relapses + 1 : 0
+        const relapses = (this.#relapsesOf(node) ?? -1) + 1
         this.#histories.set(nodeId, { nodeEpoch, relapses, readmittedAtMs: undefined })
-        if (isActive) log.warn('node.degraded', { nodeId, ...degradation, probationMs: probationMs(degradation.cause, relapses) })
+        if (isActive) log.warn('node.degraded', { nodeId, ...degradation, probationMs: this.#probationMs(image, node) })
       }
     }
   }
@@ -70,14 +77,21 @@ export class Demotions {
       // A node on probation is more useful than one that does not respond at all.
       if (evidence.cause === 'unreachable' && recovered.length > 0) return recovered.map(readmit)
     }
-    return recovered.filter((node) => this.#hasServedProbation(node)).map(readmit)
+    return recovered.filter((node) => this.#conditions.healthyForMs(node) >= this.#probationMs(image, node)).map(readmit)
   }
 
-  #hasServedProbation(node: NodeMetadata): boolean {
-    return this.#conditions.healthyForMs(node) >= probationMs(node.degradation?.cause, this.#histories.get(node.nodeId)?.relapses ?? 0)
+  #probationMs(image: MetadataImage, node: NodeMetadata): number {
+    const firstMs = node.degradation?.cause === 'slow-disk' ? SLOW_DISK_PROBATION_MS : PROBATION_MS
+    const doubledMs = firstMs * 2 ** Math.min(this.#relapsesOf(node) ?? 0, DOUBLINGS_MAX)
+    const peers = peersOf(image, node)
+    const isShared = 2 * machineCount(peers.filter((peer) => (this.#relapsesOf(peer) ?? 0) > 0)) > machineCount(peers)
+    return isShared ? Math.min(doubledMs, SHARED_PROBATION_MAX_MS) : doubledMs
   }
-}
 
-function probationMs(cause: string | undefined, relapses: number): number {
-  return (cause === 'slow-disk' ? SLOW_DISK_PROBATION_MS : PROBATION_MS) * 2 ** Math.min(relapses, DOUBLINGS_MAX)
+  /** Undefined unless the node was degraded recently. */
+  #relapsesOf({ nodeId }: NodeMetadata): number | undefined {
+    const nowMs = this.#runtime.clock.monotonic()
+    const history = this.#histories.get(nodeId)
+    return nowMs - (history?.readmittedAtMs ?? nowMs) < RELAPSE_WINDOW_MS ? history?.relapses : undefined
+  }
 }

@@ -50,7 +50,7 @@ class Rig {
     if (records.length === 0) return
     const { image, delta } = applyRecords(this.image, ...records)
     this.image = image
-    this.#demotions.follow(delta, true)
+    this.#demotions.follow(image, delta, true)
   }
 
   createTopic(replicas: number[], minIsr: number): this {
@@ -246,6 +246,18 @@ describe('the probation', () => {
     expect(Array.from({ length: DOUBLINGS_MAX + 2 }, pause)).toEqual([1, 2, 4, 8, 16, 32, 32])
     rig.run(3_600_000)
     expect(pause()).toBe(1)
+  })
+
+  it('is at most 30 s while most nodes have relapses', () => {
+    const rig = new Rig()
+    const pause = (nodeId: number): number => {
+      rig.setReachable(nodeId, false)
+      rig.setReachable(nodeId, true)
+      return rig.probationMs() / 1000
+    }
+    expect([2, 2, 2, 2, 3, 2, 3, 2].map(pause)).toEqual([3, 6, 12, 24, 3, 48, 6, 30])
+    rig.run(29.8 * 60_000)
+    expect(pause(2)).toBe(96)
   })
 
   it('ends early if another node stops responding', () => {
