@@ -13,6 +13,7 @@ import type { TLSSocket } from 'node:tls'
 import { DIRECT_PREFACE } from '../../protocol/grpc/direct-stream.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timers } from '../../runtime/runtime.ts'
+import { startHandshakeTimer } from './handshake-timer.ts'
 import type { ListenAddress } from '../config/setting-values.ts'
 import type { AddressLimits } from '../limits/address-limits.ts'
 import type { Protocol } from '../monitoring/node-status.ts'
@@ -206,14 +207,10 @@ export class Ports {
 
   /** Peeks at the first bytes of the connection, and calls `route` with them. */
   #sniff(socket: net.Socket, peer: string, route: (start: string) => void): void {
-    let isDetected = false
-    const closeIfSilent = (): void => {
-      if (isDetected) return
+    const deadline = startHandshakeTimer(this.#timers, this.#options.handshakeTimeoutMs, () => {
       this.#log.info('connection.silent', { peer })
       socket.destroy()
-    }
-    // After a stall, timers run before the bytes that have arrived meanwhile are read.
-    const deadline = this.#timers.after(this.#options.handshakeTimeoutMs, () => this.#timers.nextTurn(closeIfSilent))
+    })
     let size = SNIFF_BYTES
     const readable = (): void => {
       const start: Buffer | null = socket.read(size)
@@ -225,7 +222,6 @@ export class Ports {
       }
       socket.removeListener('readable', readable)
       deadline.cancel()
-      isDetected = true
       route(start.toString('latin1'))
     }
     socket.on('readable', readable)

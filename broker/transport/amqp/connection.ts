@@ -9,6 +9,7 @@ import type { Log, Timer } from '../../../runtime/runtime.ts'
 import type { Broker } from '../../broker.ts'
 import { openSession } from '../../exchanges/operations/open-session.ts'
 import { ConnectionContext } from '../connection-context.ts'
+import { startHandshakeTimer } from '../handshake-timer.ts'
 import type { ConnectionOptions } from '../session-server.ts'
 import { AmqpChannel, type ChannelHost } from './channel.ts'
 import { AmqpError, truncated } from './errors.ts'
@@ -68,7 +69,7 @@ export class AmqpConnection {
     this.#context = new ConnectionContext(socket, listenerIndex, broker)
     this.#incoming = new IncomingMessages(readBudget, { admitted: process, evicted: fail })
     this.#output = new Output(socket, broker, { writable: (is) => this.#host?.session.setWritable(is), sent: process, failed: fail })
-    this.#deadline = broker.runtime.timers.after(handshakeTimeoutMs, () =>
+    this.#deadline = startHandshakeTimer(broker.runtime.timers, handshakeTimeoutMs, () =>
       fail(new AmqpError('CONNECTION_FORCED', `the handshake took more than ${handshakeTimeoutMs / 1000} s`)),
     )
     socket.setKeepAlive(true, keepaliveIntervalMs)

@@ -10,6 +10,7 @@ import { type Access, hostOf } from '../../access/access.ts'
 import type { Login } from '../../access/access-control.ts'
 import type { Guard } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
+import { startHandshakeTimer } from '../handshake-timer.ts'
 import { beginSasl, mechanismsFor, type SaslMechanism } from './sasl.ts'
 
 /**
@@ -149,7 +150,7 @@ export class ConnectionLogin {
   }
 
   #awaitLogin(timeoutMs: number): void {
-    this.#timer = this.#broker.runtime.timers.after(timeoutMs, () => {
+    this.#timer = startHandshakeTimer(this.#broker.runtime.timers, timeoutMs, () => {
       if (this.needsAuthentication)
         this.#watcher.ended(new TidemarkError('UNAUTHENTICATED', `the client did not authenticate within ${timeoutMs / 1000} s`))
     })

@@ -9,6 +9,7 @@ import { ExchangeError } from '../../exchanges/operations/exchange-error.ts'
 import { openSession } from '../../exchanges/operations/open-session.ts'
 import type { Session } from '../../exchanges/session-types.ts'
 import { ConnectionContext } from '../connection-context.ts'
+import { startHandshakeTimer } from '../handshake-timer.ts'
 import { SendBuffer } from '../send-buffer.ts'
 import type { ConnectionOptions } from '../session-server.ts'
 import { socketWire, type Wire } from '../wire.ts'
@@ -163,7 +164,7 @@ export class StompConnection {
 
   #failAfter(ms: number, activity: string): Timer {
     const fail = (): void => this.#fail(new ExchangeError('CONNECTION_FORCED', `${activity} took more than ${ms / 1000} s`))
-    return this.#options.broker.runtime.timers.after(ms, fail)
+    return startHandshakeTimer(this.#options.broker.runtime.timers, ms, fail)
   }
 
   #fail(thrown: unknown, receipt?: string): void {

@@ -11,6 +11,7 @@ import tls from 'node:tls'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Log, Timers } from '../../../runtime/runtime.ts'
 import type { TlsSettings } from '../../config/node-config.ts'
+import { startHandshakeTimer } from '../handshake-timer.ts'
 import { peerOf } from '../port.ts'
 import type { Certificates } from './certificates.ts'
 
@@ -65,7 +66,7 @@ export class TlsAcceptor {
       return
     }
     const key = connectionKey(socket)
-    const deadline = this.#timers.after(this.#timeoutMs, () => {
+    const deadline = startHandshakeTimer(this.#timers, this.#timeoutMs, () => {
       if (!this.#handshakes.has(key)) return
       this.#log.info('tls.failed', { peer: peerOf(socket), reason: `the handshake timed out after ${this.#timeoutMs} ms` })
       socket.destroy()
