@@ -50,7 +50,7 @@ it('does not count a stall of the node towards the handshake timeout of any prot
   const { port } = cluster.entry
   const beginnings = {
     tls: Buffer.from('160301020001', 'hex'),
-    kafka: requestFrame(API_VERSIONS, 0, 1, {}),
+    kafka: requestFrame(API_VERSIONS, 0, 1, { clientSoftwareName: '', clientSoftwareVersion: '' }),
     amqp: 'AMQP\x00\x00\x09\x01',
     stomp: 'CONNECT\naccept-version:1.2\n',
   }
