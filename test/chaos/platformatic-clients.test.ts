@@ -1,4 +1,5 @@
-import { type Consumer, consumerReceivesChannel } from '@platformatic/kafka'
+import type { Readable } from 'node:stream'
+import { type Consumer, consumerConsumesChannel, consumerReceivesChannel } from '@platformatic/kafka'
 import { expect, it, onTestFinished } from 'vitest'
 import { startTidemark } from '../../testing/index.ts'
 import type { Life } from './client-process.ts'
@@ -36,4 +37,25 @@ it('reads a discarded record again after a rejoin, although its partition has no
   stop.abort()
   await running
   expect(first).toMatchObject({ at: [0, 0] })
+})
+
+it('stops without an uncaught error while its first join is pending', async () => {
+  await using node = await startTidemark({ config: { groups: { joinDelayMs: 3000, offsetsPartitions: 1 } } })
+  const tm = await node.connect()
+  await tm.admin.createTopic('t', { partitions: 1 })
+  const opened = Promise.withResolvers<Readable>()
+  const onOpened = (context: unknown): void => opened.resolve((context as { result: Readable }).result)
+  consumerConsumesChannel.asyncStart.subscribe(onOpened)
+  onTestFinished(() => consumerConsumesChannel.asyncStart.unsubscribe(onOpened))
+  const stop = new AbortController()
+  const running = PLATFORMATIC.join({
+    settings: { addresses: [node.address], name: 'member', topic: 't', group: 'g' },
+    history: { write() {} },
+    stop: stop.signal,
+  } as unknown as Life)
+  await expect.poll(async () => (await tm.admin.groups.describe('g')).members).toHaveLength(1)
+  stop.abort()
+  await expect(running).rejects.toThrow('Client is closed.')
+  const stream = await opened.promise
+  await expect.poll(() => stream.closed).toBe(true)
 })

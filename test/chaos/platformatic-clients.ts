@@ -89,7 +89,8 @@ export const PLATFORMATIC: KafkaClients = {
         maxWaitTime: 200,
       })
       opened = stream
-      if (isClosed) stream.destroy()
+      // If the consumer was closed during its join, the stream fails to start, and emits that error after the loop below has ended.
+      if (isClosed) stream.on('error', () => {}).destroy()
       for await (const message of stream) {
         const { partition, value, metadata } = message
         const epoch = (metadata as { readonly consumer: { readonly generationId: number } }).consumer.generationId
