@@ -1,5 +1,5 @@
 /** Producers and consumer group members for the chaos test, implemented with @platformatic/kafka. */
-import { Consumer, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka'
+import { Consumer, type MessagesStream, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka'
 import type { ClientSettings } from './client-process.ts'
 import type { KafkaClients } from './kafka-client.ts'
 import { codeOf } from './kafka-errors.ts'
@@ -29,6 +29,19 @@ async function closeForGood(consumer: Pick<Consumer, 'close' | 'memberId'>): Pro
     await consumer.close(true)
     throw error
   }
+}
+
+/**
+ * If the consumer is closed during its join, the stream emits an error before a promise could deliver it, so this uses a callback. Iterating
+ * the stream still throws that error.
+ */
+function openStream(consumer: Consumer<string, string, string, string>, topic: string) {
+  return new Promise<MessagesStream<string, string, string, string>>((resolve, reject) =>
+    consumer.consume(
+      { topics: [topic], mode: 'committed', fallbackMode: 'earliest', autocommit: false, maxWaitTime: 200 },
+      (error, stream) => (stream ? resolve(stream.on('error', () => {})) : reject(error)),
+    ),
+  )
 }
 
 export const PLATFORMATIC: KafkaClients = {
@@ -81,16 +94,9 @@ export const PLATFORMATIC: KafkaClients = {
     })
     stop.addEventListener('abort', close, { once: true })
     try {
-      const stream = await consumer.consume({
-        topics: [topic],
-        mode: 'committed',
-        fallbackMode: 'earliest',
-        autocommit: false,
-        maxWaitTime: 200,
-      })
+      const stream = await openStream(consumer, topic)
       opened = stream
-      // If the consumer was closed during its join, the stream fails to start, and emits that error after the loop below has ended.
-      if (isClosed) stream.on('error', () => {}).destroy()
+      if (isClosed) stream.destroy()
       for await (const message of stream) {
         const { partition, value, metadata } = message
         const epoch = (metadata as { readonly consumer: { readonly generationId: number } }).consumer.generationId
