@@ -108,7 +108,7 @@ async function administerShareGroups(tools: Tools, tm: Tidemark): Promise<void> 
     tools.expect(SHARE_GROUPS, ['--group', 'workers', ...words.split(' ')], expected, user)
   await run('--reset-offsets --topic jobs --topic mails --to-latest --execute', /workers\s+jobs\s+0\s+3/)
   await run('--reset-offsets --all-topics --to-earliest --execute', /workers\s+mails\s+0\s+0/)
-  await run('--delete-offsets --topic mails', /Not authorized|AuthorizationException|uthorization failed/, GUEST)
+  await run('--delete-offsets --topic mails', /mails\s+Error: .*failed due to authorization failure/, GUEST)
   await run('--delete-offsets --topic mails', /mails\s+Successful/)
   await run('--describe', /^(?!.*mails).*workers\s+jobs\s+0\s+0\s+3/s)
   await run('--delete', /Deletion of requested share groups \('?workers'?\) was successful/)

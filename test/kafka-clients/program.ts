@@ -84,7 +84,10 @@ export class Program {
     const { exitCode, signalCode } = this.#child
     if (exitCode === 0) return this.lines
     const how = this.#isLate ? `was not done after ${TIMEOUT_MS / 1000} s` : `ended with ${exitCode ?? signalCode}`
-    const errors = this.#errors.trimEnd().split('\n').slice(-LINES_OF_ERRORS).join('\n')
+    const lines = this.#errors.trimEnd().split('\n')
+    // A stack trace can push the message out of the last lines.
+    const message = lines.slice(0, -LINES_OF_ERRORS).findLast((line) => /^\S*(Error|Exception)/.test(line))
+    const errors = [message ?? [], lines.slice(-LINES_OF_ERRORS)].flat().join('\n')
     throw new Error(`\`${this.#command}\` ${how} after ${this.lines.length} lines: ${errors || 'it gives no reason'}`)
   }
 

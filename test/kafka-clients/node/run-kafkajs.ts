@@ -27,7 +27,15 @@ await obey((brokers) => {
       },
     })
     await finished.promise
-    await consumer.commitOffsets([...next].map(([partition, offset]) => ({ topic, partition, offset })))
+    // kafkajs looks up a new coordinator only when the consumer restarts. Until then a commit fails, or resolves without any effect.
+    const offsets = [...next].map(([partition, offset]) => ({ topic, partition, offset }))
+    const commit = { isDone: false }
+    consumer.on(consumer.events.COMMIT_OFFSETS, () => (commit.isDone = true))
+    for (;;) {
+      await consumer.commitOffsets(offsets).catch((error: unknown) => console.error(String(error)))
+      if (commit.isDone) break
+      await new Promise((resolve) => consumer.on(consumer.events.HEARTBEAT, resolve))
+    }
     await consumer.disconnect()
   }
 
