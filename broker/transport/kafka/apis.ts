@@ -223,7 +223,7 @@ async function handleApiVersions(
 ): Promise<Draft<typeof API_VERSIONS.response>> {
   const isValid = SOFTWARE_PATTERN.test(clientSoftwareName) && SOFTWARE_PATTERN.test(clientSoftwareVersion)
   if (version >= SOFTWARE_NAME_SINCE && !isValid) return { errorCode: KAFKA_CODE.invalidRequest, apiKeys: [] }
-  client.hasSoftwareName = version >= SOFTWARE_NAME_SINCE
+  client.softwareName = version >= SOFTWARE_NAME_SINCE ? clientSoftwareName : ''
   return { errorCode: KAFKA_CODE.none, apiKeys: APIS.map(rangeOf), ...featuresOf(broker.view.image) }
 }
 

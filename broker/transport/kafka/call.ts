@@ -9,8 +9,8 @@ import type { FetchSessions } from './fetch-sessions.ts'
 
 /** What the node knows about the client of a connection. */
 export interface KafkaPeer {
-  /** True once the client has sent its software name in ApiVersions. */
-  hasSoftwareName: boolean
+  /** Empty until the client has sent it in ApiVersions. */
+  softwareName: string
   /** The API of the request that has been received but cannot start yet, if there is one. */
   waitingApi(): string | undefined
 }

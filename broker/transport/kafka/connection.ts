@@ -70,7 +70,7 @@ export class KafkaConnection {
   readonly #sendWatchdog: SendWatchdog
   readonly #context: ConnectionContext
   readonly #login: ConnectionLogin
-  readonly #client: KafkaPeer = { hasSoftwareName: false, waitingApi: () => this.#next?.request.api.name }
+  readonly #client: KafkaPeer = { softwareName: '', waitingApi: () => this.#next?.request.api.name }
   readonly #memory: ResponseShare
   readonly #unwatchStop: () => void
   /** A request that has been received but cannot start yet. */

@@ -121,7 +121,7 @@ export function handleFetch(call: KafkaCall, request: Request): PendingResponse<
  * can then correct it, and any replica can fail, so no redirect is safe.
  */
 function rackOf({ version, client }: KafkaCall, { rackId }: Request): string {
-  return version > RACK_SINCE || client.hasSoftwareName ? rackId : ''
+  return version > RACK_SINCE || client.softwareName !== '' ? rackId : ''
 }
 
 function partitionsOf(call: KafkaCall, { topics }: Request): FetchPartition[] {

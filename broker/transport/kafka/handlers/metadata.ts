@@ -14,6 +14,7 @@ import { errorFieldsOf, KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'
 import type { DESCRIBE_CLUSTER, METADATA } from '../schemas/metadata.ts'
 import { CREATED_WITH } from '../topic-configs.ts'
+import { isStillListed } from './lost-brokers.ts'
 
 type Request = Message<typeof METADATA.request>
 type Response = Draft<typeof METADATA.response>
@@ -45,10 +46,11 @@ export async function handleMetadata(call: KafkaCall, request: Request): Promise
   }))
   const names = [...new Set(requested.flatMap(({ name }) => name ?? []))]
   const topics = await describe(call, names, isAll, request.allowAutoTopicCreation)
-  const { clusterId, controllerId, live } = await liveNodes(call)
+  const { clusterId, controllerId, nodes, live } = await liveNodes(call)
   const isLive = (nodeId: number): boolean => live.some((node) => node.nodeId === nodeId)
+  const listed = nodes.filter((node) => isLiveBroker(node) || (names.length > 0 && isStillListed(call, node.nodeId)))
   return {
-    brokers: live.map(({ nodeId, host, port, rack }) => ({ nodeId, host, port, rack: rack || null })),
+    brokers: listed.map(({ nodeId, host, port, rack }) => ({ nodeId, host, port, rack: rack || null })),
     clusterId,
     controllerId,
     clusterAuthorizedOperations: request.includeClusterAuthorizedOperations ? clusterOperations(call) : undefined,
@@ -78,12 +80,19 @@ function isLiveBroker({ fenced, roles }: NodeMetadata): boolean {
   return !fenced && roles.includes('broker')
 }
 
+interface ClusterNodes {
+  readonly clusterId: string
+  readonly controllerId: number
+  readonly nodes: readonly NodeMetadata[]
+  readonly live: readonly NodeMetadata[]
+}
+
 /** The brokers that are not fenced. The reported controller is one of them, because clients look up its address in that list. */
-async function liveNodes({ broker, context }: KafkaCall): Promise<{ clusterId: string; controllerId: number; live: NodeMetadata[] }> {
+async function liveNodes({ broker, context }: KafkaCall): Promise<ClusterNodes> {
   const { clusterId, nodes } = await describeCluster(context, broker)
   const live = nodes.filter(isLiveBroker)
   const controller = live.find(({ nodeId }) => nodeId === broker.config.nodeId) ?? live[0]
-  return { clusterId, controllerId: controller?.nodeId ?? -1, live }
+  return { clusterId, controllerId: controller?.nodeId ?? -1, nodes, live }
 }
 
 /** Endpoint types of DescribeCluster. Kafka clients cannot connect to the controllers, so only brokers are supported. */

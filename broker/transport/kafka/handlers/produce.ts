@@ -173,7 +173,7 @@ function whenAdmitted(
   reject: (error: unknown, errorCode?: number) => void,
 ): () => void {
   const timeoutMs = timeoutOf(request)
-  const retriesSafely = call.version >= RETRIES_SAFELY_SINCE || call.client.hasSoftwareName
+  const retriesSafely = call.version >= RETRIES_SAFELY_SINCE || call.client.softwareName !== ''
   const hold =
     request.acks !== 0 && retriesSafely
       ? undefined
