@@ -36,7 +36,8 @@ async function openIdle(port: number): Promise<net.Socket> {
   await once(socket, 'connect')
   socket.write(HELLO)
   // Wait for the node's SETTINGS frame, which shows that it detected HTTP/2.
-  await once(socket, 'data')
+  const [settings] = await Promise.race([once(socket, 'data'), once(socket, 'end')])
+  if (settings === undefined) throw new Error('the node refused a connection')
   return socket
 }
 
@@ -63,7 +64,10 @@ it(`E09 ${IDLE} idle connections use little memory, do not block ${ACTIVE} activ
   if (process.platform !== 'linux') return context.skip('reads memory from /proc')
   const files = execFileSync('sh', ['-c', 'ulimit -Hn']).toString().trim()
   if (files !== 'unlimited' && Number(files) < FILES) return context.skip(`needs ${FILES} file descriptors, at most ${files} are allowed`)
-  const limits = ['limits.connections=20000', 'limits.keepalive_interval=1h', 'limits.idle_timeout=1h'].flatMap((one) => ['--set', one])
+  const limits = ['connections=20000', 'new_connections_per_address=20000', 'keepalive_interval=1h', 'idle_timeout=1h'].flatMap((one) => [
+    '--set',
+    `limits.${one}`,
+  ])
   const node = await place.node(join(await place.directory(), 'data'), limits)
   node.environment = INSPECTED
   await node.start()
