@@ -115,6 +115,15 @@ describe('a quorum of three', () => {
     for (const { members } of logs) expect([1, 2, 3].map((id) => members.directoryOf(id))).toEqual([idOf(2001), idOf(9), idOf(10)])
   })
 
+  it('has no leader once the leader has lost its quorum, although no higher term reaches it', async () => {
+    const hub = new Hub()
+    const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))
+    logs.forEach(followNames)
+    const leader = await activeOf(logs)
+    for (const id of [1, 2, 3]) hub.cut.add(id)
+    await expect.poll(() => leader.leadership).toMatchObject({ leaderId: -1, isActive: false })
+  })
+
   it('fails over, and the former leader follows when it returns', async () => {
     const hub = new Hub()
     const logs = await Promise.all([1, 2, 3].map((id) => start(hub, id, { firstVoters: three })))

@@ -160,6 +160,7 @@ export const MUTANTS: readonly Mutant[] = [
     file: 'controller/quorum/raft-driver.ts',
     find: '      checkQuorum: true,\n',
     replace: '      checkQuorum: false,\n',
+    tests: ['test/controller/raft-log.test.ts'],
   },
   {
     id: 'M19',
