@@ -94,8 +94,13 @@ export const EXPLAINED: readonly Explained[] = [
   { api: 'CreateTopics', what: /^only checked$|^the name/, field: /topicId$/, reason: 'A topic that is only validated has no id.' },
   {
     api: ['CreateTopics', 'DescribeConfigs'],
-    field: /configs\.(partitioner|durability|retention\.hold\.unfinished)$/,
+    field: /configs\.(partitioner|durability|retention\.hold\.unfinished|schema\.required|(backlog|jobs|sqs)\..+)$/,
     reason: 'Settings that only tidemark has.',
+  },
+  {
+    api: ['CreateTopics', 'DescribeConfigs'],
+    field: /configs\.remote\.storage\.enable\.value$/,
+    reason: 'The archive is also the backup, so it includes every topic by default.',
   },
   {
     api: ['CreateTopics', 'DescribeConfigs'],
