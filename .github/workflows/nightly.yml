@@ -21,6 +21,10 @@ jobs:
             command: npm run test:all -- --project 'extended*'
           - name: mutants
             command: npm run sim:mutants
+          - name: faults
+            command: npm run test:faults
+          - name: kafka
+            command: for suite in main compare streams racks migrate; do node scripts/run.mjs "test/kafka-clients/$suite.ts"; done
           - name: soak
             command: npm run soak -- --minutes 120
     uses: ./.github/workflows/suite.yml
