@@ -39,7 +39,7 @@ function openStream(consumer: Consumer<string, string, string, string>, topic: s
   return new Promise<MessagesStream<string, string, string, string>>((resolve, reject) =>
     consumer.consume(
       { topics: [topic], mode: 'committed', fallbackMode: 'earliest', autocommit: false, maxWaitTime: 200 },
-      (error, stream) => (stream ? resolve(stream.on('error', () => {})) : reject(error)),
+      (error, stream) => (stream ? resolve(stream.on('error', () => {})) : reject(error as Error)),
     ),
   )
 }
