@@ -44,7 +44,7 @@ it('serves a first request that arrived while the node was stalled', async () =>
   expect(String(await once(socket, 'data'))).toMatch(/^HTTP\/1.1 /)
 })
 
-it('does not count a stall of the node towards the handshake timeout of any protocol', async () => {
+it('does not count a stall of the node towards the handshake timeout of TLS, Kafka, AMQP or STOMP', async () => {
   const timeoutMs = 4000
   const cluster = await Deployment.secured({ limits: { handshakeTimeoutMs: timeoutMs } })
   const { port } = cluster.entry
