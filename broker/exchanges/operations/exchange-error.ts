@@ -1,5 +1,5 @@
 /** The errors that a session reports to its transport. */
-import { TidemarkError } from '../../../protocol/errors.ts'
+import { type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
 
 /** Named after the reply codes of AMQP. The first four end a channel, and the others its connection. */
 export type ExchangeErrorCode =
@@ -30,10 +30,21 @@ export class ExchangeError extends Error {
   }
 }
 
+/** The node has lost a lease, producer or transaction that it held for the client, typically in a failover. A new attempt can succeed. */
+const LOST_STATE: ReadonlySet<ErrorCode> = new Set([
+  'INVALID_RECORD_STATE',
+  'TRANSACTION_ABORTED',
+  'INVALID_TXN_STATE',
+  'PRODUCER_FENCED',
+  'INVALID_PRODUCER_EPOCH',
+  'INVALID_PRODUCER_ID_MAPPING',
+  'OUT_OF_ORDER_SEQUENCE',
+])
+
 function codeOf({ code, retriable }: TidemarkError): ExchangeErrorCode {
   if (code.endsWith('_AUTHORIZATION_FAILED')) return 'ACCESS_REFUSED'
   if (code === 'UNKNOWN_TOPIC' || code === 'UNKNOWN_TOPIC_ID') return 'NOT_FOUND'
   // Clients reconnect after this code, and then repeat their declarations.
-  if (retriable || code === 'UNAUTHENTICATED') return 'CONNECTION_FORCED'
+  if (retriable || LOST_STATE.has(code) || code === 'UNAUTHENTICATED') return 'CONNECTION_FORCED'
   return code === 'INTERNAL' ? 'INTERNAL_ERROR' : 'PRECONDITION_FAILED'
 }

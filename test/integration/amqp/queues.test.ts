@@ -124,6 +124,25 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     })
   })
 
+  it('closes the connection, which clients recover, if a commit acknowledges a message whose lease has ended', async () => {
+    const [, other] = await channels()
+    for (const queue of ['inputs', 'outputs']) await other.assertQueue(queue)
+    await send(other, 'inputs', ['input'])
+    const connection = await amqpTo(cluster())
+    const channel = await connection.createChannel()
+    const failure = new Promise((resolve) => {
+      channel.once('error', resolve)
+      connection.once('close', resolve)
+    })
+    await tx(channel, 'select')
+    channel.ack((await channel.get('inputs')) as Message)
+    channel.sendToQueue('outputs', Buffer.from('output'))
+    await cluster().admin.admin.queues.purgeCompletely({ topic: 'inputs', group: 'amqp.inputs' })
+    await expect(tx(channel, 'commit')).rejects.toThrow()
+    expect(await failure).toMatchObject({ code: 320, message: expect.stringContaining('lease') })
+    expect(await drain(other, 'outputs')).toEqual([])
+  })
+
   it('routes through other exchanges, once per queue, or else to the alternate exchange', async () => {
     const [channel, other] = await channels()
     for (const queue of ['matched', 'unmatched']) await channel.assertQueue(queue, { exclusive: true })

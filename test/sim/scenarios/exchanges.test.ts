@@ -292,6 +292,25 @@ it.each([true, false])('a message has one holder while its node cannot reach the
   }),
 )
 
+it('a commit closes the connection, not the channel, if the coordinator has aborted its transaction', () =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster, admin } = scenario
+    const received = await consume(scenario, await declare(scenario))
+    const session = await open(scenario, 3)
+    await cluster.run(session.call((channel) => channel.selectTransactions()))
+    for (const id of ['a', 'b']) void session.publish(QUEUE, id)
+    const hold = cluster.network.hold(({ to, path, isAnswer }) => to === 'n3' && isAnswer && path.endsWith('/Produce'))
+    const committing = session.call((channel) => channel.commit()).catch(() => {})
+    await scenario.until('the messages are written', () => hold.count > 0)
+    const { transactions } = await cluster.run(admin.transactions.list({ topic: QUEUE }))
+    for (const { producerId } of transactions) await cluster.run(admin.transactions.abort({ producerId }))
+    hold.release()
+    await cluster.run(committing)
+    expect(session.error).toMatchObject({ code: 'CONNECTION_FORCED', cause: { code: 'TRANSACTION_ABORTED' } })
+    await scenario.advance(1000)
+    expect(received).toEqual([])
+  }))
+
 it('a connection that stays blocked causes a warning', () =>
   play(OPTIONS, async (scenario) => {
     await declare(scenario, {}, { durable: false })
