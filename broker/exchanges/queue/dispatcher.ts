@@ -119,7 +119,7 @@ export class Dispatcher {
     const startedMs = Math.floor(broker.time.now())
     this.#waitingSinceMs ??= startedMs
     const cutoffMs = Math.max(this.#waitingSinceMs, startedMs - EXPIRY_GRACE_MS)
-    const batch = await this.#leases.take(credit, waitMs)
+    const batch = await this.#leases.take(credit, waitMs, () => this.#consumers.size > 0)
     this.#filledAtMs = stored.node === undefined && batch.length === credit ? requestedAtMs : undefined
     // A consumer whose connection becomes congested still gets its part of this batch.
     const turns = new Set(this.#ready())

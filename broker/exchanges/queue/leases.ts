@@ -4,8 +4,8 @@
  * After a failed request it is unknown which messages the worker holds. Its id is then retired, as in `docs/internals/queues.md`.
  */
 import type { MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
-import type { NodeRun } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { sleep, withRetries } from '../../../protocol/retry.ts'
+import { exchangeWorkerId } from '../../queues/exchange-workers.ts'
 import { type ExchangeDeps, randomId } from '../services.ts'
 import { type Action, LEASE_MS, type LeasedMessage, NO_WORK, type Store, WORK_MESSAGES_MAX } from '../stores/store.ts'
 
@@ -38,12 +38,6 @@ interface Batch {
   lingerMs: number
 }
 
-/** Returns undefined for the worker of another protocol. */
-export function nodeOfWorker(worker: string): NodeRun | undefined {
-  const match = /^_amqp-(\d+)-(\d+)-/.exec(worker)
-  return match === null ? undefined : { nodeId: Number(match[1]), nodeEpoch: Number(match[2]) }
-}
-
 export class Leases {
   readonly #broker: ExchangeDeps
   readonly #store: Store
@@ -65,9 +59,10 @@ export class Leases {
     this.#worker = this.#newWorker()
   }
 
-  /** Makes one attempt. Unsent settlements share the request, and so its commit. */
-  take(max: number, waitMs = 0): Promise<Taken[]> {
+  /** Makes one attempt, unless `isWanted` has become false when its turn comes. Unsent settlements share the request, and so its commit. */
+  take(max: number, waitMs = 0, isWanted = (): boolean => true): Promise<Taken[]> {
     return this.#inTurn(async () => {
+      if (!isWanted()) return []
       const worker = this.#worker
       const batch = this.#unsent[0]?.worker === worker ? this.#unsent.shift() : undefined
       this.#isTakeSettling = batch !== undefined
@@ -193,6 +188,6 @@ export class Leases {
 
   #newWorker(): string {
     const { config, view } = this.#broker
-    return `_amqp-${config.nodeId}-${view.image.nodes.get(config.nodeId)?.nodeEpoch}-${randomId(this.#broker)}`
+    return exchangeWorkerId(view.image, config.nodeId, randomId(this.#broker))
   }
 }

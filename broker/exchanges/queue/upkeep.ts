@@ -1,11 +1,11 @@
 /** The work of a queue's home node, which needs no connection: TTL, `drop-head`, `x-expires`, and the leases of failed nodes. */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
-import { isRunning } from '../../../controller/metadata/topology-lookup.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
+import { isFencedWorker } from '../../queues/exchange-workers.ts'
 import { Batcher } from '../batcher.ts'
 import { type HomeStore, WORK_MESSAGES_MAX } from '../stores/store.ts'
-import { type Leases, nodeOfWorker } from './leases.ts'
+import type { Leases } from './leases.ts'
 import { EXPIRY_GRACE_MS, expiryOf, type QueueParts } from './queue-parts.ts'
 
 /** The time that waiting consumers have to take a message before it counts as excess. */
@@ -88,10 +88,7 @@ export class Upkeep {
     if (view.image.nodes === this.#nodes && view.image.version >= metadataVersion) return
     await catchUp.requireSync()
     const { nodes } = view.image
-    await this.#store.recover((worker) => {
-      const node = nodeOfWorker(worker)
-      return node !== undefined && !isRunning(view.image, node)
-    })
+    await this.#store.recover((worker) => isFencedWorker(view.image, worker))
     this.#nodes = nodes
   }
 

@@ -3,6 +3,7 @@ import type { MessageSettlement, MessageWork } from '../../../protocol/gen/tidem
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { MinHeap } from '../../../runtime/min-heap.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
+import { checkNotFenced } from '../../queues/exchange-workers.ts'
 import { type ExchangeDeps, messageBytesMax, type Usage } from '../services.ts'
 import {
   type AppendResult,
@@ -89,11 +90,11 @@ export class MemoryStore implements HomeStore {
       await waitAtMost(this.#broker.runtime.timers, waitMs, new Promise<void>((end) => this.#polls.set(worker, end)))
       this.#polls.delete(worker)
     }
-    const leased = this.#pop(max).map((entry) => ({ ...entry, attempt: entry.attempt + 1 }))
-    const untilMs = this.#nowMs + LEASE_MS
-    for (const entry of leased) this.#leases.set(entry.offset, { entry, worker, untilMs })
-    if (this.#ready.size > 0) this.#wakeOne()
-    return leased
+    try {
+      return max > 0 ? this.#lease(worker, max) : []
+    } finally {
+      if (this.#ready.size > 0) this.#wakeOne()
+    }
   }
 
   async purge(): Promise<void> {
@@ -134,6 +135,14 @@ export class MemoryStore implements HomeStore {
       else enqueue()
     }
     return messages.length
+  }
+
+  #lease(worker: string, max: number): LeasedMessage[] {
+    checkNotFenced(this.#broker.view.image, worker)
+    const leased = this.#pop(max).map((entry) => ({ ...entry, attempt: entry.attempt + 1 }))
+    const untilMs = this.#nowMs + LEASE_MS
+    for (const entry of leased) this.#leases.set(entry.offset, { entry, worker, untilMs })
+    return leased
   }
 
   #settle(worker: string, { offset, attempt, action }: MessageSettlement): void {

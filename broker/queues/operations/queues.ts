@@ -34,6 +34,7 @@ import { requestedPauseMs } from '../limits/pause.ts'
 import { pausedQueues, poolOf } from '../limits/shared-limits.ts'
 import type { Queues } from '../queues.ts'
 import { resultBytesOf, type Settlement, type SettlementOutcome } from '../state/round.ts'
+import { checkNotFenced } from '../exchange-workers.ts'
 import { checkMayLease } from '../webhook-queues.ts'
 
 export type QueueOperationDeps = Pick<
@@ -185,7 +186,10 @@ function prepare(broker: QueueOperationDeps, request: PartitionWorkRequest): Pro
 function checkWorker({ access }: Caller, { view }: QueueOperationDeps, request: PartitionWorkRequest): void {
   authorize(access, workPermissions(request))
   if (request.policy?.sharedBy !== undefined) authorize(access, request.policy.sharedBy.flatMap(workPermissions))
-  if (request.maxJobs > 0) checkMayLease(view.image, request)
+  if (request.maxJobs > 0) {
+    checkMayLease(view.image, request)
+    checkNotFenced(view.image, request.worker)
+  }
   // Any leased job can become a dead letter without a further request, when its lease expires.
   if (request.maxJobs > 0 || request.settlements.some(({ outcome }) => outcome.kind === 'reject' || outcome.kind === 'retry'))
     access.checkCompanion('dead', request)

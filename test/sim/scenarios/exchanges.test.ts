@@ -219,6 +219,42 @@ it.each(['new', 'standby'])('a %s consumer on another node than the home begins 
   }),
 )
 
+it.each([true, false])('a node that has not noticed its fencing takes no messages from the next active consumer (durable: %s)', (durable) =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    const session = await declare(scenario, { 'x-single-active-consumer': true }, { durable })
+    const [former, next] = [await consume(scenario, await open(scenario, 3)), await consume(scenario, session)]
+    scenario.cut(3, [1])
+    await scenario.until('the consumer is removed', () => cluster.image.topology.consumers.get(QUEUE)?.size === 1)
+    const ids = ['a', 'b', 'c', 'd']
+    for (const id of ids) await cluster.run(session.publish(QUEUE, id))
+    await scenario.until('all are delivered', () => former.length + next.length >= ids.length)
+    expect([former, next]).toEqual([[], ids])
+  }),
+)
+
+it('the next active consumer begins with a message that was being leased to a failed node', () =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster, admin } = scenario
+    const session = await declare(scenario, { 'x-single-active-consumer': true })
+    await consume(scenario, await open(scenario, 3))
+    const next = await consume(scenario, session)
+    await cluster.run(admin.cluster.reassign('__queue_state', 0, [1, 2, 3]))
+    await cluster.run(admin.cluster.electLeaders([{ topic: '__queue_state' }]))
+    await scenario.advance(100)
+    const round = cluster.network.hold(({ from, path }) => from === 'n2' && path.includes('/Decide'))
+    await cluster.run(session.publish(QUEUE, 'a'))
+    await scenario.until('the lease is requested', () => round.count > 0)
+    for (const host of ['n1', 'n2']) cluster.network.refuse(host, 'n3')
+    cluster.network.hold(({ from, to }) => from === 'n3' || to === 'n3')
+    await scenario.until('the consumer is removed', () => cluster.image.topology.consumers.get(QUEUE)?.size === 1)
+    await cluster.run(session.publish(QUEUE, 'b'))
+    await scenario.advance(100)
+    round.release()
+    await scenario.until('both are delivered', () => next.length === 2, 60_000)
+    expect(next).toEqual(['a', 'b'])
+  }))
+
 it.each(['first', 'repeated'])('a node that is mistaken for crashed does not confirm a message after the %s bind', (which) =>
   play(OPTIONS, async (scenario) => {
     const { cluster } = scenario
