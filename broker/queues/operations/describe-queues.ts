@@ -158,6 +158,7 @@ export async function peekJobs(
   const partition = broker.partitions.find(topic, request.partition, undefined)
   partition.checkLeadership(undefined)
   partition.checkWatermarkKnown()
+  const { leaderEpoch } = partition
   const overQuota = broker.quotas.refusal(context, 'consumer_byte_rate')
   if (overQuota !== undefined) throw overQuota
   const bytesMax = Math.min(PEEKED_BYTES, broker.quotas.readableBytes(context))
@@ -170,6 +171,12 @@ export async function peekJobs(
     local: () => broker.queues.coordinator.peek(queueId, max, { fromOffset, state }),
     remote: (node) => node.peekQueue(queueId, max, { fromOffset, state }),
   })
+  const stored = jobs.filter(({ offset }) => offset < partition.stableOffset)
+  // Either a newer leader has scanned the other jobs, or their records were lost.
+  if (stored.length < jobs.length) {
+    await broker.catchUp.requireSync()
+    partition.checkLeadership(leaderEpoch)
+  }
   const reader = new RecordReader(partition, broker.readMemory)
   const from = Math.max(nextOffset ?? 0, fromOffset ?? 0, partition.records.logStartOffset)
   const unscanned: ReadAhead = async (count, mayWait) => {
@@ -189,7 +196,7 @@ export async function peekJobs(
     if (blocked !== undefined && jobs.length + matches.length === 0) throw blocked
     return [...(await reader.at(matches, PEEKED_BYTES, mayWait)).records.values()].sort((a, b) => a.offset - b.offset)
   }
-  const all = await readJobs(reader, jobs, unscanned, max).finally(() => reader.close())
+  const all = await readJobs(reader, stored, unscanned, max).finally(() => reader.close())
   // An empty page would end the list, although only the records of these jobs are deleted. An earlier coordinator ignores `fromOffset`.
   const nextFrom = Math.max(...jobs.map(({ offset }) => offset)) + 1
   if (all.length === 0 && jobs.length === max && nextFrom > (fromOffset ?? 0))

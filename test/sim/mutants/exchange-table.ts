@@ -16,8 +16,8 @@ export const EXCHANGE_MUTANTS: readonly Mutant[] = [
     id: 'EX02',
     what: 'a failover requeues the AMQP messages that running nodes hold',
     file: 'broker/exchanges/queue/upkeep.ts',
-    find: 'node !== undefined && !isRunning(view.image, node)',
-    replace: 'node !== undefined',
+    find: 'isFencedWorker(view.image, worker)',
+    replace: "worker.startsWith('_amqp-')",
     tests: SIMULATION,
   },
   {

@@ -3,7 +3,10 @@ import { expect, it, vi } from 'vitest'
 import { NODE_ACCESS } from '../../../broker/access/access.ts'
 import type { Broker } from '../../../broker/broker.ts'
 import { healthWarnings } from '../../../broker/exchanges/monitoring.ts'
+import { queueNameOf } from '../../../broker/exchanges/names.ts'
 import type { Delivery } from '../../../broker/exchanges/session-types.ts'
+import { peekJobs } from '../../../broker/queues/operations/describe-queues.ts'
+import { nodeContext } from '../../../broker/records/node-context.ts'
 import type { StoredQueue } from '../../../protocol/gen/tidemark/v1/topology.ts'
 import { ARCHIVE_CONFIG } from '../archive-workload.ts'
 import type { SimNode } from '../node.ts'
@@ -254,6 +257,23 @@ it('the next active consumer begins with a message that was being leased to a fa
     await scenario.until('both are delivered', () => next.length === 2, 60_000)
     expect(next).toEqual(['a', 'b'])
   }))
+
+it.each([1, 3])('a deposed leader fails with a retriable error to list %i jobs that its log lacks', (count) =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    await declare(scenario)
+    const session = await open(scenario, 3)
+    const received = await consume(scenario, session)
+    expect(cluster.stateOf('__queue_state')?.leader).toBe(3)
+    scenario.cut(2, [1])
+    await scenario.until('the queue has another leader', () => cluster.stateOf(QUEUE)?.leader !== 2)
+    for (let at = 0; at < count; at++) await cluster.run(session.publish(QUEUE, `${at}`))
+    await scenario.until('the messages are leased', () => received.length === count)
+    const deposed = brokerOf(scenario.node(2))
+    const peeking = peekJobs(nodeContext(deposed, 'test'), deposed, { ...queueNameOf(QUEUE), partition: 0, maxJobs: 10 })
+    await expect(cluster.run(peeking)).rejects.toMatchObject({ retriable: true })
+  }),
+)
 
 it.each(['first', 'repeated'])('a node that is mistaken for crashed does not confirm a message after the %s bind', (which) =>
   play(OPTIONS, async (scenario) => {
