@@ -1,7 +1,6 @@
 /** The state of the exchanges on one node. It is loaded by the first session, or when the metadata has a queue. */
 import type { MetadataDelta, MetadataImage } from '../../controller/metadata/image.ts'
 import { responsibleNode } from '../../controller/metadata/lookup.ts'
-import type { Topology } from '../../controller/metadata/topology.ts'
 import { findQueue, isRunning } from '../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
@@ -35,7 +34,7 @@ export class Exchanges implements QueueHost {
   readonly consumerIds: Set<string> = new Set()
   readonly #timer: Timer
   readonly #unsubscribe: () => void
-  #applied: Topology
+  #applied: MetadataImage
   #isCleaning = false
   /** The number of consecutive ticks without a metadata lease. */
   #isolatedTicks = 0
@@ -45,7 +44,7 @@ export class Exchanges implements QueueHost {
     this.broker = broker
     this.topology = new TopologyClient(broker)
     this.replies = new Replies(broker)
-    this.#applied = broker.view.image.topology
+    this.#applied = broker.view.image
     this.#timer = broker.runtime.timers.every(TICK_MS, () => this.#tick())
     this.#unsubscribe = broker.view.subscribe((image, delta) => this.#apply(image, delta))
   }
@@ -84,12 +83,13 @@ export class Exchanges implements QueueHost {
   }
 
   #apply(image: MetadataImage, { changedNodes, removedTopics, changedAccess }: MetadataDelta): void {
-    // The other nodes now remove this node's consumers and temporary queues, and requeue its messages.
-    if (changedNodes.some(({ nodeId, fenced }) => fenced && nodeId === this.broker.config.nodeId))
+    // The other nodes now remove this node's consumers and temporary queues, and requeue its messages. A snapshot can skip a fencing.
+    const own = changedNodes.find(({ nodeId }) => nodeId === this.broker.config.nodeId)
+    if (own?.fenced === true || (own?.fencedVersion ?? 0) > this.#applied.version)
       for (const session of this.sessions.values()) session.fail(new TidemarkError('UNAVAILABLE', 'the node has left its cluster'))
     if (changedAccess.length > 0) for (const session of this.sessions.values()) session.authorize()
-    const { queues, consumers } = this.#applied
-    this.#applied = image.topology
+    const { queues, consumers } = this.#applied.topology
+    this.#applied = image
     if (queues === image.topology.queues && consumers === image.topology.consumers && changedNodes.length + removedTopics.length === 0)
       return
     for (const [id, queue] of this.queues) {

@@ -1,16 +1,18 @@
-/** The workers that lease messages for a node's AMQP and STOMP clients. Their ids name the run of that node, so that they can be fenced. */
+/** The workers that lease messages for a node's AMQP and STOMP clients. An id has the node's run and the metadata version of its creation. */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { isRunning } from '../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
-export function exchangeWorkerId({ nodes }: MetadataImage, nodeId: number, suffix: string): string {
-  return `_amqp-${nodeId}-${nodes.get(nodeId)?.nodeEpoch}-${suffix}`
+export function exchangeWorkerId({ nodes, version }: MetadataImage, nodeId: number, unique: string): string {
+  return `_amqp-${nodeId}-${nodes.get(nodeId)?.nodeEpoch}-${unique}-${version}`
 }
 
-/** Whether the worker's node is fenced or has restarted. False for the worker of another protocol. */
+/** Whether the worker's node has been fenced or restarted since the id was created. False for the worker of another protocol. */
 export function isFencedWorker(image: MetadataImage, worker: string): boolean {
-  const match = /^_amqp-(\d+)-(\d+)-/.exec(worker)
-  return match !== null && !isRunning(image, { nodeId: Number(match[1]), nodeEpoch: Number(match[2]) })
+  const match = /^_amqp-(\d+)-(\d+)-\w+-?(\d*)$/.exec(worker)
+  if (match === null) return false
+  const [nodeId, nodeEpoch, version] = [Number(match[1]), Number(match[2]), Number(match[3])]
+  return !isRunning(image, { nodeId, nodeEpoch }) || version < (image.nodes.get(nodeId)?.fencedVersion ?? 0)
 }
 
 /** Call it before leasing messages. The error is retriable, because this node's metadata may lag. */

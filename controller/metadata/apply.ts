@@ -239,7 +239,7 @@ class ImageDraft {
     const before = this.#nodesNow().get(record.nodeId)
     invariant(record.nodeEpoch > (before?.nodeEpoch ?? 0), `node ${record.nodeId} registers with a higher node epoch than before`)
     const kept = { draining: before?.draining ?? false, moveThrottle: before?.moveThrottle }
-    const healthy = { diskMissingBytes: undefined, degradation: undefined }
+    const healthy = { fencedVersion: undefined, diskMissingBytes: undefined, degradation: undefined }
     this.#setNode({ ...record, fenced: true, shuttingDown: false, ...kept, ...healthy, changedVersion: version })
   }
 
@@ -250,6 +250,7 @@ class ImageDraft {
     this.#setNode({
       ...before,
       fenced,
+      fencedVersion: fenced && !before.fenced ? version : (state.fencedVersion ?? before.fencedVersion),
       shuttingDown,
       draining,
       diskMissingBytes,

@@ -43,6 +43,8 @@ export interface NodeMetadata {
    * again when its session expires.
    */
   readonly fenced: boolean
+  /** The metadata version at which this run was last fenced. Undefined if it was not, or if an earlier release wrote the snapshot. */
+  readonly fencedVersion?: number | undefined
   /** The node is in controlled shutdown and is transferring its leaderships. */
   readonly shuttingDown: boolean
   /** An operator is draining the node. It gets no new replicas. */

@@ -87,6 +87,7 @@ export function compareImages(before: MetadataImage, after: MetadataImage): Meta
 
 function nodeRecords({
   fenced,
+  fencedVersion,
   shuttingDown,
   draining,
   diskMissingBytes,
@@ -106,7 +107,18 @@ function nodeRecords({
     {
       record: {
         $case: 'nodeState',
-        value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, moveThrottle, degradation, changedVersion },
+        value: {
+          nodeId,
+          nodeEpoch,
+          fenced,
+          fencedVersion,
+          shuttingDown,
+          draining,
+          diskMissingBytes,
+          moveThrottle,
+          degradation,
+          changedVersion,
+        },
       },
     },
   ]

@@ -5,7 +5,7 @@
  */
 import type { MessageWork } from '../../../protocol/gen/tidemark/v1/exchange_nodes.ts'
 import { sleep, withRetries } from '../../../protocol/retry.ts'
-import { exchangeWorkerId } from '../../queues/exchange-workers.ts'
+import { exchangeWorkerId, isFencedWorker } from '../../queues/exchange-workers.ts'
 import { type ExchangeDeps, randomId } from '../services.ts'
 import { type Action, LEASE_MS, type LeasedMessage, NO_WORK, type Store, WORK_MESSAGES_MAX } from '../stores/store.ts'
 
@@ -63,6 +63,7 @@ export class Leases {
   take(max: number, waitMs = 0, isWanted = (): boolean => true): Promise<Taken[]> {
     return this.#inTurn(async () => {
       if (!isWanted()) return []
+      if (isFencedWorker(this.#broker.view.image, this.#worker)) this.#worker = this.#newWorker()
       const worker = this.#worker
       const batch = this.#unsent[0]?.worker === worker ? this.#unsent.shift() : undefined
       this.#isTakeSettling = batch !== undefined

@@ -258,6 +258,30 @@ it('the next active consumer begins with a message that was being leased to a fa
     expect(next).toEqual(['a', 'b'])
   }))
 
+it('the next active consumer begins with the messages of a node that was fenced only briefly', () =>
+  play(OPTIONS, async (scenario) => {
+    const { cluster } = scenario
+    const session = await declare(scenario, { 'x-single-active-consumer': true })
+    await cluster.run(Promise.all(['held', 'ready'].map((id) => session.publish(QUEUE, id))))
+    expect(await consume(scenario, await open(scenario, 3), 1)).toEqual(['held'])
+    const next = await consume(scenario, session)
+    // The node is back before it or the home has requeued the message.
+    const requeue = scenario.holdCalls(3, 'Queues/Work', 'asked by')
+    const recovery = scenario.holdCalls(2, 'Controller/ReadMetadataVersion', 'asked by')
+    const heartbeats = scenario.holdCalls(3, 'Controller/Heartbeat', 'asked by')
+    await scenario.until('the consumer is removed', () => cluster.image.topology.consumers.get(QUEUE)?.size === 1)
+    heartbeats.release()
+    await scenario.until('the node is back', () => cluster.image.nodes.get(3)?.fenced === false)
+    recovery.release()
+    await scenario.until('a message is delivered', () => next.length > 0)
+    requeue.release()
+    await scenario.until('both are delivered', () => next.length === 2)
+    expect(next).toEqual(['held', 'ready'])
+    session.close()
+    const returned = await consume(scenario, await open(scenario, 3))
+    await scenario.until('the node consumes again', () => returned.length === 2)
+  }))
+
 it.each([1, 3])('a deposed leader fails with a retriable error to list %i jobs that its log lacks', (count) =>
   play(OPTIONS, async (scenario) => {
     const { cluster } = scenario

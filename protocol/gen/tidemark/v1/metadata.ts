@@ -148,7 +148,11 @@ export interface NodeStateRecord {
     | number
     | undefined;
   /** Set while the node is degraded. It then leads a partition, or is in its ISR, only if no healthy replica can take its place. */
-  degradation: Degradation | undefined;
+  degradation:
+    | Degradation
+    | undefined;
+  /** The metadata version at which this run of the node was last fenced. Set only in snapshots. */
+  fencedVersion?: number | undefined;
 }
 
 /** Why a running node was demoted. */
@@ -1394,6 +1398,7 @@ function createBaseNodeStateRecord(): NodeStateRecord {
     changedVersion: undefined,
     moveThrottle: undefined,
     degradation: undefined,
+    fencedVersion: undefined,
   };
 }
 
@@ -1425,6 +1430,9 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
     }
     if (message.degradation !== undefined) {
       Degradation.encode(message.degradation, writer.uint32(74).fork()).join();
+    }
+    if (message.fencedVersion !== undefined) {
+      writer.uint32(80).uint64(message.fencedVersion);
     }
     return writer;
   },
@@ -1512,6 +1520,14 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
             }
 
             message.degradation = Degradation.decode(reader, reader.uint32());
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.fencedVersion = longToNumber(reader.uint64());
             continue;
           }
         }
