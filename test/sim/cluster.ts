@@ -118,6 +118,7 @@ export class SimCluster {
     hasRacks = false,
     print,
   }: ClusterOptions) {
+    resetBufferPool()
     this.seed = seed
     this.time = time
     this.pace = isShipped ? SHIPPED_PACE : 1
@@ -337,4 +338,10 @@ function textOf(fields: Readonly<Record<string, unknown>>): string {
   return Object.entries(fields)
     .map(([name, value]) => `${name}=${reasonOf(value)}`)
     .join(' ')
+}
+
+/** The tail cache counts the pool slabs that its batches retain, so a run must not depend on how much of a slab an earlier one has used. */
+function resetBufferPool(): void {
+  const { buffer } = Buffer.allocUnsafe(8)
+  while (Buffer.allocUnsafe(8).buffer === buffer) continue
 }
