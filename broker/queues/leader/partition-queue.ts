@@ -591,6 +591,8 @@ export class PartitionQueue {
         if (!RETRIED_CODES.has(error.code) || clock.monotonic() > untilMs || this.#isClosed) throw error
         this.#onCoordinatorUnavailable(error)
         await sleep(backoffMs(attempt, random, error.retryAfterMs, RETRY_BACKOFF_MAX_MS), timers)
+        // A node that has lost its leadership meanwhile is not notified of a pause, so it must not deliver the jobs of this round.
+        this.#onCoordinatorUnavailable(error)
       }
     }
   }

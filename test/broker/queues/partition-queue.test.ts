@@ -134,6 +134,33 @@ it('a job whose worker has stopped waiting is released, even if the node has los
   expect(returned).toEqual([4])
 })
 
+it('a node that loses leadership during a backoff releases the jobs of the repeated round', async () => {
+  const time = new VirtualTime()
+  const returned: number[] = []
+  let isLeader = true
+  const queue = queueWith(time, {
+    isPaused: false,
+    checkLeadership: () => {
+      if (!isLeader) throw new TidemarkError('NOT_LEADER')
+    },
+    decide: async ({ calls }) => {
+      if (isLeader) throw new TidemarkError('NOT_COORDINATOR', 'failover', { retryAfterMs: 100 })
+      returned.push(
+        ...calls.flatMap(({ settlements }) => settlements.filter(({ outcome }) => outcome.kind === 'return').map(({ offset }) => offset)),
+      )
+      const leased = [{ offset: 4, attempt: 1, leaseMs: 1000, isSuspect: false }]
+      return { answers: calls.map(({ wanted }) => ({ lost: [], leased: wanted.max > 0 ? leased : [] })), ...NO_MORE }
+    },
+  })
+  let response: JobResponse | TidemarkError | undefined
+  queue.submit(requestAt(time), (result) => (response = result))
+  await time.advance(0)
+  isLeader = false
+  await time.advance(1000)
+  expect(response).toMatchObject({ code: 'NOT_LEADER' })
+  expect(returned).toEqual([4])
+})
+
 it('while the group is paused, it only settles jobs and requests the start position at most once', async () => {
   const time = new VirtualTime()
   const asked: (readonly [settled: number, wanted: number])[] = []
