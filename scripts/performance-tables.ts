@@ -31,14 +31,16 @@ export function performanceBlocks(): Record<string, string> {
   const minutes = (subject: 'kafka' | 'fsync'): number => (cluster.warmUpSeconds[subject] ?? 0) / 60
   const warmUp = `Apache Kafka ${cluster.kafkaVersion} was warmed up for ${minutes('kafka')} minutes, and tidemark for ${minutes('fsync')}.`
   return {
-    run: runOf(PAGE_REPORTS.filter((name) => isPublished(name) && !RATIO_BLOCKS.includes(name)).map(readPublished)),
+    run: runOf(PAGE_REPORTS.filter(isPublished).map(readPublished).filter(isOfMainRun)),
     cluster: `${clusterTable(cluster)}\n\n${warmUp}`,
-    peers: peerTable(readPublished('peers') as PeerReport),
-    queues: loadWarning('queues') + queueTable(readPublished('queues') as QueueReport),
-    'job-results': loadWarning('job-results') + queueTable(readPublished('job-results') as QueueReport),
-    ...Object.fromEntries(RATIO_BLOCKS.map((name) => [name, ratioBlock(name)])),
-    features: ratioTable('nodes', FEATURES),
-    archive: ratioTable('nodes', [/^archive: durable/, /^archive: consume/, /^archive: restore/]),
+    peers: block('peers', peerTable(readPublished('peers') as PeerReport)),
+    queues: block('queues', queueTable(readPublished('queues') as QueueReport)),
+    'job-results': block('job-results', queueTable(readPublished('job-results') as QueueReport)),
+    ...Object.fromEntries(
+      RATIO_BLOCKS.map((name) => [name, isPublished(name) ? block(name, ratioTable(name)) : 'No results are published.']),
+    ),
+    features: block('nodes', ratioTable('nodes', FEATURES)),
+    archive: block('nodes', ratioTable('nodes', [/^archive: durable/, /^archive: consume/, /^archive: restore/])),
   }
 }
 
@@ -135,10 +137,9 @@ export function queueTable({ figures }: QueueReport, ranges?: 'with ranges'): st
   return markdown(['Server', 'fsync enabled by', 'Throughput (100 workers, 200 B jobs)', 'Server CPU time per job'], rows)
 }
 
-function ratioBlock(report: PageReport): string {
-  if (!isPublished(report)) return 'No results are published.'
+function block(report: PageReport, table: string): string {
   const run = readPublished(report)
-  return loadWarning(report) + ratioTable(report) + (isOfMainRun(run) ? '' : `\n\n${originOf(run)}`)
+  return loadWarning(report) + table + (isOfMainRun(run) ? '' : `\n\n${originOf(run)}`)
 }
 
 /** A table that was published separately states its own commit and hardware. */
