@@ -9,9 +9,9 @@ export function exchangeWorkerId({ nodes, version }: MetadataImage, nodeId: numb
 
 /** Whether the worker's node has been fenced or restarted since the id was created. False for the worker of another protocol. */
 export function isFencedWorker(image: MetadataImage, worker: string): boolean {
-  const match = /^_amqp-(\d+)-(\d+)-\w+-?(\d*)$/.exec(worker)
+  const match = /^_amqp-(\d+)-(\d+)-\w+(?:-(\d+))?$/.exec(worker)
   if (match === null) return false
-  const [nodeId, nodeEpoch, version] = [Number(match[1]), Number(match[2]), Number(match[3])]
+  const [nodeId, nodeEpoch, version] = [Number(match[1]), Number(match[2]), Number(match[3] ?? 0)]
   return !isRunning(image, { nodeId, nodeEpoch }) || version < (image.nodes.get(nodeId)?.fencedVersion ?? 0)
 }
 
