@@ -10,7 +10,7 @@ import { OffsetIndex } from '../segments/offset-index.ts'
 import { Segment, type SegmentParts } from '../segments/segment.ts'
 import { TimeIndex } from '../segments/time-index.ts'
 
-/** Size of the write buffer. */
+/** Maximum size of the write buffer. It grows on demand, because most segments of internal topics are tiny. */
 const WRITE_BYTES = 1024 * 1024
 
 /** Bytes written between fsyncs. A single fsync of the whole segment would delay the fsyncs of other logs. */
@@ -28,7 +28,7 @@ export class SegmentCopy {
   readonly #parts: CopyParts
   readonly #intervalBytes: number
   readonly #file: FileHandle
-  readonly #pending = Buffer.allocUnsafeSlow(WRITE_BYTES)
+  #pending = Buffer.alloc(0)
   #pendingBytes = 0
   #writtenBytes = 0
   #unsyncedBytes = 0
@@ -61,6 +61,8 @@ export class SegmentCopy {
     this.segment.noteBatch(batch, position, this.#intervalBytes, 0)
     if (this.#pendingBytes + batch.length > WRITE_BYTES) await withWriteErrors(this.#parts, this.segment, () => this.#writePending())
     if (batch.length > WRITE_BYTES) return withWriteErrors(this.#parts, this.segment, () => this.#write(batch))
+    const neededBytes = this.#pendingBytes + batch.length
+    if (neededBytes > this.#pending.length) this.#pending = Buffer.concat([this.#pending], Math.min(4 * neededBytes, WRITE_BYTES))
     this.#pendingBytes += batch.copy(this.#pending, this.#pendingBytes)
   }
 
