@@ -38,11 +38,23 @@ interface VerifiedManifest {
   readonly endOffset: number
 }
 
+/** What the metadata requires of a replica's log. */
+interface ReplicaBounds {
+  readonly folder: string
+  readonly leaderEpoch: number | undefined
+  readonly startOffset: number
+  readonly archivedOffset: number
+  /** The replica may delete its local records below this offset. */
+  readonly deletableOffset: number
+}
+
 export class ArchiveChecks {
   readonly points: PointChecks
   readonly #cluster: SimCluster
   readonly #ledger: TransactionLedger | undefined
   #image: MetadataImage = EMPTY_IMAGE
+  /** Derived from `#image`. It is cached because every replica is checked after every event. */
+  readonly #bounds = new Map<Partition, ReplicaBounds>()
   /** The number of events that each node had received at its last check. */
   readonly #checked = new WeakMap<Life, number>()
   /** The highest log start offset of any leader, by partition folder. */
@@ -160,32 +172,49 @@ export class ArchiveChecks {
   #checkImage(image: MetadataImage): void {
     const before = this.#image
     this.#image = image
+    this.#bounds.clear()
     for (const topic of image.topics.values())
       for (const [partition, state] of topic.archives ?? [])
         if (state !== before.topics.get(topic.name)?.archives?.get(partition)) this.#checkStore(topic, partition)
   }
 
   #checkReplica(nodeId: number, replica: Partition): void {
-    const { log, records, partition, isLeader } = replica
+    const bounds = this.#boundsOf(replica)
+    if (bounds === undefined || replica.isChanging || replica.isRetired) return
+    const { log } = replica
+    if (log.logStartOffset > bounds.deletableOffset)
+      throw new Broken(
+        `node ${nodeId} has deleted ${replica.name} below offset ${log.logStartOffset}, but the controller allows only ${bounds.deletableOffset}`,
+      )
+    if (!replica.isLeader || replica.leaderEpoch !== bounds.leaderEpoch) return
+    if (log.logEndOffset < bounds.archivedOffset)
+      throw new Broken(`node ${nodeId} leads ${replica.name} with a log that ends at ${log.logEndOffset}, before the end of the archive`)
+    const start = replica.records.logStartOffset
+    if (start === 0 && bounds.startOffset === 0) return
+    const before = this.#starts.get(bounds.folder) ?? 0
+    if (start < before) throw new Broken(`the log start offset of ${replica.name} goes back from ${before} to ${start} on node ${nodeId}`)
+    if (start > before) this.#starts.set(bounds.folder, start)
+  }
+
+  /** Returns undefined if the replica's topic was deleted. */
+  #boundsOf(replica: Partition): ReplicaBounds | undefined {
+    const cached = this.#bounds.get(replica)
+    if (cached !== undefined) return cached
+    const { partition, topicId } = replica
     const topic = this.#image.topics.get(replica.topic)
-    if (topic?.topicId !== replica.topicId || replica.isChanging || replica.isRetired) return
+    if (topic?.topicId !== topicId) return undefined
     const state = topic.archives?.get(partition)
-    const released = Math.max(state?.startOffset ?? 0, state?.localStartOffset ?? 0)
-    must(
-      log.logStartOffset <= Math.min(released, state === undefined ? 0 : archivedBelow(state)),
-      () => `node ${nodeId} has deleted ${replica.name} below offset ${log.logStartOffset}, but the controller allows only ${released}`,
-    )
-    if (!isLeader || replica.leaderEpoch !== topic.partitions[partition]?.leaderEpoch) return
-    must(
-      state === undefined || log.logEndOffset >= archivedBelow(state),
-      () => `node ${nodeId} leads ${replica.name} with a log that ends at ${log.logEndOffset}, before the end of the archive`,
-    )
-    const start = records.logStartOffset
-    if (start === 0 && (state?.startOffset ?? 0) === 0) return
-    const folder = partitionFolder(this.#image.clusterId, topic.topicId, partition)
-    const before = this.#starts.get(folder) ?? 0
-    must(start >= before, () => `the log start offset of ${replica.name} goes back from ${before} to ${start} on node ${nodeId}`)
-    this.#starts.set(folder, start)
+    const startOffset = state?.startOffset ?? 0
+    const archivedOffset = state === undefined ? 0 : archivedBelow(state)
+    const bounds = {
+      folder: partitionFolder(this.#image.clusterId, topicId, partition),
+      leaderEpoch: topic.partitions[partition]?.leaderEpoch,
+      startOffset,
+      archivedOffset,
+      deletableOffset: Math.min(Math.max(startOffset, state?.localStartOffset ?? 0), archivedOffset),
+    }
+    this.#bounds.set(replica, bounds)
+    return bounds
   }
 
   #checkStore(topic: TopicMetadata, partition: number): void {

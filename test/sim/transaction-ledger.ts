@@ -19,7 +19,7 @@ import { readPlainRecords, splitBatches } from '../../protocol/records/batch-rea
 import { readMarker } from '../../protocol/records/control-batch.ts'
 import type { SimCluster } from './cluster.ts'
 import type { Life } from './node.ts'
-import { must } from './oracles.ts'
+import { Broken, must } from './oracles.ts'
 
 export interface LedgerRecord {
   /** `topic-partition@offset`. */
@@ -48,6 +48,8 @@ export class PartitionLedger {
   /** The batches that leaders have appended and that are not committed yet, by leader epoch and offset. */
   readonly #appended = new Map<string, Buffer>()
   readonly #decided: (record: LedgerRecord) => void
+  /** A summary of `open` for the checks that run after every event. */
+  #openStarts: readonly TransactionStart[] = []
 
   constructor(topic: string, partition: number, decided: (record: LedgerRecord) => void) {
     this.topic = topic
@@ -56,7 +58,17 @@ export class PartitionLedger {
   }
 
   get stableOffset(): number {
-    return this.open.values().next().value?.[0]?.offset ?? this.endOffset
+    return this.#openStarts[0]?.firstOffset ?? this.endOffset
+  }
+
+  /** Whether these are the open transactions, in order. */
+  hasExactlyOpen(transactions: Iterable<TransactionStart>): boolean {
+    let count = 0
+    for (const { producerId, firstOffset } of transactions) {
+      const expected = this.#openStarts[count++]
+      if (expected?.producerId !== producerId || expected.firstOffset !== firstOffset) return false
+    }
+    return count === this.#openStarts.length
   }
 
   /** Copies the batches that a leader has appended from `offset` on, and processes those below its high watermark. */
@@ -71,6 +83,7 @@ export class PartitionLedger {
       must(batch !== undefined, () => `${name} has committed a batch (${key}) that no leader has appended`)
       this.#appended.delete(key)
       this.#commit(batch as Buffer)
+      this.#openStarts = Array.from(this.open, ([producerId, [first]]) => ({ producerId, firstOffset: first?.offset }))
     }
   }
 
@@ -100,6 +113,11 @@ export class PartitionLedger {
     record.decidedOffset = this.endOffset - 1
     this.#decided(record)
   }
+}
+
+interface TransactionStart {
+  readonly producerId: number
+  readonly firstOffset: number | undefined
 }
 
 /** A leader's offsets at its last check. */
@@ -150,29 +168,31 @@ export class TransactionLedger {
   }
 
   #checkLeader(nodeId: number, partition: Partition, ledger: PartitionLedger): void {
-    const { leaderEpoch, stableOffset, highWatermark, log, name } = partition
+    const { leaderEpoch, stableOffset, highWatermark, log } = partition
     const last = this.#leaders.get(partition)
     const before = last?.leaderEpoch === leaderEpoch ? last : undefined
     const from = Math.min(before?.logEndOffset ?? log.epochEnd(leaderEpoch - 1).endOffset, log.logEndOffset)
     if (from < log.logEndOffset || highWatermark > ledger.endOffset) ledger.follow(partition, from)
-    must(
-      stableOffset <= highWatermark && stableOffset >= (before?.stableOffset ?? 0),
-      () =>
-        `the last stable offset of ${name} on node ${nodeId} moves from ${before?.stableOffset} to ${stableOffset} (high watermark ${highWatermark})`,
-    )
-    this.#leaders.set(partition, { leaderEpoch, logEndOffset: log.logEndOffset, stableOffset })
+    if (!(stableOffset <= highWatermark && stableOffset >= (before?.stableOffset ?? 0)))
+      throw new Broken(
+        `the last stable offset of ${partition.name} on node ${nodeId} moves from ${before?.stableOffset} to ${stableOffset} (high watermark ${highWatermark})`,
+      )
+    if (before?.logEndOffset !== log.logEndOffset || before.stableOffset !== stableOffset)
+      this.#leaders.set(partition, { leaderEpoch, logEndOffset: log.logEndOffset, stableOffset })
   }
 }
 
 /** Checks a replica whose high watermark is the end of the ledger. */
-function checkReplica(nodeId: number, { log, name, stableOffset }: Partition, ledger: PartitionLedger): void {
-  must(
-    stableOffset === ledger.stableOffset,
-    () => `the last stable offset of ${name} on node ${nodeId} is ${stableOffset}, but the markers give ${ledger.stableOffset}`,
-  )
+function checkReplica(nodeId: number, partition: Partition, ledger: PartitionLedger): void {
+  const { log, stableOffset } = partition
+  if (stableOffset !== ledger.stableOffset)
+    throw new Broken(
+      `the last stable offset of ${partition.name} on node ${nodeId} is ${stableOffset}, but the markers give ${ledger.stableOffset}`,
+    )
   const open = log.transactions?.open
   if (log.logEndOffset !== ledger.endOffset || (open?.size ?? 0) + ledger.open.size === 0) return
+  if (open !== undefined && ledger.hasExactlyOpen(open.values())) return
   const actual = Array.from(open?.values() ?? [], ({ producerId, firstOffset }) => `${producerId}@${firstOffset}`).join()
   const expected = Array.from(ledger.open, ([producerId, [first]]) => `${producerId}@${first?.offset}`).join()
-  must(actual === expected, () => `${name} on node ${nodeId} has the open transactions [${actual}], but the markers give [${expected}]`)
+  throw new Broken(`${partition.name} on node ${nodeId} has the open transactions [${actual}], but the markers give [${expected}]`)
 }
