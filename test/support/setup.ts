@@ -1,6 +1,7 @@
 /** Vitest evaluates this file before each test file, even if the worker has run another one. */
 import { flushCompileCache } from 'node:module'
 import { afterAll } from 'vitest'
+import './direct-imports.ts'
 import { registerSharedHooks } from './shared-hooks.ts'
 
 registerSharedHooks()
