@@ -12,6 +12,7 @@ import {
   ISOLATED,
   MOCKING,
   SEARCHES,
+  SIMULATED,
   SLOW_UNIT,
   SMOKE,
   UNIT,
@@ -53,7 +54,7 @@ export default defineConfig({
     teardownTimeout: 10_000,
     projects: [
       // Without isolation, a worker loads the project's modules once instead of once per file.
-      project('unit', { include: UNIT, exclude: [...SLOW_UNIT, ...SEARCHES], isolate: false }),
+      project('unit', { include: UNIT, exclude: [...SLOW_UNIT, ...SEARCHES, ...SIMULATED], isolate: false }),
       project('smoke', { include: SMOKE, isolate: false }),
       project('slow-unit', { include: SLOW_UNIT, exclude: [...SEARCHES, ...EXTENDED], isolate: false }),
       project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...ISOLATED, ...MOCKING, ...EXTENDED], isolate: false }),
@@ -61,6 +62,7 @@ export default defineConfig({
       project('chaos', { include: CHAOS, sequence: { groupOrder: 1 } }),
       project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
       project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
+      project('simulated', { include: SIMULATED, exclude: EXTENDED, isolate: false, testTimeout: 3_600_000, hookTimeout: 3_600_000 }),
       project('e2e', { include: E2E, exclude: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
       project('extended', { include: EXTENDED, testTimeout: 900_000, hookTimeout: 900_000 }),
       project('extended-chaos', { include: EXTENDED_CHAOS, testTimeout: 900_000, sequence: { groupOrder: 1 } }),

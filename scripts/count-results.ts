@@ -16,7 +16,7 @@ interface TestFile {
   readonly assertionResults: readonly { readonly fullName: string; readonly status: string }[]
 }
 
-const TEST_STEPS = ['tests', 'slow-tests']
+const TEST_STEPS = ['tests', 'slow-tests', 'simulated-tests']
 
 const [directory = '', passedSteps = '', failedSteps = ''] = process.argv.slice(2)
 const stepsOf = (list: string): string[] => list.split(' ').filter((step) => step !== '')

@@ -8,7 +8,7 @@ import { matchesGlob } from 'node:path'
 
 export const FAST_PROJECTS = ['unit', 'smoke']
 
-/** Tests of one component. Those in `SLOW_UNIT` and `SEARCHES` run in those projects instead. */
+/** Tests of one component. Those in `SLOW_UNIT`, `SEARCHES` and `SIMULATED` run in those projects instead. */
 export const UNIT = ['test/{architecture,broker,client,console,controller,log,protocol,runtime,schemas,sim,testing}/**/*.test.ts']
 
 /** The integration tests that `npm test` runs: each feature on real sockets, including secured three-node clusters and failover. */
@@ -29,8 +29,6 @@ export const SLOW_UNIT = [
   'test/controller/{raft-stores,raft/kraft}.test.ts',
   'test/log/{compaction-crash,compaction-model,flipped-bits,time-lookup-race}.test.ts',
   'test/protocol/scatter-message.test.ts',
-  'test/sim/pipelines/**/*.test.ts',
-  'test/sim/scenarios/!(healthy|leaders).test.ts',
   // These use real delays or force a garbage collection.
   'test/broker/{partitions/waiting,transport/kafka/connection}.test.ts',
   'test/client/{batch-buffers,changed-topics,cluster,cluster-properties,consumer,names-and-proxies,producer-properties,producer-rules}.test.ts',
@@ -70,6 +68,9 @@ export const MOCKING = ['test/integration/transport/grpc-inside.test.ts', 'test/
 /** Minutes of pure computation in child processes. `.ci/run` runs them at low priority beside the other tests. */
 export const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 'test/crash/{crash,level}.test.ts']
 
+/** Simulated clusters. `.ci/run` runs them at low priority too, so they must not depend on real time or set their own timeouts. */
+export const SIMULATED = ['test/sim/pipelines/**/*.test.ts', 'test/sim/scenarios/!(healthy|leaders).test.ts']
+
 /** Tests that clone, install and pack the project as a user would. */
 export const E2E = ['test/e2e/**/*.test.ts']
 
@@ -108,5 +109,5 @@ export function matches(path: string, globs: readonly string[]): boolean {
 }
 
 export function isFast(path: string): boolean {
-  return matches(path, SMOKE) || (matches(path, UNIT) && !matches(path, [...SLOW_UNIT, ...SEARCHES]))
+  return matches(path, SMOKE) || (matches(path, UNIT) && !matches(path, [...SLOW_UNIT, ...SEARCHES, ...SIMULATED]))
 }

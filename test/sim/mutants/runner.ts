@@ -30,7 +30,7 @@ const PASSED: Outcome = { kind: 'passed', where: '', what: '' }
 /** Runs the tests with `mutant` injected, or on the unmodified code if it is undefined. */
 export async function runTests(tests: readonly string[], mutant: string | undefined): Promise<Outcome> {
   const vitest = join(root, 'node_modules/vitest/vitest.mjs')
-  const projects = ['*unit', 'searches', 'smoke', 'integration', 'extended'].map((name) => `--project=${name}`)
+  const projects = ['*unit', 'searches', 'simulated', 'smoke', 'integration', 'extended'].map((name) => `--project=${name}`)
   return outcomeOfTests(await run([vitest, 'run', ...projects, '--reporter=json', '--bail=1', ...tests], mutant))
 }
 

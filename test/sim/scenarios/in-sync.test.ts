@@ -232,7 +232,7 @@ describe('health', () => {
       await s.until('it says so itself', () => reasonsOf(s, c).some((code) => code === 'FENCED' || code === 'NO_CONTROLLER'))
     }))
 
-  it('tracks link outages of 1 to 200 ms: healthy means fully replicated', { timeout: 60_000 + BLIPS * 50 }, () =>
+  it('tracks link outages of 1 to 200 ms: healthy means fully replicated', () =>
     play({ nodeCount: 4, seed: 20 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
       const all = [a, b, c, controller]
@@ -254,8 +254,7 @@ describe('health', () => {
       }
       await s.untilInSync(a, b, c)
       await s.until('all is well', () => all.every((id) => reasonsOf(s, id).length === 0))
-    }),
-  )
+    }))
 })
 
 describe('a controller', () => {
