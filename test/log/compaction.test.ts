@@ -43,6 +43,18 @@ describe('compaction', () => {
     expect(findings.filter(({ severity }) => severity === 'damage')).toEqual([])
   })
 
+  it('copies batches unchanged while its write buffer grows, fills up and is bypassed', async () => {
+    const { log, world } = await openFresh(compactedConfig({ segmentBytes: 16_000_000, maxMessageBytes: 2_000_000 }))
+    await putAll(log, 'k0=obsolete')
+    for (const [n, bytes] of [1, 1000, 10, 50_000, 600_000, 600_000, 1_100_000, 1].entries())
+      await putKeyed(log, [[`k${n}`, `${n}`.repeat(bytes)]])
+    await roll(log, world)
+    const kept = Buffer.concat(await batchesOf(log, 1))
+    await compact(log, world)
+    expect((await recordsOf(log))[0]?.offset).toBe(1)
+    expect(Buffer.concat(await batchesOf(log, 1)).equals(kept)).toBe(true)
+  })
+
   it('finds the next record after a removed one, by offset and by time', async () => {
     const { log, world } = await openFresh()
     for (let n = 0; n < 8; n++) await putKeyed(log, [[n === 4 ? 'x' : 'a', `${n}`]], { timestampMs: 1000 * n })
