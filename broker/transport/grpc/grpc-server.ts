@@ -125,6 +125,8 @@ function admitCalls(server: grpc.Server, slices: TimeSlices): void {
         if (stream.destroyed || stream.closed) return
         dropInvalidHeaders(headers)
         for (const listener of listeners) listener(stream, headers, ...rest)
+        // A stream without messages, such as a peer's ping, ends even if nothing reads it. grpc-js would wait for that event forever.
+        if (stream.readableEnded) stream.emit('end')
       })
     })
   }
