@@ -4,6 +4,8 @@ import type net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
 import { NEVER_MS, watchConnection } from '../../../protocol/grpc/connection-watch.ts'
 import { http2OptionsOf, http2ServersOf } from '../../../protocol/grpc/grpc-inside.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
+import type { Timers } from '../../../runtime/runtime.ts'
 import type { Limits } from '../../config/node-config.ts'
 import { TimeSlices } from '../../limits/time-slices.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
@@ -26,6 +28,9 @@ export interface GrpcServer {
 
 /** Short, because the first request of each call follows in the same turn, and takes several times as long. */
 const ADMISSION_SLICE_MS = 5
+
+/** How long a shutdown waits for the calls that it has cancelled. */
+const CANCEL_WAIT_MS = 200
 
 /** `identify` is the interceptor that authenticates callers. It is undefined if authentication is disabled. */
 export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCount: number, identify?: grpc.ServerInterceptor): GrpcServer {
@@ -56,15 +61,19 @@ export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCou
       watchConnection(socket, { quietMs, sendingMs: quietMs, firstByteMs: quietMs, isAwaited: () => true, onTimeout })
       injectors[listenerIndex]?.injectConnection(socket)
     },
-    shutdown: (graceMs) => shutdown(server, injectors, graceMs),
+    shutdown: (graceMs) => shutdown(server, injectors, runtime.timers, graceMs),
   }
 }
 
-async function shutdown(server: grpc.Server, injectors: readonly grpc.ConnectionInjector[], graceMs: number): Promise<void> {
+async function shutdown(
+  server: grpc.Server,
+  injectors: readonly grpc.ConnectionInjector[],
+  timers: Timers,
+  graceMs: number,
+): Promise<void> {
   for (const injector of injectors) injector.drain(graceMs)
-  await new Promise<void>((resolve) => {
-    server.tryShutdown(() => resolve())
-  })
+  // grpc-js never calls back if a session has been destroyed and has not emitted `close` yet.
+  await waitAtMost(timers, graceMs + CANCEL_WAIT_MS, new Promise((resolve) => server.tryShutdown(resolve)))
   for (const injector of injectors) injector.destroy()
 }
 
