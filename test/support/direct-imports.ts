@@ -4,7 +4,8 @@
  */
 import { registerHooks } from 'node:module'
 
-if (process.env['VITEST_MODE'] !== 'WATCH')
+// If Node cannot strip types, Vite loads the sources instead.
+if (process.features.typescript && process.env['VITEST_MODE'] !== 'WATCH')
   registerHooks({
     resolve(specifier, context, nextResolve) {
       if (!specifier.startsWith('.') || !specifier.endsWith('.ts')) return nextResolve(specifier, context)
