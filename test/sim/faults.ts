@@ -19,7 +19,11 @@ interface Fault {
 
 const FAULTS: readonly Fault[] = [
   { name: 'kill', weight: 3, begin: ({ cluster }, node) => (node.kill(), cluster.trace.say(`n${node.nodeId}`, 'KILLED')) },
-  { name: 'power', weight: 3, begin: ({ cluster }, node) => (node.losePower(), cluster.trace.say(`n${node.nodeId}`, 'POWER LOST')) },
+  {
+    name: 'power',
+    weight: 3,
+    begin: (faults, node) => (faults.losePower(node), faults.cluster.trace.say(`n${node.nodeId}`, 'POWER LOST')),
+  },
   { name: 'power of all', weight: 0.4, begin: (faults) => faults.losePowerOfAll() },
   { name: 'kill all', weight: 0.3, begin: ({ cluster }) => cluster.nodes.forEach((node) => node.kill()) },
   { name: 'stop all', weight: 0.3, begin: (faults) => faults.cluster.nodes.forEach((node) => faults.stop(node)) },
@@ -163,8 +167,13 @@ export class Faults {
     this.cluster.trace.say(`n${node.nodeId}`, 'STARTED')
   }
 
+  /** Spares a disk that is being damaged, because a power loss would suspend those file operations forever. */
+  losePower(node: SimNode): void {
+    if (node !== this.#beingDamaged) node.losePower()
+  }
+
   losePowerOfAll(): void {
-    for (const node of this.cluster.nodes) node.losePower()
+    for (const node of this.cluster.nodes) this.losePower(node)
     this.cluster.trace.say('!', 'POWER LOST everywhere')
   }
 
