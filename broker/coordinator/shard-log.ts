@@ -6,7 +6,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import { nextTurn } from '../../runtime/turns.ts'
-import { readLog, verifyRead } from '../partitions/log-reads.ts'
+import { readLog } from '../partitions/log-reads.ts'
 import type { Reached } from '../partitions/offset-waiters.ts'
 import type { Partition } from '../partitions/partition.ts'
 
@@ -81,11 +81,7 @@ export class PartitionShardLog implements ShardLog {
       const batches = await readLog(log, offset, endOffset, REPLAY_STEP_BYTES)
       if (batches.length === 0) break
       for (const batch of batches) {
-        const records = await readRecords(batch).catch(async (error: unknown) => {
-          await verifyRead(log, offset, endOffset, REPLAY_STEP_BYTES)
-          throw error
-        })
-        for (const record of records) apply(record.key, record.value)
+        for (const record of await readRecords(batch)) apply(record.key, record.value)
         offset = readLastOffset(batch) + 1
       }
       await nextTurn(this.#runtime.timers)

@@ -8,8 +8,9 @@ import {
   readProducerId,
   readRecordCount,
 } from '../../protocol/records/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/records/batch-reader.ts'
+import { readRecords } from '../../protocol/records/batch-reader.ts'
 import { readMarker } from '../../protocol/records/control-batch.ts'
+import { readLog } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
 
 /** Larger batches are not decoded, because their records would take too much memory. */
@@ -57,5 +58,5 @@ export async function readLastBatch({ records, log }: Partition): Promise<Buffer
   const { logStartOffset, logEndOffset } = records
   if (logEndOffset <= logStartOffset) return undefined
   await log.flush()
-  return (await records.read(logEndOffset - 1, 1, logEndOffset)).flatMap(splitBatches)[0]
+  return (await readLog(records, logEndOffset - 1, logEndOffset, 1, 'uncommitted'))[0]
 }

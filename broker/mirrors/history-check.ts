@@ -1,6 +1,6 @@
 /** Detects a source that has replaced copied records without changing its leader epoch or topic id. */
 import { readBaseOffset, readLastOffset, readRecordCount } from '../../protocol/records/batch-header.ts'
-import { splitBatches } from '../../protocol/records/batch-reader.ts'
+import { readLog } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { importBatches } from './batches.ts'
 import { firstDifference } from './compare.ts'
@@ -29,8 +29,8 @@ export async function isHistoryReplaced({ records, log }: Partition, range: Copi
   const theirs = lastBelow(fetched, localEnd) ?? (await searchBackwards(range, Math.max(range.startOffset, records.logStartOffset)))
   if (theirs === undefined) return false
   await log.flush()
-  const ours = await records.read(Math.min(readLastOffset(theirs), localEnd - 1), 1, localEnd)
-  return (await firstDifference([theirs], ours.flatMap(splitBatches), true)) !== undefined
+  const ours = await readLog(records, Math.min(readLastOffset(theirs), localEnd - 1), localEnd, 1, 'uncommitted')
+  return (await firstDifference([theirs], ours, true)) !== undefined
 }
 
 async function searchBackwards(range: CopiedRange, startOffset: number): Promise<Buffer | undefined> {

@@ -43,8 +43,6 @@ export interface RegistryHost extends PartitionHost {
   closed(partition: Partition): void
   /** Called when the log of a replica cannot be opened. */
   unreadable(replica: { readonly topic: string; readonly topicId: string; readonly partition: number }, error: TidemarkError): void
-  /** True if the replica is corrupt and leadership is about to move to another replica. */
-  isRelinquished(replica: { readonly topic: string; readonly partition: number }): boolean
   /** Looks up a partition that has no replica on this node. */
   metadataOf(topic: string, partition: number): RemotePartition | undefined
 }

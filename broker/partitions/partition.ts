@@ -36,6 +36,8 @@ export interface PartitionHost {
   /** False if the node's disk is full. */
   hasRoom(nodeId: number): boolean
   isDegraded(nodeId: number): boolean
+  /** True if the local replica is corrupt, and leadership is about to move away from it. */
+  isRelinquished(replica: { readonly topic: string; readonly partition: number }): boolean
   machineOf(nodeId: number): number
   /** The address at which clients reach a node. */
   addressOf(nodeId: number): { readonly host: string; readonly port: number } | undefined
@@ -120,6 +122,10 @@ export class Partition implements LogListener, ParkingPlace {
   /** All retained records, including those that are only in the archive. */
   get records(): PartitionRecords {
     return this.#tiered ?? this.#log
+  }
+
+  get isRelinquished(): boolean {
+    return this.#host.isRelinquished(this)
   }
 
   get archiveState(): ArchiveState | undefined {

@@ -12,8 +12,6 @@ export interface DamageView {
   list(): readonly { readonly topic: string; readonly partition: number; readonly error: TidemarkError }[]
   /** Called on the leader when a replica that should have all committed records is missing some. */
   lacksRecords(partition: Partition, replicaId: number): void
-  /** Whether leadership of the damaged replica is being transferred to another one. */
-  isRelinquished(replica: { readonly topic: string; readonly partition: number }): boolean
 }
 
 export interface PartitionServices extends AccessServices {

@@ -2,12 +2,13 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { readLog } from '../partitions/log-reads.ts'
+import { readPartition } from '../partitions/log-reads.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { fetchPartition } from '../records/operations/fetch.ts'
 import { requireLeaderPartition } from '../records/read-batches.ts'
 import type { RemoteNode } from '../records/remote-node.ts'
 import { type Router, THIS_NODE } from '../records/router.ts'
+import { fetchVerified } from '../records/verified-fetch.ts'
 
 type BatchAtDeps = Pick<PartitionServices, 'partitions'> & { readonly router: Router }
 
@@ -33,10 +34,11 @@ export async function batchAt(broker: BatchAtDeps, topic: TopicMetadata, partiti
 }
 
 async function localBatchAt(broker: BatchAtDeps, topic: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
-  const { records: log, stableOffset } = requireLeaderPartition(broker, { topic: topic.name, topicId: topic.topicId, partition })
+  const local = requireLeaderPartition(broker, { topic: topic.name, topicId: topic.topicId, partition })
+  const { records: log, stableOffset } = local
   if (offset < log.logStartOffset) return []
   if (offset >= stableOffset) throw notCommittedError(offset, stableOffset)
-  return readLog(log, offset, stableOffset, 1).catch((error: unknown) => {
+  return readPartition(local, offset, stableOffset, 1).catch((error: unknown) => {
     // Retention has deleted the record during the read.
     if (TidemarkError.from(error).code === 'OFFSET_OUT_OF_RANGE') return []
     throw error
@@ -45,7 +47,7 @@ async function localBatchAt(broker: BatchAtDeps, topic: TopicMetadata, partition
 
 async function remoteBatchAt(node: RemoteNode, topic: string, partition: number, offset: number): Promise<readonly Buffer[]> {
   const entry = { ...fetchPartition(topic, partition, offset), maxBytes: 1 }
-  const [result] = await node.fetch({ maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [entry] })
+  const [result] = await fetchVerified(node, { maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [entry] })
   if (result === undefined) throw new TidemarkError('INTERNAL', `the leader of ${topic}-${partition} returned no result`)
   // The record was deleted, or lost in an unclean leader election. The leader returns this error only if the record is definitely gone.
   if (result.error?.code === 'OFFSET_OUT_OF_RANGE') return []

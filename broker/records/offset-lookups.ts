@@ -11,7 +11,7 @@ import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import { Lazy } from '../../runtime/lazy.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
-import { readLog } from '../partitions/log-reads.ts'
+import { readPartition } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { TransactionalLookups } from './transactional-lookups.ts'
 
@@ -71,7 +71,8 @@ export class OffsetLookups {
     }
   }
 
-  async #read({ records: log, stableOffset }: Partition, from: number): Lookup {
+  async #read(partition: Partition, from: number): Lookup {
+    const { records: log, stableOffset } = partition
     let found: TimedOffset | undefined
     const select = (offset: number, timestampMs: number): 'skip' | 'stop' => {
       if (offset < from) return 'skip'
@@ -81,7 +82,7 @@ export class OffsetLookups {
     // Read batches until a record is found, because compaction may have removed every record of a batch.
     for (let next = from, isMissing = true; isMissing; ) {
       next = Math.max(next, log.logStartOffset)
-      const [batch] = next < stableOffset ? await readLog(log, next, stableOffset, 1) : []
+      const [batch] = next < stableOffset ? await readPartition(partition, next, stableOffset, 1) : []
       if (batch === undefined) break
       isMissing = await scanBatch(batch, { select }, this.#memory.scannerOptions)
       next = readLastOffset(batch) + 1

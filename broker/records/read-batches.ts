@@ -6,7 +6,7 @@ import { type RecordView, splitBatches } from '../../protocol/records/batch-read
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { Gaps } from '../../protocol/offset-gaps.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
-import { READ_STEP_BYTES, readLog } from '../partitions/log-reads.ts'
+import { READ_STEP_BYTES, type ReadIsolation, readPartition } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionServices } from '../partitions/services.ts'
 import { decodeRecords, type Selection, WINDOW_BYTES } from './decode-records.ts'
@@ -14,12 +14,11 @@ import type { LogPositionsDeps } from './log-positions.ts'
 import { lookUpPositions } from './log-positions.ts'
 import { fetchPartition } from './operations/fetch.ts'
 import { type Target, THIS_NODE } from './router.ts'
+import { fetchVerified } from './verified-fetch.ts'
 
 const TIMEOUT_MS = 10_000
 
 const UNREADABLE: ReadonlySet<ErrorCode> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED'])
-
-type ReadIsolation = 'committed' | 'uncommitted'
 
 export interface LogRange {
   readonly logStartOffset: number
@@ -56,7 +55,7 @@ export function readBatches(
     },
     remote: async (node) => {
       const entry = { ...fetchPartition(topic, partition, offset), topicId }
-      const [result] = await node.fetch({ isolation, maxWaitMs: 0, minBytes: 0, maxBytes: READ_STEP_BYTES, partitions: [entry] })
+      const [result] = await fetchVerified(node, { isolation, maxWaitMs: 0, minBytes: 0, maxBytes: READ_STEP_BYTES, partitions: [entry] })
       if (result?.error !== undefined && result.error.code !== 'OFFSET_OUT_OF_RANGE') throw result.error
       if (result === undefined || result.error !== undefined || offset >= result.highWatermark) throw notAvailable(target, offset)
       return result.batches.flatMap(splitBatches)
@@ -83,8 +82,7 @@ export async function readLocalBatches(
   isolation: ReadIsolation = 'committed',
 ): Promise<Buffer[]> {
   try {
-    if (isolation === 'uncommitted') return (await partition.records.read(offset, maxBytes, endOffset)).flatMap(splitBatches)
-    return await readLog(partition.records, offset, endOffset, maxBytes)
+    return await readPartition(partition, offset, endOffset, maxBytes, isolation)
   } catch (error) {
     throw TidemarkError.from(error).code === 'OFFSET_OUT_OF_RANGE' ? notAvailable(partition, offset) : error
   }

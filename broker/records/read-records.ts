@@ -1,8 +1,6 @@
 /** Reads and decodes the committed records of a local partition. A permit limits how many such reads a node runs at a time. */
-import { readLastOffset } from '../../protocol/records/batch-header.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
-import { readLog, verifyRead } from '../partitions/log-reads.ts'
+import { readPartition } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { type Decoded, decodeRecords, type Selection } from './decode-records.ts'
 
@@ -20,21 +18,15 @@ export async function readRecords(
   step: ReadStep,
 ): Promise<Decoded & { readonly batches: readonly Buffer[] }> {
   const { from, endOffset, stepBytes } = step
-  const { records: log } = partition
   const { logReads } = lease.memory
   const download = partition.download(from)
   if (download !== undefined) await download
   await logReads.acquire()
   try {
-    const batches = await readLog(log, from, endOffset, stepBytes)
-    const last = batches.at(-1)
+    const batches = await readPartition(partition, from, endOffset, stepBytes)
     // Compaction has removed all records between `from` and `endOffset`.
-    if (last === undefined) return { records: [], nextOffset: Math.max(endOffset, from + 1), stoppedAtMs: undefined, batches }
-    const decoded = await decodeRecords(lease, batches, step).catch(async (error: unknown) => {
-      if (TidemarkError.from(error).code === 'CORRUPT_BATCH') await verifyRead(log, from, readLastOffset(last) + 1, stepBytes)
-      throw TidemarkError.from(error)
-    })
-    return { ...decoded, batches }
+    if (batches.length === 0) return { records: [], nextOffset: Math.max(endOffset, from + 1), stoppedAtMs: undefined, batches }
+    return { ...(await decodeRecords(lease, batches, step)), batches }
   } finally {
     logReads.release()
   }

@@ -15,6 +15,7 @@ import { type FetchRequest, type FetchResponse, type FetchResult, fetch, fetchPa
 import { type ReadRecord, RecordMerge } from './record-merge.ts'
 import type { Router } from './router.ts'
 import { LONG_POLL_GRACE_MS } from './router.ts'
+import { fetchVerified } from './verified-fetch.ts'
 
 export type TopicReaderDeps = Pick<NodeServices, 'readMemory' | 'responseMemory' | 'view'> & FetchDeps & { readonly router: Router }
 
@@ -211,8 +212,8 @@ export class TopicReader {
         permissions: [['read', 'topic', this.#topic.name]],
         partitions: request.partitions,
         timeoutMs: request.maxWaitMs + LONG_POLL_GRACE_MS,
-        local: () => this.#fetchLocally(request, signal),
-        remote: async (node) => this.#hold(await node.fetch(request)),
+        local: () => fetchVerified({ fetch: (one) => this.#fetchLocally(one, signal) }, request),
+        remote: async (node) => this.#hold(await fetchVerified(node, request)),
       })
       return results.map((result) => ({ ...result, error: result.error && router.explain(result, result.error) }))
     } catch (error) {

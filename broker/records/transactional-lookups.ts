@@ -211,7 +211,7 @@ async function spansOf(view: LogView, from: number, upTo: number): Promise<{ spa
 async function* stepsOf({ partition: { records: log }, endOffset, isUncommitted }: LogView, from: number): AsyncGenerator<Step> {
   for (let nextOffset = from; nextOffset < endOffset; ) {
     const offset = Math.max(nextOffset, log.logStartOffset)
-    const read = await readWithAborted(log, offset, READ_STEP_BYTES, endOffset).catch((error: unknown) => {
+    const read = await readWithAborted(log, offset, READ_STEP_BYTES, endOffset, true).catch((error: unknown) => {
       if (TidemarkError.from(error).code !== 'OFFSET_OUT_OF_RANGE' || offset >= log.logStartOffset) throw error
     })
     if (read === undefined) continue

@@ -15,7 +15,7 @@ import { compressionOfNumber, loadCodec } from '../../../protocol/compression/co
 import { JOB_HEADER_PREFIX } from '../../../protocol/jobs/job-headers.ts'
 import { decompressIfSmall, scanBatch } from '../../../protocol/records/record-scanner.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'
-import { readLog } from '../../partitions/log-reads.ts'
+import { readPartition } from '../../partitions/log-reads.ts'
 import type { Partition } from '../../partitions/partition.ts'
 
 /** A scan for new records stops after the batch that brings the bytes read to this limit. */
@@ -41,11 +41,11 @@ export class BatchReader {
     from: number,
     count: number,
   ): Promise<{ readonly upTo: number; readonly offsets: readonly number[]; readonly mayHaveOptions: boolean }> {
-    const { records: log, stableOffset } = this.#partition
+    const { stableOffset } = this.#partition
     const offsets: number[] = []
     let upTo = from
     for (let readBytes = 0; offsets.length < count && upTo < stableOffset && readBytes < AHEAD_BYTES; ) {
-      const batches = await readLog(log, upTo, stableOffset)
+      const batches = await readPartition(this.#partition, upTo, stableOffset)
       // All remaining committed records were deleted.
       if (batches.length === 0) upTo = stableOffset
       for (const batch of batches) {
@@ -75,7 +75,8 @@ export class BatchReader {
     let read: readonly Buffer[] = []
     for (const offset of offsets) {
       if (offset < log.logStartOffset || (found.length > 0 && readLastOffset(found.at(-1) as Buffer) >= offset)) continue
-      if (read.length === 0 || readLastOffset(read.at(-1) as Buffer) < offset) read = await readLog(log, offset, stableOffset)
+      if (read.length === 0 || readLastOffset(read.at(-1) as Buffer) < offset)
+        read = await readPartition(this.#partition, offset, stableOffset)
       const batch = read.find((one) => readLastOffset(one) >= offset)
       if (batch !== undefined && readBaseOffset(batch) <= offset) found.push(batch)
     }

@@ -34,13 +34,13 @@ import type { RequestContext } from '../../access/request-context.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import { markerIfEmpty } from '../../partitions/gap-batches.ts'
 import type { Partition } from '../../partitions/partition.ts'
-import { leadershipUnknown, replicaCorrupt } from '../../partitions/partition-errors.ts'
+import { readErrorOf } from '../../partitions/log-reads.ts'
+import { leadershipUnknown } from '../../partitions/partition-errors.ts'
 import type { ParkedFetch, ParkingPlace } from '../../partitions/purgatory.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { RACK_REVIEW_MS, type RackDeps, RackFetch } from '../rack-fetch.ts'
 
-export type FetchDeps = RackDeps &
-  Pick<PartitionServices, 'catchUp' | 'checkServing' | 'counters' | 'damage' | 'partitions' | 'purgatory' | 'quotas'>
+export type FetchDeps = RackDeps & Pick<PartitionServices, 'catchUp' | 'checkServing' | 'counters' | 'partitions' | 'purgatory' | 'quotas'>
 
 /** The response size for requests without `maxBytes`. By default, gRPC clients reject messages larger than 4 MiB. */
 const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
@@ -385,10 +385,8 @@ class FetchOperation implements PendingFetch {
       this.#broker.counters.coldReadCount++
       this.#rack?.confirm(partition, entry)
       return this.#resultOf(partition, read, budgetBytes, isFirst)
-    } catch (caught) {
-      const error = TidemarkError.from(caught)
-      const isRelinquished = error.code === 'CORRUPT_LOG' && this.#broker.damage()?.isRelinquished(entry) === true
-      return failedResult(entry, isRelinquished ? replicaCorrupt(`${entry.topic}-${entry.partition}`) : error)
+    } catch (error) {
+      return failedResult(entry, readErrorOf(partition, error))
     } finally {
       this.#memory.release(budgetBytes)
     }

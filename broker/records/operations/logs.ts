@@ -11,6 +11,7 @@ import { onlyAllowed } from '../../access/only-allowed.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { checkCount } from '../../limits/request-checks.ts'
+import { readErrorOf } from '../../partitions/log-reads.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { OffsetLookups } from '../offset-lookups.ts'
@@ -141,7 +142,9 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
         await broker.catchUp.ensureAll([{ topic, partition: number }])
         const partition = broker.partitions.find(topic, number, undefined)
         partition.checkLeadership(leaderEpoch)
-        const lookup = findOffset(broker, partition, target, isUncommitted)
+        const lookup = findOffset(broker, partition, target, isUncommitted).catch((error: unknown) => {
+          throw readErrorOf(partition, error)
+        })
         const isArchived = target.kind === 'offset' && partition.isTiered && target.offset < partition.log.logStartOffset
         const found = await (isArchived ? withinArchiveWait(broker, lookup) : lookup)
         return { topic, partition: number, error: undefined, ...found, leaderEpoch: partition.leaderEpoch }
