@@ -22,7 +22,7 @@ const COPIED = new TidemarkError('BUSY')
 function lettersWith({ epoch = 3, stableOffset = 8, isKnown = true }): DeadLetterWriter {
   const batch = batchOf(['x'])
   patchBatch(batch, 0, 7, epoch)
-  const log = { logStartOffset: 0, read: () => Promise.resolve([batch]) }
+  const log = { logStartOffset: 0, readCached: () => undefined, read: () => Promise.resolve([batch]) }
   const partition = {
     stableOffset,
     log,

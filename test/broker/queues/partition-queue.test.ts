@@ -25,7 +25,7 @@ interface Options extends Pick<PartitionQueueParts, 'decide' | 'isPaused'> {
 
 /** A queue of a partition with five records. */
 function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = [], ...parts }: Options): PartitionQueue {
-  const log = { logStartOffset: 0, read: () => Promise.resolve(batches) }
+  const log = { logStartOffset: 0, readCached: () => undefined, read: () => Promise.resolve(batches) }
   const partition = {
     name: 'jobs-0',
     highWatermark: 5,

@@ -43,7 +43,7 @@ const READS: Record<string, (cluster: Deployment) => Promise<unknown>> = {
     await withCorruptJob(cluster)
     const response = await cluster.fetch('/topics/jobs/records?from=0')
     const body = (await response.json()) as { records: { value: string }[] }
-    return response.ok ? body.records[0]?.value : Promise.reject(body)
+    return response.ok ? body.records[0]?.value : Promise.reject(Object.assign(new Error(), body))
   },
   async 'a lookup by timestamp'(cluster) {
     await withCorruptJob(cluster)
@@ -80,7 +80,7 @@ const READS: Record<string, (cluster: Deployment) => Promise<unknown>> = {
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
-  it.each(Object.entries(READS))(isSecured ? '%s continues on another replica' : '%s reports the corrupt log', async (_, read) => {
+  it.each(Object.entries(READS))(`%s ${isSecured ? 'continues on another replica' : 'reports the corrupt log'}`, async (_, read) => {
     const cluster = await deploy({ ...COLD, failover: true })
     if (isSecured) return expect(await read(cluster)).toBe(VALUE)
     await expect(read(cluster)).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
