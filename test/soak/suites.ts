@@ -7,6 +7,12 @@ import type { Suite } from './soak.ts'
 /** The time that a chaos run needs to start, to recover from its last fault and to check its history. */
 const CHAOS_OVERHEAD_SECONDS = 45
 
+/**
+ * With the default clients, six nodes on two slow cores need over a second per request. The groups then cannot keep their 3 s sessions,
+ * even without a fault. `chaos --overload` is the test for that condition.
+ */
+const FEWER_CLIENTS = '--producers 2 --readers 1 --members 2 --workers 2 --kafka 1 --http 1 --rate 25'
+
 export const SUITES: readonly Suite[] = [
   simulation('simulation', 8, '--again 10'),
   { name: 'pipelines', minSeconds: 10, command: (seed, seconds) => `npm run sim:pipelines -- --from ${seed} --seeds ${seconds - 5}` },
@@ -51,10 +57,10 @@ export const SUITES: readonly Suite[] = [
   // In a shorter run, a workload may complete no operation, which is an anomaly.
   { ...chaos('chaos-all-features', 3, '--all-features'), whyUnavailable: () => (findWeed() === undefined ? S3_SERVER_MISSING : undefined) },
   // A period takes about a minute, and longer if the victim is on probation.
-  chaos('chaos-lasting', 3, '--lasting --auth --producers 2 --readers 1 --members 2 --workers 2 --kafka 1 --http 1 --rate 25'),
-  chaos('chaos-machines', 1, '--cores 4'),
+  chaos('chaos-lasting', 3, `--lasting --auth ${FEWER_CLIENTS}`),
+  chaos('chaos-machines', 1, `--cores 4 ${FEWER_CLIENTS}`),
   chaos('chaos-racks', 1, '--racks'),
-  chaos('chaos-split', 1, '--roles split'),
+  chaos('chaos-split', 1, `--roles split ${FEWER_CLIENTS}`),
   { ...chaos('chaos-namespaces', 1, '--network namespaces'), whyUnavailable: whyNoNamespaces },
 ]
 
