@@ -40,9 +40,10 @@ const OF_KAFKA_CONSUMERS: readonly ErrorCode[] = [
 ]
 /**
  * @platformatic/kafka repeats ListOffsets with the same leader epoch, and refreshes its metadata only once. Two elections during that call
- * end its stream with this error, at most `STALE_EPOCH_MS` after the cluster has recovered.
+ * end its stream with the first error. It does not refresh its metadata after the second, which a node returns until it learns of an
+ * election. Both are allowed until `STALE_EPOCH_MS` after the cluster has recovered.
  */
-const STALE_EPOCH: ErrorCode = 'FENCED_LEADER_EPOCH'
+const STALE_EPOCHS: readonly string[] = ['FENCED_LEADER_EPOCH', 'UNKNOWN_LEADER_EPOCH'] satisfies ErrorCode[]
 const STALE_EPOCH_MS = 15_000
 /**
  * Errors allowed for commits, jobs and topic changes alike: a call fails with its last error if a node is unresponsive or shutting down.
@@ -93,7 +94,8 @@ export function checkErrors(history: readonly Entry[]): Anomaly[] {
     if (entry.op === 'start' && 'library' in entry && entry.library !== undefined) ofKafka.set(process, entry.library)
     if (entry.op === 'fault') staleUntil = Number.POSITIVE_INFINITY
     if (entry.op === 'whole') staleUntil = Math.min(staleUntil, entry.t + STALE_EPOCH_MS)
-    if (entry.op === 'break' && entry.error === STALE_EPOCH && ofKafka.get(process) === 'platformatic' && entry.t < staleUntil) continue
+    if (entry.op === 'break' && STALE_EPOCHS.includes(entry.error) && ofKafka.get(process) === 'platformatic' && entry.t < staleUntil)
+      continue
     if (entry.op === 'break') expect(`${process}`, entry.error, isDiskFull ? [...OF_KAFKA_CONSUMERS, ...OF_FULL_DISKS] : OF_KAFKA_CONSUMERS)
     if (entry.op === 'die') anomalies.push({ kind: 'wrong-error', what: `${process} ended with ${entry.error}` })
     if (entry.op === 'change' && entry.type === 'invoke') verbs.set(`${process} ${entry.id}`, entry.verb)
