@@ -26,10 +26,15 @@ export async function readLog(
   maxBytes: number = READ_STEP_BYTES,
   isolation: ReadIsolation = 'committed',
 ): Promise<Buffer[]> {
-  const isCold = log.readCached(from, 1, endOffset) === undefined
+  const isCold = isColdRead(log, from, endOffset)
   const read =
     isolation === 'committed' ? readCommitted(log, from, maxBytes, endOffset, isCold) : log.read(from, maxBytes, endOffset, isCold)
   return (await read).flatMap(splitBatches)
+}
+
+/** Whether a read misses the tail cache. Only such reads are verified, because verification bypasses the cache. */
+export function isColdRead(log: TransactionalLog, from: number, endOffset: number): boolean {
+  return log.readCached(from, 1, endOffset) === undefined
 }
 
 /** Like `readLog`, but includes archived records, and corruption is a retriable error if another replica is about to take over. */

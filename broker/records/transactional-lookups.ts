@@ -22,7 +22,7 @@ import { scanBatch } from '../../protocol/records/record-scanner.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
 import { BoundedCache } from '../../runtime/bounded-cache.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
-import { READ_STEP_BYTES } from '../partitions/log-reads.ts'
+import { isColdRead, READ_STEP_BYTES } from '../partitions/log-reads.ts'
 import type { Partition } from '../partitions/partition.ts'
 
 /** `recordsFrom` counts exactly for about this many bytes after the first record. Beyond them, each offset counts as a record. */
@@ -211,7 +211,8 @@ async function spansOf(view: LogView, from: number, upTo: number): Promise<{ spa
 async function* stepsOf({ partition: { records: log }, endOffset, isUncommitted }: LogView, from: number): AsyncGenerator<Step> {
   for (let nextOffset = from; nextOffset < endOffset; ) {
     const offset = Math.max(nextOffset, log.logStartOffset)
-    const read = await readWithAborted(log, offset, READ_STEP_BYTES, endOffset, true).catch((error: unknown) => {
+    const isCold = isColdRead(log, offset, endOffset)
+    const read = await readWithAborted(log, offset, READ_STEP_BYTES, endOffset, isCold).catch((error: unknown) => {
       if (TidemarkError.from(error).code !== 'OFFSET_OUT_OF_RANGE' || offset >= log.logStartOffset) throw error
     })
     if (read === undefined) continue
