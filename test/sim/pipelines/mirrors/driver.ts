@@ -3,6 +3,7 @@ import type { Admin } from '../../../../client/admin/admin.ts'
 import type { PromotedPartition } from '../../../../client/index.ts'
 import { between, type Chance, pick, streamOf } from '../../../support/random.ts'
 import { FAULT_NAMES, Faults } from '../../faults.ts'
+import type { SimNode } from '../../node.ts'
 import { must } from '../../oracles.ts'
 import { checkSameBytes, untilConverged } from '../../recovery-checks.ts'
 import { reasonOf } from '../../trace.ts'
@@ -113,10 +114,7 @@ export class MirrorDriver {
   async #loseRecords(): Promise<void> {
     const clusters = this.#clusters
     const { source, target, link } = clusters
-    this.#heal()
-    await clusters.until('the source recovers', () => source.isWhole && source.stateOf('lossy')?.isr.length === 2)
-    const [leader, [follower]] = [source.leaderOf('lossy'), source.followersOf('lossy')]
-    if (this.#plan.loss !== 'recreated') follower?.kill()
+    const [leader, follower] = await this.#prepareLoss()
     await clusters.eventually('the source accepts records', () => this.#writers.send('lossy'))
     const { originals, copies } = this.#model
     await clusters.until('they are copied', () => copies.latest('lossy').positions[0] === originals.latest('lossy').highWatermarks[0])
@@ -143,6 +141,21 @@ export class MirrorDriver {
     await this.#injectFaults(1000, this.#faults[1])
     this.#heal()
     await clusters.until('the loss blocks the copy', () => Boolean(target.image.topics.get('lossy')?.mirror?.checkpoints[0]?.blocked))
+  }
+
+  /** Heals the source. Unless the topic is to be recreated, kills the follower of `lossy`, so that it becomes stale. */
+  async #prepareLoss(): Promise<[leader: SimNode | undefined, follower: SimNode | undefined]> {
+    const clusters = this.#clusters
+    const { source } = clusters
+    const isr = (): readonly number[] => source.stateOf('lossy')?.isr ?? []
+    this.#heal()
+    await clusters.until('the source recovers', () => source.isWhole && isr().length === 2)
+    const [leader, [follower]] = [source.leaderOf('lossy'), source.followersOf('lossy')]
+    if (this.#plan.loss === 'recreated') return [leader, follower]
+    follower?.kill()
+    await clusters.until('the ISR shrinks', () => isr().length < 2)
+    // A leader that was still stopping, or about to be fenced, can leave the killed follower as the last in-sync replica.
+    return source.leaderOf('lossy') === leader ? [leader, follower] : this.#prepareLoss()
   }
 
   /** The first attempts run during faults, and may be refused. */
