@@ -13,6 +13,7 @@ import { visibleTo } from '../../access/topic-visibility.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import { readErrorOf } from '../../partitions/log-reads.ts'
 import type { Partition } from '../../partitions/partition.ts'
+import { leadershipUnknown } from '../../partitions/partition-errors.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import type { OffsetLookups } from '../offset-lookups.ts'
 import type { LogView, TransactionalLookups } from '../transactional-lookups.ts'
@@ -279,6 +280,7 @@ export async function deleteRecords(
         const partition = broker.partitions.find(topic, number, topicId)
         partition.checkLeadership(undefined)
         if (partition.isMirrored) throw mirroredError(topic, 'delete records of')
+        if (dependsOnEnd(partition, before)) await confirmLeadership(broker, partition)
         const logStartOffset = await partition.records.deleteRecordsBefore(newLogStart(partition, before))
         // Audit now: the records are deleted on the leader even if waiting for the followers fails.
         const details = `partition ${number} below ${logStartOffset}`
@@ -290,6 +292,21 @@ export async function deleteRecords(
       }
     }),
   )
+}
+
+/**
+ * Whether a deletion would be refused, or would have no effect, only because of where this log ends. The followers do not confirm such a
+ * result, and a deposed leader lacks its successor's records. Other deletions need no controller, so that they can free a full disk.
+ */
+function dependsOnEnd({ highWatermark, metadata, records }: Partition, before: DeleteRecordsPartition['before']): boolean {
+  if (before === undefined || metadata.replicas.length === 1) return false
+  return before === 'high-watermark' ? records.logStartOffset >= highWatermark : before > highWatermark
+}
+
+async function confirmLeadership({ catchUp, config }: LogsDeps, partition: Partition): Promise<void> {
+  const isCurrent = await catchUp.sync()
+  partition.checkLeadership(undefined)
+  if (!isCurrent) throw leadershipUnknown(partition.name, config.nodeId)
 }
 
 /** Resolves when every in-sync replica has deleted the records. Without this wait, deleted records could reappear after a failover. */

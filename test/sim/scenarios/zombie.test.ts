@@ -81,6 +81,28 @@ describe('a stale leader that is partitioned from the cluster', () => {
       expect(zombie).toMatchObject({ isLeader: false, leaderEpoch })
       expect(zombie.log.logEndOffset).toBe(6)
     }))
+
+  it.each([
+    { $case: 'beforeOffset', value: 6 },
+    { $case: 'all', value: true },
+  ] as const)('neither refuses nor confirms the deletion of records that it lacks: %j', (target) =>
+    play({ nodeCount: 4 }, async (s) => {
+      const [a, b, c, controller] = s.nodesByController as [number, number, number, number]
+      await s.place(a, b, c)
+      await s.send(3)
+      s.acceptDeletion()
+      await s.cluster.run(s.admin.deleteRecords(TOPIC, 0, 3))
+      s.cut(a, [b, c, controller])
+      await s.until('another leads', () => s.state.leader > 0 && s.state.leader !== a)
+      await s.send(3)
+      const { client } = s.cluster.openClient()
+      const request = { partitions: [{ topic: TOPIC, topicId: Buffer.alloc(0), partition: 0, target }] }
+      const deleteAt = async (nodeId: number) =>
+        (await s.cluster.run(client.connection(addressOf(nodeId)).call('deleteRecords', request, { timeoutMs: 10_000 }))).partitions[0]
+      expect(await deleteAt(a)).toMatchObject({ error: { code: 'OFFSET_NOT_AVAILABLE' } })
+      expect(await deleteAt(s.state.leader)).toMatchObject({ error: undefined, logStartOffset: 6 })
+    }),
+  )
 })
 
 describe('the end offset of a partition', () => {
