@@ -10,7 +10,7 @@
  * - The log start offset of the current leader never decreases, not even in a failover.
  */
 import { chunkBytes, chunksOf, decodeChunk } from '../../broker/archive/chunks.ts'
-import { manifestFolder, partitionFolder } from '../../broker/archive/layout.ts'
+import { manifestFolder, numberOfManifest, parsePointKey, partitionFolder } from '../../broker/archive/layout.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
 import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
 import { EMPTY_IMAGE, type MetadataImage, type TopicMetadata } from '../../controller/metadata/image.ts'
@@ -137,7 +137,15 @@ export class ArchiveChecks {
     const older = hasClockSkew ? [] : this.points.all.slice(0, -1).map(({ key }) => key)
     await this.#until('expired points remain', () => older.filter((key) => bucket.objects.has(key)))
     const garbage = new Set(this.garbage(!hasClockSkew))
-    await this.#until('unlisted objects remain', () => this.garbage().filter((key) => garbage.has(key)))
+    const spared = hasClockSkew ? this.#foldersOfUnfinishedPoints([...garbage]) : []
+    const isDue = (key: string): boolean => garbage.has(key) && !spared.some((folder) => key.startsWith(folder))
+    await this.#until('unlisted objects remain', () => this.garbage().filter(isDue))
+  }
+
+  /** The partitions with a point manifest whose number is in the future. The sweep must assume that its point may still finish. */
+  #foldersOfUnfinishedPoints(keys: readonly string[]): string[] {
+    const newest = Math.max(this.#cluster.time.now(), parsePointKey(this.points.all.at(-1)?.key ?? '')?.number ?? 0)
+    return keys.filter((key) => key.includes('/points/') && numberOfManifest(key) > newest).map((key) => key.replace(/points\/[^/]+$/, ''))
   }
 
   #isInPoint(topic: string): boolean {

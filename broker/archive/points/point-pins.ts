@@ -31,7 +31,7 @@ export class PointPins {
     for (const known of [this.#starts, this.#spans]) for (const key of known.keys()) if (!exists(key)) known.delete(key)
     const manifests = unlisted.filter((key) => key.startsWith(pointManifestFolder(folder)))
     if (manifests.length === 0) return new Set()
-    const numbers = manifestsInUse(manifests.map(numberOfManifest), await services.recentPoints())
+    const numbers = manifestsInUse(manifests.toSorted().map(numberOfManifest), await services.recentPoints())
     const used = manifests.filter((key) => numbers.has(numberOfManifest(key)))
     const pinned = new Set(used)
     if (manifests.length === unlisted.length) return pinned

@@ -33,12 +33,16 @@ export function expiredPoints(points: readonly PointName[], nowMs: number, keptM
 }
 
 /**
- * Given the numbers of a partition's point manifests, returns those that must stay. A point uses the last manifest at or before its own
- * number. A manifest after the newest point may belong to one that is not finished yet, so an outdated list of points is safe.
+ * Given the numbers of a partition's point manifests, ordered by leader epoch and then by number, returns those that must stay. A point
+ * uses the last manifest at or before its own number. A manifest after the newest point may belong to one that is not finished yet, so an
+ * outdated list of points is safe.
+ *
+ * An earlier epoch has a higher number if the cluster stopped during an attempt while a clock was ahead. The last manifest in each of the
+ * two orders then stays, because the names do not show whether that attempt has finished.
  */
 export function manifestsInUse(numbers: readonly number[], points: readonly PointName[]): Set<number> {
   const sorted = numbers.toSorted((a, b) => a - b)
   const newest = points.at(-1)?.number ?? -1
-  const used = points.flatMap((point) => sorted.findLast((number) => number <= point.number) ?? [])
+  const used = [sorted, numbers].flatMap((order) => points.flatMap((point) => order.findLast((number) => number <= point.number) ?? []))
   return new Set([...used, ...sorted.filter((number) => number > newest)])
 }

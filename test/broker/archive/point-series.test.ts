@@ -46,6 +46,7 @@ it('keeps the last state of an idle cluster for archive.kept after it has change
 
 it('keeps the last manifest at or before each point, and those of unfinished points', () => {
   expect([...manifestsInUse([9, 1, 2, 4, 5, 8], [pointAt(3), pointAt(6), pointAt(7)])]).toEqual([2, 5, 8, 9])
+  expect([...manifestsInUse([9, 1, 2], [pointAt(10)])]).toEqual([9, 2])
   expect([...manifestsInUse([1, 2], [])]).toEqual([1, 2])
 })
 

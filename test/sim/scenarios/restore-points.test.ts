@@ -1,6 +1,6 @@
 /** Restore points of a busy cluster. `point-checks.ts` checks each point, and `restored-cluster.ts` restores and resumes them. */
 import { expect, it } from 'vitest'
-import { pointFolder, pointManifestFolder } from '../../../broker/archive/layout.ts'
+import { manifestName, numberOfManifest, pointFolder, pointManifestFolder } from '../../../broker/archive/layout.ts'
 import { EMPTY_REQUEST, HOLD_MAX_MS } from '../../../broker/archive/points/steps.ts'
 import { compactInternalTopics } from '../../support/internal-compaction.ts'
 import { ArchiveChecks } from '../archive-checks.ts'
@@ -80,6 +80,29 @@ it('a point whose upload arrives after it has expired is not the newest, and is 
     await s.until('it arrives', () => bucket.objects.has(late as string))
     expect(checks.points.all.at(-1)?.offsetOf(TOPIC, 0)).toBe(3)
     await s.until('it is deleted', () => !bucket.objects.has(late as string))
+  }))
+
+it('the manifest of an attempt that was abandoned while a clock was ahead does not displace the one in use', () =>
+  play({ config: ARCHIVE_CONFIG }, async (s) => {
+    const { bucket } = s.cluster
+    const checks = new ArchiveChecks(s.cluster, new TransactionLedger(s.cluster, { [TOPIC]: 1 }, () => {}))
+    await untilArchiving(s.cluster)
+    const { leader, leaderEpoch } = s.state
+    await s.lead((leader % 3) + 1)
+    await s.send(1)
+    await s.cluster.run(s.admin.archive.createPoint())
+    await s.advance(3000)
+    const folder = pointManifestFolder(checks.folderOf(TOPIC))
+    const inUse = bucket.keysIn(folder).at(-1) as string
+    const abandoned = folder + manifestName(leaderEpoch, numberOfManifest(inUse) + 5000)
+    bucket.objects.set(abandoned, { content: bucket.objects.get(inUse)?.content as Buffer, modifiedMs: 0 })
+    await s.advance(5000)
+    await s.cluster.run(s.admin.archive.createPoint())
+    expect(checks.points.all.at(-1)?.needs).toContain(inUse)
+    await s.advance(30_000)
+    expect(bucket.objects.has(inUse)).toBe(true)
+    await s.send(1)
+    await s.until('the abandoned manifest is swept', () => !bucket.objects.has(abandoned))
   }))
 
 /** Runs `script` with a requested point as the only one, and with the checks of every point. */
