@@ -97,6 +97,7 @@ export class LyingControllers {
   /** The number of fuzzed responses sent. */
   toldCount = 0
   #toldAtMs = 0
+  #toldOffset = 0
   readonly #world: TestWorld
   readonly #lie: Lie
 
@@ -137,19 +138,24 @@ export class LyingControllers {
     const before = this.asked.get(name) ?? 0
     this.asked.set(name, before + 1)
     const { clock, timers } = this.#world.runtime
-    if (name === this.#lie.call && this.#isLieDue(before, clock.now())) return this.#tell(call)
+    const { fromOffset = 0, maxWaitMs = 0 } = request as Partial<FetchMetadataRequest>
+    if (name === this.#lie.call && this.#isLieDue(before, fromOffset, clock.now())) return this.#tell(call)
     const sound = VALID_RESPONSES[name](request as never)
     if (TidemarkError.is(sound)) return call.fail(grpc.status.FAILED_PRECONDITION, sound.code, encodeErrorDetail(sound))
-    const { fromOffset = 0, maxWaitMs = 0 } = request as Partial<FetchMetadataRequest>
     if (fromOffset < BATCHES.length) return call.succeed(sound)
     // No new metadata: park the request.
     const timer = timers.after(maxWaitMs, () => call.succeed(sound))
     call.once('over', () => timer.cancel())
   }
 
-  #isLieDue(before: number, nowMs: number): boolean {
-    if (before === this.#lie.at) this.#toldAtMs = nowMs
-    return before === this.#lie.at || (this.#lie.isLasting && before > this.#lie.at && nowMs < this.#toldAtMs + LASTS_MS)
+  /** A poll from a later offset is not a retry: the node has applied the fuzzed metadata, and requests more without a backoff. */
+  #isLieDue(before: number, fromOffset: number, nowMs: number): boolean {
+    if (before === this.#lie.at) {
+      this.#toldAtMs = nowMs
+      this.#toldOffset = fromOffset
+      return true
+    }
+    return this.#lie.isLasting && before > this.#lie.at && fromOffset === this.#toldOffset && nowMs < this.#toldAtMs + LASTS_MS
   }
 
   #tell(call: UnaryCall): void {
