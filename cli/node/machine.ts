@@ -61,6 +61,8 @@ export async function runMachine({ nodes, secretFile, shutdownTimeoutMs, hasArch
   // The first node stops last, because the others may need its controller to transfer their leaderships.
   const exits = await Promise.all(additional.map((node) => node.stop(shutdownTimeoutMs + KILL_MARGIN_MS)))
   exits.unshift(await first.stop(shutdownTimeoutMs + KILL_MARGIN_MS))
+  for (const [index, { reason, isSilent }] of exits.entries())
+    if (isSilent) log.error('machine.node-exited', { nodeId: nodes[index]?.nodeId, reason })
   return exits.find(({ status }) => status !== EXIT.ok)?.status ?? EXIT.ok
 }
 

@@ -18,9 +18,11 @@ export interface NodeExit {
   readonly status: number
   /** The signal, the exit code, or why the process could not be started. */
   readonly reason: string
+  /** Whether the process was killed or never started, and therefore could not log a cause itself. */
+  readonly isSilent: boolean
 }
 
-const NOT_RUNNING: NodeExit = { status: EXIT.ok, reason: 'not running' }
+const NOT_RUNNING: NodeExit = { status: EXIT.ok, reason: 'not running', isSilent: false }
 
 export class SupervisedNode {
   readonly #line: readonly string[]
@@ -31,6 +33,7 @@ export class SupervisedNode {
   #exited: Promise<NodeExit> = Promise.resolve(NOT_RUNNING)
   #restart: NodeJS.Timeout | undefined
   #isStopping = false
+  #hasTimedOut = false
 
   /** `line` has the arguments of the `tidemark` command. */
   constructor(line: readonly string[], environment: NodeJS.ProcessEnv) {
@@ -60,8 +63,11 @@ export class SupervisedNode {
     this.#stages.clear()
     child.on('message', (stage) => this.#stages.add(stage))
     this.#exited = new Promise((resolve) => {
-      child.once('exit', (code, signal) => resolve({ status: code ?? EXIT.failed, reason: signal ?? `exit code ${code}` }))
-      child.on('error', ({ message }) => resolve({ status: EXIT.failed, reason: message }))
+      child.once('exit', (code, signal) => {
+        if (signal === null) resolve({ status: code ?? EXIT.failed, reason: `exit code ${code}`, isSilent: false })
+        else resolve({ status: EXIT.failed, reason: this.#hasTimedOut ? 'killed after shutdown_timeout' : signal, isSilent: true })
+      })
+      child.on('error', ({ message }) => resolve({ status: EXIT.failed, reason: message, isSilent: true }))
     })
   }
 
@@ -102,7 +108,11 @@ export class SupervisedNode {
     this.#isStopping = true
     clearTimeout(this.#restart)
     if (this.#child?.connected) this.#child.disconnect()
-    if (timeoutMs !== undefined) setTimeout(() => this.kill(), timeoutMs).unref()
+    if (timeoutMs !== undefined)
+      setTimeout(() => {
+        this.#hasTimedOut = true
+        this.kill()
+      }, timeoutMs).unref()
     return this.#exited
   }
 

@@ -121,6 +121,26 @@ it('has every acknowledged write in the restore point of its shutdown', async ()
   expect(acknowledged.filter((value) => !values.includes(value))).toEqual([])
 })
 
+it('names a node that is killed during the shutdown', async () => {
+  const machine = await untilStarted(launch(await reservePorts(3), 'killed', '--cores', '5'), 3)
+  const pid = machine.nodePids[1] as number
+  machine.signalNode(pid, 'SIGSTOP')
+  const stopped = machine.stop()
+  await expect.poll(() => machine.stderr).toContain('"nodeId":2001,"msg":"node.stopped"')
+  machine.signalNode(pid, 'SIGKILL')
+  await stopped
+  expect(await machine.ended()).toBe(1)
+  expect(machine.stderr).toContain('"nodeId":1001,"reason":"SIGKILL","msg":"machine.node-exited"')
+})
+
+it('kills and names a node that does not stop', async () => {
+  const machine = await untilStarted(launch(await reservePorts(2), 'frozen', '--cores', '4', '--set', 'shutdown_timeout=1s'), 2)
+  machine.signalNode(machine.nodePids[1] as number, 'SIGSTOP')
+  await machine.stop()
+  expect(await machine.ended()).toBe(1)
+  expect(machine.stderr).toContain('"nodeId":1001,"reason":"killed after shutdown_timeout","msg":"machine.node-exited"')
+})
+
 it.each(['nodes', 'nodes/1001'])('reports the loss of the folder %s instead of serving empty partitions', async (folder) => {
   const [port, name] = [await reservePorts(2), `lost-${folder.length}`]
   let machine = await untilStarted(launch(port, name, '--cores', '4'), 2)
