@@ -4,6 +4,8 @@
  * - Its disk is full, so that it cannot start or record a clean shutdown.
  *
  * In both cases the fault must have been injected on that node, and the node must log the cause and exit with status 1.
+ *
+ * A supervisor also exits with status 1 if its shutdown meets a node that the test has killed in the same period. It must log that signal.
  */
 import type { Anomaly } from './anomalies.ts'
 import type { Entry } from './history.ts'
@@ -14,6 +16,8 @@ type End = Extract<Entry, { readonly op: 'end' }>
 const BY_DAMAGE =
   /^error: .* \[(?:DATA_DIR_INVALID|CORRUPT_\w+)\]|"error":"(?:STORAGE_FAILED|DATA_DIR_INVALID|CORRUPT_\w+): .*"msg":"cluster\.lost"/m
 const BY_FULL_DISK = /^error: .* \[DISK_FULL\]/m
+/** Matches the report of a supervisor whose node was killed by another process, and was not restarted. */
+const BY_KILLED_NODE = /"reason":"SIGKILL","msg":"machine\.node-exited"/
 /** Extracts the node name from a fault that corrupted quorum state, described as `node-2: controller/…, <kind of damage>`. */
 const OF_QUORUM = /^([^:]+): controller\//
 const SHOWN_MAX = 800
@@ -39,7 +43,7 @@ export function checkEnds(history: readonly Entry[]): Anomaly[] {
       const { name, exitCode, said } = entry
       const isByDisk =
         exitCode === 1 && ((damaged.has(name) && BY_DAMAGE.test(said)) || (entry.t < (full.get(name) ?? 0) && BY_FULL_DISK.test(said)))
-      if (!isAsTold(entry) && !isByDisk) anomalies.push({ kind: 'unexpected-end', what: textOf(entry) })
+      if (!isAsTold(entry) && !isByDisk && !isByKilledNode(entry, history)) anomalies.push({ kind: 'unexpected-end', what: textOf(entry) })
     }
   }
   return anomalies
@@ -47,6 +51,13 @@ export function checkEnds(history: readonly Entry[]): Anomaly[] {
 
 function isAsTold({ told, signal, exitCode }: End): boolean {
   return told !== undefined && (signal === told || (told === 'SIGTERM' && exitCode === 0))
+}
+
+function isByKilledNode({ name, t, exitCode, told, said }: End, history: readonly Entry[]): boolean {
+  if (told !== 'SIGTERM' || exitCode !== 1 || !BY_KILLED_NODE.test(said)) return false
+  const isKill = (entry: Entry): boolean => entry.op === 'fault' && entry.kind === 'kill-one-node' && entry.target.endsWith(` ${name}`)
+  const last = history.findLast((entry) => entry.t <= t && (entry.op === 'whole' || isKill(entry)))
+  return last !== undefined && isKill(last)
 }
 
 function textOf({ name, exitCode, signal, told, said }: End): string {

@@ -24,6 +24,10 @@ function damaged(node: string, file = 'controller/log/000005.ldb'): Writing {
   return begun().say('nemesis.1', { op: 'fault', kind: 'damage', target: `${node}: ${file}, cut` })
 }
 
+function killedOneNode(writing = begun()): Writing {
+  return writing.say('nemesis.1', { op: 'fault', kind: 'kill-one-node', target: 'a process of node-1' })
+}
+
 function full(): Writing {
   return begun().say('nemesis.1', { op: 'fault', kind: 'disk-full', target: 'node-3' })
 }
@@ -134,11 +138,14 @@ function endedClean(writing: Writing): void {
   writing.notCommitted('o.1', 2, 5, 'info', 'DISK_FULL')
   // The node finishes its shutdown after its disk has free space again.
   writing.say('nemesis.1', { op: 'whole' }).wait(5000).ended('node-3', 1, null, undefined, DISK_FULL_OUTPUT)
+  // A supervisor receives SIGTERM before it has noticed that a node was killed.
+  killedOneNode(writing).ended('node-1', 1, null, 'SIGTERM', NODE_KILLED)
 }
 
 const NO_START = 'error: the quorum state cannot be opened [DATA_DIR_INVALID]. See the message.\n'
 const DISK_FULL_OUTPUT =
   'error: /data has no space left [DISK_FULL]. Free disk space or reduce retention. A running node then accepts writes again automatically.\n'
+const NODE_KILLED = '{"level":"error","nodeId":1001,"reason":"SIGKILL","msg":"machine.node-exited"}\n'
 const LOST_ITS_LOG = '{"level":"error","error":"STORAGE_FAILED: the metadata log failed: ENOSPC","msg":"cluster.lost"}\n'
 
 /** Valid behavior of compaction, retention and topic changes. */
@@ -326,6 +333,11 @@ export const ANOMALOUS: Readonly<Partial<Record<AnomalyKind, readonly (() => Wri
     () => damaged('node-1').ended('node-1', 1, null, 'SIGTERM', DISK_FULL_OUTPUT).final(),
     // The node exits with DISK_FULL long after its disk had free space again.
     () => late(full()).ended('node-3', 1, null, undefined, DISK_FULL_OUTPUT).final(),
+    // A supervisor's shutdown fails. Three cases: the killed node was on another machine; it was killed in an earlier period; the
+    // supervisor reports another cause.
+    () => killedOneNode().ended('node-2', 1, null, 'SIGTERM', NODE_KILLED).final(),
+    () => late(killedOneNode()).ended('node-1', 1, null, 'SIGTERM', NODE_KILLED).final(),
+    () => killedOneNode().ended('node-1', 1, null, 'SIGTERM', NODE_KILLED.replace('SIGKILL', 'killed after shutdown_timeout')).final(),
     // A running node must survive a full disk.
     () => full().ended('node-3', 1, null, undefined, LOST_ITS_LOG).final(),
     // A corrupt segment is replicated again and must not make the node exit.
