@@ -256,7 +256,7 @@ export class QueueCoordinator {
       permitWaitMs,
       hasSkippedJobs,
       isDeferred,
-      answers: results.map((result) => answerOf(result, nowMs + graceMs)),
+      answers: results.map((result) => answerOf(result, nowMs, graceMs)),
     }
   }
 
@@ -581,13 +581,14 @@ function queuesOf(shard: QueueShard, { group, topicId, topicIds }: QueueFilter):
   return group === undefined ? queues : queues.filter(({ state }) => state.queueId.group === group)
 }
 
-/** The lease durations count from `fromMs`. */
-function answerOf(result: WorkerResult, fromMs: number): WorkerResponse {
-  const leased = result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
+/** The lease durations exclude `graceMs`. */
+function answerOf(result: WorkerResult, nowMs: number, graceMs: number): WorkerResponse {
+  const leased = result.leased.map(({ offset, attempt, untilMs, isSuspect, isLast, expiresMs }) => ({
     offset,
     attempt,
     isLast,
-    leaseMs: Math.max(0, untilMs - fromMs),
+    leaseMs: Math.max(0, untilMs - nowMs - graceMs),
+    startWithinMs: expiresMs && Math.max(0, Math.floor(expiresMs - nowMs)),
     isSuspect,
   }))
   const { lost, blocked, cancelled } = refusedSettlements(result)

@@ -13,6 +13,16 @@ export interface PackedJobs extends Omit<JobResponse, 'lost' | 'waitedMs'> {
 }
 
 /**
+ * Separates the jobs whose expiry time has passed since they were leased, for example while the coordinator failed over. They must be
+ * released, and the coordinator then finishes them.
+ */
+export function splitOverdue(leased: readonly DecidedLease[], elapsedMs: number): Record<'timely' | 'overdue', readonly DecidedLease[]> {
+  const isOverdue = ({ startWithinMs }: DecidedLease): boolean => startWithinMs !== undefined && startWithinMs <= elapsedMs
+  const overdue = leased.filter(isOverdue)
+  return { timely: overdue.length === 0 ? leased : leased.filter((lease) => !isOverdue(lease)), overdue }
+}
+
+/**
  * Builds a worker's response from its leased jobs and their records, up to `maxBytes`. `elapsedMs` has already passed since the jobs were
  * leased, and is subtracted from their lease durations.
  */

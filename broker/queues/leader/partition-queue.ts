@@ -22,7 +22,7 @@ import { JobReader, type LeasedRecords, type Scan } from './job-reader.ts'
 import { changesQueue, type JobRequest, type JobResponse } from './job-request.ts'
 import { LeaderOptions, type LeaderOptionsParts } from './leader-options.ts'
 import { OrderingMonitor } from '../coordinator/ordering-monitor.ts'
-import { packBatches, packRecords } from './pack-jobs.ts'
+import { packBatches, packRecords, splitOverdue } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
 import { LeaderPolicies, orderingOf, type SharedQueue } from './leader-policies.ts'
 import {
@@ -636,11 +636,12 @@ export class PartitionQueue {
         this.release(worker, leased)
         return
       }
+      const { timely, overdue } = splitOverdue(leased, nowMs - sentMs)
       const { excess, gone, ...packed } = takesBatches
-        ? packBatches(leased, records.batches, maxBytes)
-        : packRecords(leased, records.found, maxBytes, nowMs - sentMs)
+        ? packBatches(timely, records.batches, maxBytes)
+        : packRecords(timely, records.found, maxBytes, nowMs - sentMs)
       const count = packed.jobs.length + (packed.leased?.length ?? 0)
-      this.release(worker, excess)
+      this.release(worker, [...overdue, ...excess])
       if (gone.length > 0) this.#settle(worker, gone)
       if (count > 0) this.#recordBytes = packed.bytes / count
       if (count === 0 && settlements.length === 0 && wanted.max > 0 && scanWarning === undefined) return

@@ -26,6 +26,8 @@ export interface GrantedLease {
   readonly untilMs: number
   readonly isSuspect: boolean
   readonly isLast: boolean
+  /** When the job is overdue unless it has reached its worker. Undefined if it has no expiry time or has started before. */
+  readonly expiresMs: number | undefined
 }
 
 /**
@@ -102,5 +104,6 @@ function isolationOf({ isSuspect }: Job, { max, reportsStart }: LeaseRequest): J
 }
 
 export function grantedLeaseOf(offset: number, job: Job): GrantedLease {
-  return { offset, attempt: job.attempts, untilMs: job.timeMs, isSuspect: job.isSuspect, isLast: isLastAttempt(job) }
+  const expiresMs = (job.attempts === 1 && job.options?.expiresMs) || undefined
+  return { offset, attempt: job.attempts, untilMs: job.timeMs, isSuspect: job.isSuspect, isLast: isLastAttempt(job), expiresMs }
 }

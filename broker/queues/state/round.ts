@@ -119,6 +119,8 @@ export interface DecidedLease {
   readonly isSuspect: boolean
   /** True if this is the job's last attempt, so that a retry would dead-letter it. Undefined if the coordinator runs an earlier version. */
   readonly isLast?: boolean | undefined
+  /** The time left until the job is overdue. Undefined if it has no expiry time or has started before. */
+  readonly startWithinMs?: number | undefined
 }
 
 /** The coordinator's response for one worker. */

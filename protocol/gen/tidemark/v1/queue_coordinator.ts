@@ -307,7 +307,11 @@ export interface DecidedLease {
   /** True if the job may be crashing its workers. The worker then gets no other job in this response. */
   isSuspect: boolean;
   /** True if this is the job's last attempt, so that a failure dead-letters it. Earlier versions do not set this field. */
-  isLast?: boolean | undefined;
+  isLast?:
+    | boolean
+    | undefined;
+  /** The time left until the job is overdue. Unset if it has no expiry time or has started before. Earlier versions do not set this field. */
+  startWithinMs?: number | undefined;
 }
 
 /** Which queues to list. */
@@ -2533,7 +2537,7 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
 };
 
 function createBaseDecidedLease(): DecidedLease {
-  return { offset: 0, attempt: 0, leaseMs: 0, isSuspect: false, isLast: undefined };
+  return { offset: 0, attempt: 0, leaseMs: 0, isSuspect: false, isLast: undefined, startWithinMs: undefined };
 }
 
 export const DecidedLease: MessageFns<DecidedLease> = {
@@ -2552,6 +2556,9 @@ export const DecidedLease: MessageFns<DecidedLease> = {
     }
     if (message.isLast !== undefined) {
       writer.uint32(40).bool(message.isLast);
+    }
+    if (message.startWithinMs !== undefined) {
+      writer.uint32(48).uint64(message.startWithinMs);
     }
     return writer;
   },
@@ -2607,6 +2614,14 @@ export const DecidedLease: MessageFns<DecidedLease> = {
             }
 
             message.isLast = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.startWithinMs = longToNumber(reader.uint64());
             continue;
           }
         }
