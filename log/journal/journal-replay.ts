@@ -10,6 +10,7 @@ import {
   readBaseOffset,
   readBatchSize,
   readLeaderEpoch,
+  readRoundedInt64,
 } from '../../protocol/records/batch-header.ts'
 import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -201,7 +202,7 @@ async function truncateAtConflict(handle: FileHandle, batches: readonly Buffer[]
     if (at + AT.attributes > storedBytes) return
     // A single corrupt field is not a conflict. The replay repairs it.
     const isConflict =
-      readBaseOffset(stored, at) === readBaseOffset(batch) &&
+      readRoundedInt64(stored, at + AT.baseOffset) === readBaseOffset(batch) &&
       readLeaderEpoch(stored, at) !== readLeaderEpoch(batch) &&
       stored.readUInt32BE(at + AT.crc) !== batch.readUInt32BE(AT.crc)
     if (isConflict) return handle.truncate(position + at).then(() => handle.datasync())

@@ -6,6 +6,7 @@ import { decodeRecords, encodeHeader, encodeSyncMark } from '../../log/journal/j
 import { journalFiles } from '../../log/journal/journal-replay.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import type { MemoryFiles } from '../../testing/memory-files.ts'
+import { flipsOf } from './flips.ts'
 import {
   batchOf,
   configOf,
@@ -179,6 +180,23 @@ it.each([
   await overwrite(files, PARTITION_FILE, oldFile)
   await overwrite(files, inventoryPath, rewrite(await readWhole(files, inventoryPath)))
   expect(await recover(files, successor)).toEqual({ values: [], isReported: true })
+})
+
+it('repairs any flipped bit in the part of a segment that the journal covers', async () => {
+  const { world, log } = await started()
+  const path = `${PARTITION}/00000000000000000000.log`
+  await put(log, 'direct')
+  const directBytes = (await readWhole(world.files, path)).length
+  await putEach(log, NEW)
+  await log.storeJournaled()
+  const content = await readWhole(world.files, path)
+  const journal = (await journalOf(world.files)).content
+  expect([content, journal].map((bytes) => NEW.filter((value) => bytes.includes(value)))).toEqual([NEW, NEW])
+  for (const { flipped, place } of flipsOf(content.subarray(directBytes))) {
+    const files = world.files.copy()
+    await overwrite(files, path, Buffer.concat([content.subarray(0, directBytes), flipped]))
+    expect(await recover(files).catch(String), place).toEqual({ values: ['direct', ...NEW], isReported: false })
+  }
 })
 
 describe('a journal without log ids', () => {
