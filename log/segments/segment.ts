@@ -238,12 +238,22 @@ export class Segment {
     const lease = await this.#parts.pool.lease(this.path)
     try {
       const chunks = batchChunks(lease.handle, range)
+      let damage: Damage | undefined
       for (let chunk = await chunks.next(); ; chunk = await chunks.next()) {
         if (chunk.done) return chunk.value
-        const at = chunk.value.findIndex(({ batch, position }) => visit(batch, position) === false)
+        const at = chunk.value.findIndex(({ batch, position }) => {
+          try {
+            return visit(batch, position) === false
+          } catch (error) {
+            // Without the checksum, a corrupt header field is noticed only when it is read.
+            if (range.checkCrc || !TidemarkError.is(error) || error.code !== 'CORRUPT_BATCH') throw error
+            damage = { position, what: error.message }
+            return true
+          }
+        })
         const rejected = chunk.value[at]
         await onAccepted?.(rejected === undefined ? chunk.value : chunk.value.slice(0, at))
-        if (rejected !== undefined) return { position: rejected.position, damage: undefined }
+        if (rejected !== undefined) return { position: rejected.position, damage }
       }
     } finally {
       lease.release()

@@ -6,6 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { readIdentity } from '../../log/directory/directory-owner.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { AT } from '../../protocol/records/batch-header.ts'
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import { flipsOf } from './flips.ts'
 import {
@@ -14,6 +15,7 @@ import {
   contentOf,
   createWorld,
   DATA,
+  flipBit,
   ManualTime,
   NOW,
   openDir,
@@ -111,6 +113,17 @@ describe('a flipped bit', () => {
     if (REBUILT.test(name) || path === CLEAN_SHUTDOWN) expect(counts.refused).toBe(0)
     else expect(counts.refused).toBeGreaterThan(content.length)
   })
+})
+
+it.each([
+  { field: 'producerId', missing: /snapshot$/ },
+  { field: 'maxTimestamp', missing: /index$/ },
+] as const)('a rebuild reports a $field beyond 2^53 as a corrupt log, so that the replica is repaired', async ({ field, missing }) => {
+  const files = FILES.copy()
+  for (const name of NAMES.filter((one) => missing.test(one))) await files.remove(`${DATA}/${name}`)
+  const path = `${PARTITION}/00000000000000000000.log`
+  await flipBit(files, path, AT[field])
+  await expect(ask(files)).rejects.toMatchObject({ code: 'CORRUPT_LOG', message: expect.stringContaining(`${path} at byte 0`) })
 })
 
 describe('files from before checksums were added', () => {
