@@ -15,9 +15,18 @@ const EXTEND_AFTER_MS = LEASE_MS / 6
 const LINGER_MAX_MS = 5
 const LINGER_SHARE = 1 / 8
 
+interface Worker {
+  readonly id: string
+  /**
+   * The offsets of delivered messages that may remain leased after their settlement. Every retirement must list them, or they would be
+   * released and lose their redelivered flag. The id leases no further messages once it has one, which bounds the set.
+   */
+  readonly inDoubt: Set<number>
+}
+
 export interface Lease {
   readonly holder: Leases
-  readonly worker: string
+  readonly worker: Worker
   readonly offset: number
   readonly attempt: number
   /** Monotonic. */
@@ -32,7 +41,7 @@ export interface Taken extends LeasedMessage {
 
 /** The settlements of one request. */
 interface Batch {
-  readonly worker: string
+  readonly worker: Worker
   readonly entries: { readonly lease: Lease; readonly action: Action }[]
   readonly done: PromiseWithResolvers<void>
   lingerMs: number
@@ -45,7 +54,7 @@ export class Leases {
   /** Includes the leases whose settlement is in flight. */
   readonly #held = new Set<Lease>()
   readonly #unsent: Batch[] = []
-  #worker: string
+  #worker: Worker
   #isFlushing = false
   /** True during `linger`, and during a `take` with settlements, which does not wait for messages. */
   #isTakeSettling = false
@@ -63,7 +72,7 @@ export class Leases {
   take(max: number, waitMs = 0, isWanted = (): boolean => true): Promise<Taken[]> {
     return this.#inTurn(async () => {
       if (!isWanted()) return []
-      if (isFencedWorker(this.#broker.view.image, this.#worker)) this.#worker = this.#newWorker()
+      if (isFencedWorker(this.#broker.view.image, this.#worker.id)) this.#worker = this.#newWorker()
       const worker = this.#worker
       const batch = this.#unsent[0]?.worker === worker ? this.#unsent.shift() : undefined
       this.#isTakeSettling = batch !== undefined
@@ -112,6 +121,12 @@ export class Leases {
     this.#held.delete(lease)
   }
 
+  /** Must be called if a transaction that acknowledged the message has failed, because it blocks settlements until it is aborted. */
+  markInDoubt({ worker, offset }: Lease): void {
+    worker.inDoubt.add(offset)
+    this.#replace(worker)
+  }
+
   extendDue(nowMs: number): void {
     for (const lease of this.#held) {
       if (lease.extendAtMs > nowMs) continue
@@ -136,33 +151,38 @@ export class Leases {
     })
   }
 
-  async #send(worker: string, batch: Batch | undefined, wanted: Partial<MessageWork>): Promise<LeasedMessage[]> {
+  async #send(worker: Worker, batch: Batch | undefined, wanted: Partial<MessageWork>): Promise<LeasedMessage[]> {
     const settlements = batch?.entries.map(({ lease: { offset, attempt }, action }) => ({ offset, attempt, action })) ?? []
     try {
       const leased = await this.#work(worker, { ...wanted, settlements })
       this.#complete(batch)
       return leased
     } catch (error) {
-      if (worker === this.#worker) {
-        this.endPoll()
-        this.#worker = this.#newWorker()
-      }
+      this.#replace(worker)
       void this.#inTurn(() => this.#retire(worker, batch))
       throw error
     }
   }
 
+  #replace(worker: Worker): void {
+    if (worker !== this.#worker) return
+    this.endPoll()
+    this.#worker = this.#newWorker()
+  }
+
   /** Repeats the settlements. The retirement replaces the releases, because a repeated release could end a later lease. */
-  async #retire(worker: string, batch: Batch | undefined): Promise<void> {
+  async #retire(worker: Worker, batch: Batch | undefined): Promise<void> {
     const { runtime } = this.#broker
     const settlements: MessageWork['settlements'] = []
     for (const { lease, action } of batch?.entries ?? []) {
       if (action === 'release') this.#held.delete(lease)
       else settlements.push({ offset: lease.offset, attempt: lease.attempt, action })
     }
-    const received = [...this.#held].filter((lease) => lease.worker === worker).map(({ offset }) => offset)
+    const held = [...this.#held].filter((lease) => lease.worker === worker).map(({ offset }) => offset)
+    const received = [...new Set([...held, ...worker.inDoubt])]
     const attempt = (): Promise<unknown> => this.#work(worker, { settlements, endsPoll: true, retires: true, received })
     await withRetries(runtime, runtime.clock.monotonic() + LEASE_MS, this.#signal, attempt).catch((error: unknown) => {
+      for (const { offset } of settlements) worker.inDoubt.add(offset)
       if (!this.#signal.aborted) runtime.log.warn('exchanges.not-settled', { count: settlements.length, error })
     })
     this.#complete(batch)
@@ -177,8 +197,8 @@ export class Leases {
     batch?.done.resolve()
   }
 
-  async #work(worker: string, request: Partial<MessageWork>): Promise<LeasedMessage[]> {
-    return this.#signal.aborted ? [] : this.#store.work({ ...NO_WORK, ...request, worker })
+  async #work(worker: Worker, request: Partial<MessageWork>): Promise<LeasedMessage[]> {
+    return this.#signal.aborted ? [] : this.#store.work({ ...NO_WORK, ...request, worker: worker.id })
   }
 
   #inTurn<Result>(run: () => Promise<Result>): Promise<Result> {
@@ -187,8 +207,8 @@ export class Leases {
     return result
   }
 
-  #newWorker(): string {
+  #newWorker(): Worker {
     const { config, view } = this.#broker
-    return exchangeWorkerId(view.image, config.nodeId, randomId(this.#broker))
+    return { id: exchangeWorkerId(view.image, config.nodeId, randomId(this.#broker)), inDoubt: new Set() }
   }
 }

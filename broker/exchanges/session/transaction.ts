@@ -83,10 +83,20 @@ export class Transaction {
         await store.writer(),
         own.map(({ message }) => recordOf(message, nowMs)),
       )
-    const receipts = acks.map(({ queue, lease }) => ({ ...queueNameOf(queue.stored.resource), ...lease, partition: 0 }))
+    const receipts = acks.map(({ queue, lease }) => ({
+      ...queueNameOf(queue.stored.resource),
+      ...lease,
+      worker: lease.worker.id,
+      partition: 0,
+    }))
     const acknowledgements = Array.from(chunksOf(receipts, WORK_MESSAGES_MAX), (chunk) => acknowledgeStep(context, broker, chunk, () => {}))
     await broker.lazyTransactions.load()
-    await writeAtomically(context, broker, [...acknowledgements, writeStep(broker, topics, () => {})])
+    try {
+      await writeAtomically(context, broker, [...acknowledgements, writeStep(broker, topics, () => {})])
+    } catch (error) {
+      for (const { lease } of acks) lease.holder.markInDoubt(lease)
+      throw error
+    }
   }
 }
 
