@@ -21,7 +21,7 @@ const INTERRUPTIONS: ReadonlySet<ErrorCode> = new Set(['CANCELLED', 'CLOSED', 'I
 /**
  * Runs a change with optimistic concurrency control: calls `readState`, passes the result to `change`, and repeats both after a version
  * conflict. Returns any other error from the response, or undefined on success. Throws `INVALID_UPDATE_VERSION` if conflicts persist until
- * the request timeout.
+ * the request timeout, and `REQUEST_TIMED_OUT` if no time was left to retry the first one.
  */
 export function changeWithVersionCheck<State>(
   client: ClusterClient,
@@ -29,6 +29,7 @@ export function changeWithVersionCheck<State>(
   readState: () => Promise<State>,
   change: (state: State) => Promise<ErrorDetail | undefined>,
 ): Promise<ErrorDetail | undefined> {
+  let firstConflict: TidemarkError | undefined
   const changeOnce = async (): Promise<ErrorDetail | undefined> => {
     const state = await readState()
     const countBefore = attempts.count
@@ -37,11 +38,17 @@ export function changeWithVersionCheck<State>(
     const conflict = attempts.rejectionError(error)
     // If the request was sent only once, the rejection proves that it was not applied, so do not count it as a possibly applied attempt.
     if (attempts.count === countBefore + 1) attempts.count = countBefore
+    firstConflict ??= conflict
     throw conflict
   }
   const { runtime, requestTimeoutMs, changes } = client
   const send = (): Promise<ErrorDetail | undefined> =>
-    withRetries(runtime, runtime.clock.monotonic() + requestTimeoutMs, attempts.signal, changeOnce)
+    withRetries(runtime, runtime.clock.monotonic() + requestTimeoutMs, attempts.signal, changeOnce).catch((error: unknown) => {
+      if (firstConflict === undefined || error !== firstConflict) throw error
+      // One conflict does not indicate contention: a cached version or an earlier attempt of this change also causes it.
+      const { message, outcome } = firstConflict
+      throw new TidemarkError('REQUEST_TIMED_OUT', `the change timed out before it could be retried: ${message}`, { cause: error, outcome })
+    })
   return changes.run(() => attempts.run(send), attempts.signal)
 }
 

@@ -451,6 +451,32 @@ describe('a topic creation that gets no response', () => {
     }))
 })
 
+it.each([
+  { call: 'CreateTopics', change: (admin: Admin) => admin.createTopic('deleted') },
+  { call: 'DeleteTopics', change: (admin: Admin) => admin.deleteTopic(TOPIC) },
+])('$call times out if no time is left to retry its first version conflict', ({ call, change }) =>
+  play({}, async (s) => {
+    const { cluster } = s
+    const timeoutMs = 1000
+    const { admin } = cluster.openClient('late', 1, timeoutMs).tm
+    await cluster.run(admin.listTopics())
+    const requests = cluster.network.hold(({ from, path }) => from === 'late' && path.includes(call))
+    const responses = cluster.network.hold(({ to, path }) => to === 'late' && path.includes(call))
+    const failure = change(admin).catch((error: unknown) => error)
+    // This leaves less than the shortest backoff.
+    cluster.openProcess('timer').timers.after(timeoutMs - 20, () => responses.release())
+    await s.until('the change is sent', () => requests.count > 0)
+    await cluster.run(s.admin.createTopic('deleted').then(() => s.admin.deleteTopic('deleted')))
+    await cluster.run(s.admin.alterConfigs(TOPIC, { set: { 'retention.ms': '1d' } }))
+    requests.release()
+    expect(await cluster.run(failure)).toMatchObject({
+      code: 'REQUEST_TIMED_OUT',
+      outcome: 'failed',
+      cause: { code: 'INVALID_UPDATE_VERSION' },
+    })
+  }),
+)
+
 it('concurrent configuration changes to one topic all succeed', () =>
   play({}, async (s) => {
     const admins = Array.from({ length: 16 }, (_, number) => s.cluster.openClient(`a${number}`, 1 + (number % 3)).tm.admin)
