@@ -4,7 +4,7 @@
  * The active segment's indexes are in memory, and are written to disk when it is sealed or checkpointed. A sealed segment's indexes are
  * loaded on demand into a bounded cache shared by the data directory. Sealed segments are immutable.
  */
-import { BATCH_HEADER_BYTES, readLastOffset, readMaxTimestamp } from '../../protocol/records/batch-header.ts'
+import { AT, BATCH_HEADER_BYTES, readLastOffset, readMaxTimestamp } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Files } from '../../runtime/runtime.ts'
 import { replaceFile } from '../../runtime/atomic-file.ts'
@@ -204,7 +204,9 @@ export class Segment {
     const offset = this.baseOffset + relativeOffset
     const range = { offset, maxBytes: 1, endOffset: offset + 1, sparseBelow: 0, checkCrc: false }
     const found = await this.#readFrom(offsets.lookup(relativeOffset), range)
-    return found.kind === 'batches' && found.nextOffset === offset + 1 && readMaxTimestamp(found.batches) === timestampMs
+    if (found.kind !== 'batches' || found.nextOffset !== offset + 1) return false
+    // `readMaxTimestamp` would throw for a corrupt value, which must count as a mismatch.
+    return Number(found.batches.readBigInt64BE(AT.maxTimestamp)) === timestampMs
   }
 
   /**

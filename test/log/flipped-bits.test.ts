@@ -126,6 +126,13 @@ it.each([
   await expect(ask(files)).rejects.toMatchObject({ code: 'CORRUPT_LOG', message: expect.stringContaining(`${path} at byte 0`) })
 })
 
+it('a time lookup reports a timestamp beyond 2^53 in an indexed batch as a corrupt log', async () => {
+  const files = FILES.copy()
+  await flipBit(files, `${PARTITION}/00000000000000000000.log`, 3 * batchAt(0).length + AT.maxTimestamp)
+  const log = await openOrders(await openDir(createWorld(files, new ManualTime())), config)
+  await expect(log.offsetForTimestamp(timeOf(3), BATCHES)).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
+})
+
 describe('files from before checksums were added', () => {
   it('are readable, and get a checksum when they are rewritten', async () => {
     const files = FILES.imageAfterCrash({ keep: () => true })
