@@ -33,7 +33,9 @@ export interface Fixture {
 export async function writeFixture(feature: string, { options = {}, write }: Fixture, target: string): Promise<void> {
   const { format, hasArchive = true, cores = 1, environment } = options
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-fixture-'))
-  const node = new MachineProcess(await reservePorts(nodeCountFor(cores)), join(directory, 'node-1'), ['--cores', `${cores}`], {
+  // Versions before 0.3.0 do not have the flag.
+  const flags = cores === 1 ? [] : ['--cores', `${cores}`]
+  const node = new MachineProcess(await reservePorts(nodeCountFor(cores)), join(directory, 'node-1'), flags, {
     ...(hasArchive && { TIDEMARK_ARCHIVE_URL: archiveOf({ directory }).url }),
     TIDEMARK_QUEUES_STATE_PARTITIONS: '1',
     ...environment,
