@@ -1,80 +1,12 @@
 /** Producers and consumer group members for the chaos test, implemented with kafkajs. */
-import { createRequire } from 'node:module'
-import type { Socket } from 'node:net'
 import kafkajs from 'kafkajs'
 import type { ClientSettings, Life } from './client-process.ts'
 import { sleep } from './client-process.ts'
 import type { KafkaClients } from './kafka-client.ts'
 import { codeOf } from './kafka-errors.ts'
+import './kafkajs-patches.ts'
 
-const { Kafka, KafkaJSRequestTimeoutError, logLevel, Partitioners } = kafkajs
-
-/**
- * Works around a kafkajs bug: it keeps the partial response of a broken connection, prepends it to the data of the next connection, and
- * then cannot parse any response. Every run breaks connections this way, so the bug would hide all other results.
- */
-const { prototype } = createRequire(import.meta.url)('kafkajs/src/network/connection.js') as { prototype: Connection }
-const { connect, send } = prototype
-prototype.connect = function () {
-  if (!this.isConnected()) Object.assign(this, { chunks: [], bytesBuffered: 0, bytesNeeded: 4 })
-  return connect.call(this)
-}
-
-/**
- * Closes a connection when a request times out, as the Java client does. kafkajs would retry on the same connection until TCP gives up,
- * which never happens on a connection that the proxy has left half open.
- */
-prototype.send = async function (request) {
-  const { socket } = this
-  try {
-    return await send.call(this, request)
-  } catch (error) {
-    if (error instanceof KafkaJSRequestTimeoutError) socket?.destroy(error)
-    throw error
-  }
-}
-
-interface Connection {
-  readonly socket: Socket | undefined
-  isConnected(): boolean
-  connect(this: Connection): Promise<boolean>
-  send(this: Connection, request: unknown): Promise<unknown>
-}
-
-/**
- * Works around another kafkajs bug: each connection checks its queue of pending requests every millisecond, even if the queue is empty. The
- * CPU time for that would be missing for the nodes.
- */
-const { prototype: requestQueue } = createRequire(import.meta.url)('kafkajs/src/network/requestQueue') as { prototype: RequestQueue }
-const { scheduleCheckPendingRequests } = requestQueue
-requestQueue.scheduleCheckPendingRequests = function () {
-  if (this.pending.length > 0) scheduleCheckPendingRequests.call(this)
-}
-
-interface RequestQueue {
-  readonly pending: readonly unknown[]
-  scheduleCheckPendingRequests(this: RequestQueue): void
-}
-
-/**
- * Works around a third kafkajs bug. If it replaces its seed connection during a metadata request, it uses the new one for the old one's node.
- * It then sends Produce requests without records, and reports success. Here the refresh sees no seed, so each node gets its own connection.
- */
-const { prototype: brokerPool } = createRequire(import.meta.url)('kafkajs/src/cluster/brokerPool.js') as { prototype: BrokerPool }
-const { refreshMetadata } = brokerPool
-brokerPool.refreshMetadata = function (topics) {
-  const withoutSeed = new Proxy(this, {
-    get(pool, name) {
-      const value: unknown = name === 'seedBroker' ? { connectionPool: {} } : Reflect.get(pool, name)
-      return typeof value === 'function' ? value.bind(pool) : value
-    },
-  })
-  return refreshMetadata.call(withoutSeed, topics)
-}
-
-interface BrokerPool {
-  refreshMetadata(this: BrokerPool, topics: readonly string[]): Promise<void>
-}
+const { Kafka, logLevel, Partitioners } = kafkajs
 
 export const REACH = { connectionTimeout: 3000, requestTimeout: 5000, retry: { retries: 8, initialRetryTime: 100, maxRetryTime: 1000 } }
 const COMMIT_TRIES = 5
