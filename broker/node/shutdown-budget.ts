@@ -4,8 +4,8 @@
  */
 import type { Clock } from '../../runtime/runtime.ts'
 
-/** The fraction of the timeout that is reserved for flushing and closing the logs. */
-const FLUSH_FRACTION = 0.15
+/** The fraction of the timeout that is reserved for flushing and closing the logs, which takes seconds on an overloaded machine. */
+const FLUSH_FRACTION = 0.25
 
 /** The fraction of the remaining time that one step may use, so that the later steps get some too. */
 const STEP_FRACTION = 2 / 3

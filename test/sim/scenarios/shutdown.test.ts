@@ -9,8 +9,8 @@ import '../transaction-modules.ts'
 import { TRANSACTION_CONFIG } from '../transaction-workload.ts'
 import { play, TOPIC } from './scenario.ts'
 
-it.each([2000, 5000, 10_000, 30_000])('isolated nodes with a route and an archive stop within %i ms', (shutdownTimeoutMs) =>
-  play({ config: { ...TRANSACTION_CONFIG, ...ARCHIVE_CONFIG, shutdownTimeoutMs } }, async (s) => {
+function stopsInTime(shutdownTimeoutMs: number, fsyncMs: number): Promise<void> {
+  return play({ config: { ...TRANSACTION_CONFIG, ...ARCHIVE_CONFIG, shutdownTimeoutMs } }, async (s) => {
     const { cluster, admin } = s
     await untilArchiving(cluster)
     await cluster.run(admin.createTopic('copies'))
@@ -19,9 +19,17 @@ it.each([2000, 5000, 10_000, 30_000])('isolated nodes with a route and an archiv
     await s.send(3)
     s.cut(1, [2, 3])
     s.cut(2, [3])
+    for (const { disk } of cluster.nodes) disk.extraMs = { datasync: fsyncMs }
     const startedMs = cluster.time.nowMs
     await cluster.run(Promise.all(cluster.nodes.map((node) => node.stop())))
     expect(cluster.time.nowMs - startedMs).toBeLessThan(shutdownTimeoutMs)
     expect([s.countOf('handover.unconfirmed'), s.countOf('node.stopped')]).toEqual([3, 3])
-  }),
+  })
+}
+
+it.each([2000, 5000, 10_000, 30_000])('isolated nodes with a route and an archive stop within %i ms', (timeoutMs) =>
+  stopsInTime(timeoutMs, 0),
 )
+
+// Closing the logs takes four fsyncs in sequence, so it needs almost a quarter of the timeout.
+it('isolated nodes with slow disks stop in time', () => stopsInTime(20_000, 1200))
