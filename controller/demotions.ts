@@ -24,6 +24,8 @@ const RELAPSE_WINDOW_MS = 30 * 60_000
 interface History {
   readonly nodeEpoch: number
   readonly relapses: number
+  /** The demotions for a slow disk. Only they double its long probation, which would otherwise take minutes after a few pauses. */
+  readonly slowDiskCount: number
   /** Undefined while the node is degraded. */
   readonly readmittedAtMs: number | undefined
 }
@@ -55,8 +57,9 @@ export class Demotions {
         this.#histories.set(nodeId, { ...before, readmittedAtMs: clock.monotonic() })
         if (isActive) log.info('node.readmitted', { nodeId })
       } else if (degradation !== undefined && !wasDegraded) {
-        const relapses = (this.#relapsesOf(node) ?? -1) + 1
-        this.#histories.set(nodeId, { nodeEpoch, relapses, readmittedAtMs: undefined })
+        const relapses = (this.#recentHistoryOf(node)?.relapses ?? -1) + 1
+        const slowDiskCount = (this.#recentHistoryOf(node)?.slowDiskCount ?? 0) + (degradation.cause === 'slow-disk' ? 1 : 0)
+        this.#histories.set(nodeId, { nodeEpoch, relapses, slowDiskCount, readmittedAtMs: undefined })
         if (isActive) log.warn('node.degraded', { nodeId, ...degradation, probationMs: this.#probationMs(image, node) })
       }
     }
@@ -81,17 +84,19 @@ export class Demotions {
   }
 
   #probationMs(image: MetadataImage, node: NodeMetadata): number {
-    const firstMs = node.degradation?.cause === 'slow-disk' ? SLOW_DISK_PROBATION_MS : PROBATION_MS
-    const doubledMs = firstMs * 2 ** Math.min(this.#relapsesOf(node) ?? 0, DOUBLINGS_MAX)
+    const { relapses = 0, slowDiskCount = 0 } = this.#recentHistoryOf(node) ?? {}
+    const isSlowDisk = node.degradation?.cause === 'slow-disk'
+    const doublings = Math.min(isSlowDisk ? Math.max(0, slowDiskCount - 1) : relapses, DOUBLINGS_MAX)
+    const doubledMs = (isSlowDisk ? SLOW_DISK_PROBATION_MS : PROBATION_MS) * 2 ** doublings
     const peers = peersOf(image, node)
-    const isShared = 2 * machineCount(peers.filter((peer) => (this.#relapsesOf(peer) ?? 0) > 0)) > machineCount(peers)
+    const isShared = 2 * machineCount(peers.filter((peer) => (this.#recentHistoryOf(peer)?.relapses ?? 0) > 0)) > machineCount(peers)
     return isShared ? Math.min(doubledMs, SHARED_PROBATION_MAX_MS) : doubledMs
   }
 
   /** Undefined unless the node was degraded recently. */
-  #relapsesOf({ nodeId }: NodeMetadata): number | undefined {
+  #recentHistoryOf({ nodeId }: NodeMetadata): History | undefined {
     const nowMs = this.#runtime.clock.monotonic()
     const history = this.#histories.get(nodeId)
-    return nowMs - (history?.readmittedAtMs ?? nowMs) < RELAPSE_WINDOW_MS ? history?.relapses : undefined
+    return nowMs - (history?.readmittedAtMs ?? nowMs) < RELAPSE_WINDOW_MS ? history : undefined
   }
 }

@@ -248,6 +248,22 @@ describe('the probation', () => {
     expect(pause()).toBe(1)
   })
 
+  it('of a slow disk doubles only with the relapses of the disk', () => {
+    const rig = new Rig()
+    const pause = (): number => {
+      rig.setReachable(2, false)
+      rig.setReachable(2, true)
+      return rig.probationMs() / 1000
+    }
+    const throttle = (): number => {
+      rig.run(10_000, { 2: { syncMs: 300 } })
+      return rig.probationMs() / 1000
+    }
+    expect([pause(), throttle(), pause(), throttle()]).toEqual([3, 30, 12, 60])
+    rig.run(3_600_000)
+    expect(throttle()).toBe(30)
+  })
+
   it('is at most 30 s while most nodes have relapses', () => {
     const rig = new Rig()
     const pause = (nodeId: number): number => {

@@ -26,7 +26,7 @@ export const DEGRADATION_MUTANTS: readonly Mutant[] = [
     id: 'DG03',
     what: 'the probation does not grow after a relapse',
     file: 'controller/demotions.ts',
-    find: '(this.#relapsesOf(node) ?? -1) + 1',
+    find: '(this.#recentHistoryOf(node)?.relapses ?? -1) + 1',
     replace: '0',
     tests: DECISIONS,
   },
