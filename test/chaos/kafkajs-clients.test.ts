@@ -2,7 +2,7 @@ import { createRequire } from 'node:module'
 import kafkajs from 'kafkajs'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { client, clusterOf, numbers, startAll, valuesIn } from '../integration/cluster-support.ts'
-import { REACH } from './kafkajs-clients.ts'
+import { KAFKAJS, REACH } from './kafkajs-clients.ts'
 
 const require = createRequire(import.meta.url)
 type Call = (this: unknown, request: object) => Promise<unknown>
@@ -91,4 +91,35 @@ it('makes kafkajs rejoin its group although its first attempt has failed', async
   })
   await expect.poll(() => members.size).toBe(2)
   await consumer.disconnect()
+})
+
+it('records each commit with the generation in which kafkajs sends it', async () => {
+  const nodes = await clusterOf(3)
+  await startAll(nodes)
+  const tm = await client(...nodes)
+  await tm.admin.createTopic('t', { partitions: 1 })
+  await tm.producer().send('t', { value: 'first' })
+  onTestFinished(() => void vi.restoreAllMocks())
+  const group = require('kafkajs/src/consumer/consumerGroup.js').prototype
+  const { commitOffsets } = group
+  const sent: number[] = []
+  vi.spyOn(group, 'commitOffsets').mockImplementation(async function (this: typeof group, offsets) {
+    if (sent.push(this.generationId) > 1) return commitOffsets.call(this, offsets)
+    await this.joinAndSync()
+    throw new kafkajs.KafkaJSConnectionError('Connection timeout')
+  })
+
+  const entries: { op: string; type?: string; epoch?: number }[] = []
+  const stopping = new AbortController()
+  const running = KAFKAJS.join({
+    settings: { addresses: nodes.map(({ address }) => address), name: 'member', topic: 't', group: 'g' },
+    history: { write: (entry: (typeof entries)[number]) => entries.push(entry) },
+    nextId: () => entries.length,
+    stop: stopping.signal,
+  } as never)
+  await expect.poll(() => entries.some(({ type }) => type === 'ok')).toBe(true)
+  stopping.abort()
+  await running
+  expect(new Set(sent).size).toBe(2)
+  expect(entries.filter(({ type }) => type === 'invoke').map(({ epoch }) => epoch)).toEqual(sent)
 })

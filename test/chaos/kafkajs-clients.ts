@@ -101,7 +101,8 @@ class Member {
     const offsets = { topics: [{ topic: settings.topic, partitions: [{ partition, offset: `${last + 1}` }] }] }
     for (let tries = 1; tries <= COMMIT_TRIES; tries++) {
       const id = nextId()
-      history.write({ op: 'commit', type: 'invoke', id, at: [partition, last + 1], epoch })
+      // If the consumer has rejoined since the last attempt, kafkajs sends this one with the new generation.
+      history.write({ op: 'commit', type: 'invoke', id, at: [partition, last + 1], epoch: this.#generation })
       try {
         await commitOffsetsIfNecessary(offsets)
         history.write({ op: 'commit', type: 'ok', id })
