@@ -132,7 +132,8 @@ export class JobsDriver {
   async #isEmpty(): Promise<boolean> {
     const { admin } = this.#tm
     for (const { topic } of this.#plan.queues) {
-      if ((await admin.delayed.count(topic)).waiting > 0) return false
+      const { waiting, due } = await admin.delayed.count(topic)
+      if (waiting + due > 0) return false
       for (const { partition, highWatermark } of await admin.offsets(topic))
         if ((this.#summariesOf(topic).find((one) => one.partition === partition)?.startOffset ?? 0) < highWatermark) return false
     }

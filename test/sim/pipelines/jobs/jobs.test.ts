@@ -30,3 +30,7 @@ it('random graphs of jobs agree with the model', async () => {
 it('a seed has the same trace each time', async () => {
   expect(await runJobs(4)).toEqual(await runJobs(4))
 })
+
+it('a run does not end while the backlog limit holds back a delayed job that is due', async () => {
+  expect((await runJobs(768476339)).failure).toBeUndefined()
+})
