@@ -29,6 +29,9 @@ const ROUNDING_MS = 2
  */
 const DISAGREEMENT_ACCEPTED_AFTER_MS = 30_000
 
+/** `steady()` advances at this rate while it is ahead of the reports, so that it eventually follows clocks that were set back. */
+const STEADY_RATE = 0.99
+
 /** A forward jump in cluster time is accepted once it has persisted for this long. */
 const JUMP_ACCEPTED_AFTER_MS = 3_600_000
 
@@ -63,6 +66,8 @@ export class ClusterTime implements SharedTime {
   #jumpedAtMs: number | undefined
   /** The offset of the local clock from the monotonic clock when a report last agreed with it, and since when the reports have disagreed. */
   #confirmed: { readonly offsetMs: number; disagreedAtMs?: number } | undefined
+  /** The value of `steady()` at the last accepted report, and the monotonic time of that. */
+  #lastSteady: { readonly ms: number; readonly atMs: number } | undefined
 
   constructor({ clock, timers, log }: Pick<Runtime, 'clock' | 'timers' | 'log'>) {
     this.#clock = clock
@@ -91,6 +96,7 @@ export class ClusterTime implements SharedTime {
     this.#acceptedOffsetMs = time.atLeastMs - atMs
     // A slow clock lowers the bound until a majority outvotes it. The return to the previous time is not a jump.
     this.#jumpBaseOffsetMs = isUndecided(time) ? Math.max(baseOffsetMs, this.#acceptedOffsetMs) : this.#acceptedOffsetMs
+    this.#lastSteady = { ms: this.steady(), atMs }
   }
 
   get isShared(): boolean {
@@ -137,6 +143,17 @@ export class ClusterTime implements SharedTime {
 
   atLeast(): number | undefined {
     return this.#acceptedOffsetMs === undefined ? undefined : Math.floor(this.#clock.monotonic() + this.#acceptedOffsetMs)
+  }
+
+  /**
+   * The lower bound, except that a delayed heartbeat does not set it back. Use it to start a clock that then runs on its own, which would
+   * keep the error. It is the local clock while the cluster time is unknown.
+   */
+  steady(): number {
+    const atLeastMs = this.atLeast() ?? this.now()
+    if (this.#lastSteady === undefined) return atLeastMs
+    const earlierMs = this.#lastSteady.ms + (this.#clock.monotonic() - this.#lastSteady.atMs) * STEADY_RATE
+    return Math.max(atLeastMs, Math.min(Math.floor(earlierMs), this.atMost()))
   }
 
   atMost(): number {

@@ -498,7 +498,7 @@ export class QueueCoordinator {
     const { time, runtime } = this.#parts
     const monotonicMs = runtime.clock.monotonic()
     const knownMs = this.#clockOffsetMs.get(shard)
-    const offsetMs = knownMs ?? (time.atLeast() ?? time.now()) - monotonicMs
+    const offsetMs = knownMs ?? time.steady() - monotonicMs
     const nowMs = Math.floor(monotonicMs + offsetMs)
     if (knownMs === undefined) {
       this.#clockOffsetMs.set(shard, offsetMs)

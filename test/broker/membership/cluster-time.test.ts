@@ -106,6 +106,41 @@ describe('cluster time on a node', () => {
     expect(time.atMost()).toBe(NOW + 28_000)
   })
 
+  it('keeps the steady time when a heartbeat is delayed, even if that lowers only one bound', () => {
+    for (const atMostMs of [NOW + 300, NOW + 3000]) {
+      const { time, pass } = start(0)
+      time.update(told(NOW))
+      pass(3000)
+      time.update(told(NOW + 300, atMostMs))
+      expect(time.steady()).toBe(NOW + 2970)
+      time.update(told(NOW + 3000))
+      expect(time.steady()).toBe(NOW + 3000)
+    }
+  })
+
+  it('does not take the steady time from a clock that is ahead, or from a forward jump', () => {
+    const { time, stepOwnClock } = start(20_000)
+    expect(time.steady()).toBe(NOW + 20_000)
+    time.update(told(NOW, NOW + 20_000, 2))
+    expect(time.steady()).toBe(NOW)
+    stepOwnClock(HOUR_MS)
+    time.update(told(NOW + HOUR_MS))
+    expect(time.steady()).toBe(NOW)
+  })
+
+  it('sets the steady time back at once if all clocks were corrected, and gradually if only another one was', () => {
+    const all = start(HOUR_MS)
+    all.time.update(told(NOW + HOUR_MS))
+    all.stepOwnClock(-HOUR_MS)
+    all.time.update(told(NOW))
+    expect(all.time.steady()).toBe(NOW)
+    const { time, pass } = start(5000)
+    time.update(told(NOW + 5000))
+    time.update(told(NOW, NOW + 5000, 2))
+    pass(500_000)
+    expect(time.steady()).toBe(NOW + 500_000)
+  })
+
   it('stops using a local clock that has jumped ahead, or that stays ahead of the reports', () => {
     const jumped = start(0)
     jumped.time.update(told(NOW))

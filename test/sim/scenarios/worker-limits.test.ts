@@ -141,3 +141,34 @@ describe('RateLimited', () => {
       expect(crew.starts.filter(({ attempt }) => attempt > 1)).toEqual([])
     }))
 })
+
+describe('a coordinator that started while heartbeats were delayed', () => {
+  it.each([
+    ['pause', new RateLimited('20s')],
+    ['backoff', new Error('failed')],
+  ])('does not make its successor end a %s early', (_, error) =>
+    play({}, async (s) => {
+      const crew = await crewOf(s, 1)
+      const delays = s.cluster.nodes.map(({ life }) => {
+        const time = life!.inside!.broker()!.time
+        const update = time.update.bind(time)
+        return vi
+          .spyOn(time, 'update')
+          .mockImplementation((told) => update(told && { ...told, atLeastMs: told.atLeastMs - 3000, atMostMs: told.atMostMs - 3000 }))
+      })
+      await s.advance(1000)
+      crew.hire({ retry: { backoff: '20s' } }, () => {
+        if (crew.starts.length === 1) throw error
+        return 0
+      })
+      await until(s, () => crew.starts.length === 1)
+      for (const delay of delays) delay.mockRestore()
+      await s.advance(3000)
+      await restartAll(s)
+      await until(s, () => crew.starts.length === 2)
+      const waitedMs = crew.starts[1]!.atMs - crew.starts[0]!.atMs
+      expect(waitedMs).toBeGreaterThan(19_900)
+      expect(waitedMs).toBeLessThan(23_000)
+    }),
+  )
+})
