@@ -6,6 +6,7 @@ import { KAFKAJS, REACH } from './kafkajs-clients.ts'
 
 const require = createRequire(import.meta.url)
 type Call = (this: unknown, request: object) => Promise<unknown>
+type Member = { generationId: number; joinAndSync(): Promise<void> }
 const broker: Record<'metadata' | 'fetch' | 'joinGroup' | 'heartbeat', Call> = require('kafkajs/src/broker/index.js').prototype
 
 it('keeps kafkajs from skipping a send after its seed connection has closed during a metadata request', async () => {
@@ -100,10 +101,10 @@ it('records each commit with the generation in which kafkajs sends it', async ()
   await tm.admin.createTopic('t', { partitions: 1 })
   await tm.producer().send('t', { value: 'first' })
   onTestFinished(() => void vi.restoreAllMocks())
-  const group = require('kafkajs/src/consumer/consumerGroup.js').prototype
+  const group: Record<'commitOffsets', Call> = require('kafkajs/src/consumer/consumerGroup.js').prototype
   const { commitOffsets } = group
   const sent: number[] = []
-  vi.spyOn(group, 'commitOffsets').mockImplementation(async function (this: typeof group, offsets) {
+  vi.spyOn(group, 'commitOffsets').mockImplementation(async function (this: Member, offsets) {
     if (sent.push(this.generationId) > 1) return commitOffsets.call(this, offsets)
     await this.joinAndSync()
     throw new kafkajs.KafkaJSConnectionError('Connection timeout')
