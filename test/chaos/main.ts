@@ -235,6 +235,8 @@ async function finish(world: World, auth: Authentication | undefined): Promise<v
   const httpDrained = httpClients > 0 ? finishHttp(world) : undefined
   const transactionsDrained = transactionClients > 0 ? finishTransactions(world, PATIENCE_MS) : undefined
   const featuresDrained = hasAllFeatures ? finishFeatures(world, transactionsDrained, PATIENCE_MS) : undefined
+  // If a step below fails first, these fail too, and an unhandled rejection would hide its error.
+  void Promise.allSettled([httpDrained, transactionsDrained, featuresDrained])
   await Promise.all(world.clientsOf('producer', 'keeper', 'registrar').map((client) => client.stop('SIGTERM')))
   const ends = await withRetries(() => world.highWatermarks(), PATIENCE_MS)
   await until(async () => {
