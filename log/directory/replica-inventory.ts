@@ -2,9 +2,9 @@
  * A data directory's `replicas.json`: the logs that were created in the directory, and which of them are known to have lost records.
  *
  * The list reveals a partition directory that has disappeared or was replaced by an older copy. A loss is saved before its evidence is
- * removed, so that a crash during startup cannot hide it. The log of a recreated topic is saved before it is used, so that the file never
- * confirms the `partition.json` of its predecessor. Other changes are saved with a delay: an outdated or damaged file only leaves a loss to be
- * found by the log comparison before an election.
+ * removed, so that a crash during startup cannot hide it. Its end is saved at once too, so that a crash cannot bring it back. The log of a
+ * recreated topic is saved before it is used, so that the file never confirms the `partition.json` of its predecessor. Other changes are saved
+ * with a delay: an outdated or damaged file only leaves a loss to be found by the log comparison before an election.
  */
 import { writeFileAtomic } from '../../runtime/atomic-file.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
@@ -146,9 +146,11 @@ export class ReplicaInventory {
     })
   }
 
-  /** Clears a loss, once the replica is back in the ISR. */
-  clearLoss(log: PresentLog): void {
-    if (this.lossOf(log) !== undefined) this.#set(log, undefined)
+  /** Clears a loss and saves the file at once. Never rejects. */
+  async clearLoss(log: PresentLog): Promise<void> {
+    if (this.lossOf(log) === undefined) return
+    this.#set(log, undefined)
+    if (!this.#isClosed) await this.#saveOrLog()
   }
 
   /** Saves pending changes. Never rejects. */

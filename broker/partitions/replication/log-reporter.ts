@@ -2,6 +2,7 @@
  * Describes this node's logs to the active controller, which compares them before it elects a leader outside the ISR (see
  * `controller/metadata/log-comparison.ts`). Heartbeats carry the reports, so the heartbeat that unfences a node also reports its damage.
  */
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
 import type { LogReport } from '../../../controller/requests.ts'
@@ -34,12 +35,16 @@ export interface LogReporterParts {
   readonly partitions: () => PartitionRegistry
   /** Called when the controller needs a new report in order to elect a leader. */
   readonly reportDue: () => void
+  /** Called when the end of a replica's loss is saved, which may change the result of `mayFetch`. */
+  readonly lossCleared: (partition: Partition) => void
 }
 
 export class LogReporter {
   readonly #parts: LogReporterParts
   /** The partitions that have been in the ISR since their logs were opened. */
   readonly #wasInSync = new WeakSet<Partition>()
+  /** The partitions whose loss is cleared in memory, but not on disk yet. */
+  readonly #clearing = new Set<Partition>()
   readonly #lost = new Map<string, LostRecords>()
   #nextAt = 0
 
@@ -58,16 +63,35 @@ export class LogReporter {
     const { leader, isr, elr } = partition.metadata
     if (leader < 0) reportDue()
     const cause = inventory.lossOf(partition)
-    if (isr.includes(nodeId)) {
-      this.#wasInSync.add(partition)
-      inventory.clearLoss(partition)
-    }
-    if (cause === undefined || this.#lost.has(partition.name)) return
+    if (isr.includes(nodeId)) this.#wasInSync.add(partition)
+    if (cause === undefined) return
+    // A replica outside the ELR is not counted on until it has caught up with the leader.
+    if (isr.includes(nodeId) || (leader >= 0 && !elr.includes(nodeId))) void this.#clearLoss(partition)
+    if (this.#lost.has(partition.name)) return
     // Another member of the ISR or ELR has all committed records.
     if ([...isr, ...elr].some((id) => id !== nodeId)) return
     const endOffset = partition.log.logEndOffset
     this.#lost.set(partition.name, { name: partition.name, endOffset, cause })
     log.warn('partition.records-lost', { topic: partition.topic, partition: partition.partition, endOffset, cause })
+  }
+
+  /**
+   * False while the replica must not catch up, because its loss is still stored. If it rejoined the ISR and then crashed, it would report
+   * that loss again, and the controller would remove a complete replica from the ELR.
+   */
+  mayFetch(partition: Partition): boolean {
+    const { nodeId, inventory, view } = this.#parts
+    if (this.#clearing.has(partition)) return false
+    const awaitsRemoval = partition.metadata.elr.includes(nodeId) && inventory.lossOf(partition) !== undefined
+    // An older controller ignores the report, so the replica would wait forever.
+    return !awaitsRemoval || !allNodesSupport(view.image, 'log-reports')
+  }
+
+  async #clearLoss(partition: Partition): Promise<void> {
+    this.#clearing.add(partition)
+    await this.#parts.inventory.clearLoss(partition)
+    this.#clearing.delete(partition)
+    this.#parts.lossCleared(partition)
   }
 
   /** Returns the reports for the next heartbeat. */

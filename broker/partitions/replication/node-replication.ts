@@ -52,7 +52,8 @@ export class NodeReplication implements RegistryHost {
     this.#changer = new IsrChanger({ controller, runtime, node })
     const refetch = ({ topicId, partition }: ReplicaName): Promise<void> => parts.partitions().refetch(topicId, partition)
     this.damage = new DamagedReplicas({ controller, runtime, view, node, refetch })
-    this.reporter = new LogReporter({ ...parts, log: runtime.log, damage: this.damage })
+    const lossCleared = (partition: Partition): void => this.#reviewFetching(partition)
+    this.reporter = new LogReporter({ ...parts, log: runtime.log, damage: this.damage, lossCleared })
     this.throttles = createThrottles({ nodeId, clock: runtime.clock, view })
     this.#fetchers = new ReplicaFetchers({
       nodeId,
@@ -125,7 +126,7 @@ export class NodeReplication implements RegistryHost {
   partitionUpdated(partition: Partition): void {
     this.damage.partitionUpdated(partition)
     this.reporter.partitionUpdated(partition)
-    this.#fetchers.review(partition)
+    this.#reviewFetching(partition)
   }
 
   closed(partition: Partition): void {
@@ -159,6 +160,11 @@ export class NodeReplication implements RegistryHost {
     this.damage.close()
     this.#fetchers.close()
     await this.#parts.partitions().settled()
+  }
+
+  #reviewFetching(partition: Partition): void {
+    if (this.reporter.mayFetch(partition)) this.#fetchers.review(partition)
+    else this.#fetchers.forget(partition)
   }
 
   async #truncate(partition: Partition, offset: number): Promise<void> {

@@ -5,6 +5,7 @@
 import { describe, expect, it } from 'vitest'
 import { recoveryReasons, salvageWarnings } from '../../../broker/monitoring/operations/recovery-health.ts'
 import { dumpSegment } from '../../../log/tools/dump.ts'
+import { readWhole } from '../../log/support.ts'
 import { remove, shorten } from '../data-loss.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
@@ -17,6 +18,8 @@ const LONG_WAIT = { config: { recoveryWaitMs: 15_000 } }
 const brokerOf = (s: Scenario, nodeId: number) => s.node(nodeId).life?.inside?.broker() ?? expect.unreachable()
 const healthOf = (s: Scenario, nodeId: number) =>
   [...recoveryReasons(brokerOf(s, nodeId)), ...salvageWarnings(brokerOf(s, nodeId))].map(({ code }) => code)
+const hasStoredLoss = async (s: Scenario, nodeId: number) =>
+  (await readWhole(s.node(nodeId).disk.files, '/data/replicas.json')).includes('"loss"')
 const loseTail = (s: Scenario, nodeId: number) => shorten(s.node(nodeId).disk, SEGMENT, 0.55)
 
 async function sendSix(s: Scenario): Promise<void> {
@@ -61,6 +64,38 @@ describe('a replica that reports damage', () => {
       await start(s, 2)
       expect([1, 2, 3].flatMap((nodeId) => healthOf(s, nodeId))).toEqual([])
     }))
+
+  it.each([
+    ['in the ELR', true],
+    ['outside the ELR', false],
+  ])('is trusted again if its node crashes as it rejoins the ISR, after a start %s', (_where, isEligible) =>
+    play(LONG_WAIT, async (s) => {
+      await s.place(2, 1, 3)
+      await sendSix(s)
+      if (isEligible) s.node(3).kill()
+      await s.untilInSync(1, 2, ...(isEligible ? [] : [3]))
+      s.node(1).kill()
+      if (!isEligible) await s.untilInSync(2, 3)
+      s.cluster.oracles.damaged.add(1)
+      await remove(s.node(1).disk, DIRECTORY)
+      s.cluster.oracles.expectsError = (nodeId) => nodeId === 2
+      s.node(1).disk.extraMs = { datasync: 100 }
+      s.node(1).start()
+      await s.until('node 1 has fetched', () => (s.cluster.partitionOf(s.node(1), TOPIC)?.log.logEndOffset ?? 0) > 0)
+      expect(await hasStoredLoss(s, 1)).toBe(false)
+      await s.until('node 1 rejoins the ISR', () => s.state.isr.includes(1))
+      s.node(1).losePower(true)
+      expect(await hasStoredLoss(s, 1)).toBe(false)
+      if (!isEligible) return
+      // Node 1 has the only intact copy in the ELR, because the log of node 2 can no longer be opened.
+      s.node(2).kill()
+      s.cluster.oracles.damaged.add(2)
+      await s.node(2).disk.flip(SEGMENT, 14)
+      await start(s, 1, 3)
+      await start(s, 2)
+      await s.untilInSync(1, 2, 3)
+    }),
+  )
 
   it('leads if it is the only replica, and reports the loss', () =>
     play({ nodeCount: 1, replicas: 1 }, async (s) => {
