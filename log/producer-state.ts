@@ -179,13 +179,14 @@ export class ProducerState {
   }
 
   /**
-   * Serializes the batches below `offset` of the most recently active producers, without the transaction state. It is the initial state
-   * for a log that starts at `offset`, which cannot rebuild it from its records.
+   * Serializes the batches below `offset` of the most recently active producers, and the transactions that are open there. It is the initial
+   * state for a log that starts at `offset`, which cannot rebuild it from its records.
    */
   serializeBelow(offset: number): Buffer {
     const earlier = new ProducerState()
     const recent = [...this.#producers].filter(([, { batches }]) => (batches[0] as BatchMetadata).lastOffset < offset)
     for (const [id, producer] of recent.slice(-EARLIER_PRODUCERS_MAX)) earlier.#producers.set(id, producer)
+    earlier.#transactions = this.#transactions?.openAt(offset)
     return earlier.serialize(offset)
   }
 

@@ -92,7 +92,7 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
     producers: replay.producers,
     epochs: replay.epochs,
     compaction: { ...start.compaction, sparseBelow: Math.min(start.compaction.sparseBelow, tail.endOffset) },
-    isDirty: tail.isDirty || isRebuilt || (snapshot === undefined && initial.producerCount > 0),
+    isDirty: tail.isDirty || isRebuilt || (snapshot === undefined && (initial.producerCount > 0 || initial.transactions !== undefined)),
     strays: [...strays, ...tail.dropped.map((segment) => segment.path)],
   }
 }

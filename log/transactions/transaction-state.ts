@@ -38,6 +38,8 @@ export interface LastMarker extends Omit<StoredMarker, 'committed'> {
 interface EndedTransaction {
   readonly markerOffset: number
   readonly stableOffset: number
+  /** The transaction that a truncation of the marker would reopen. Snapshots do not store it. */
+  readonly open?: OpenTransaction
 }
 
 /** A producer's state before the batch at `offset`, kept until that batch is durable. */
@@ -83,6 +85,19 @@ export class TransactionState {
   /** Forgets the markers that no longer affect the last stable offset. */
   committedBelow(highWatermark: number): void {
     this.#ended.splice(0, indexOfMarker(this.#ended, highWatermark))
+  }
+
+  /**
+   * The initial state for a log that starts at `offset`: the transactions that were open there, and have no committed marker yet. Undefined
+   * if there are none. A replica that forgot them would never end them as the leader, and they would stay open in all other copies.
+   */
+  openAt(offset: number): TransactionState | undefined {
+    const ended = this.#ended.flatMap(({ markerOffset, open }) => (markerOffset >= offset && open !== undefined ? open : []))
+    const earlier = [...ended, ...this.#open.values()].filter(({ firstOffset }) => firstOffset < offset)
+    if (earlier.length === 0) return undefined
+    const state = new TransactionState()
+    state.#open = new Map(earlier.sort((a, b) => a.firstOffset - b.firstOffset).map((open) => [open.producerId, open]))
+    return state
   }
 
   /** Throws if a produced batch is from a fenced producer, or does not belong to the producer's open transaction. */
@@ -171,7 +186,7 @@ export class TransactionState {
     const { producerId } = marker
     const open = this.#open.get(producerId)
     if (open !== undefined) {
-      this.#ended.push({ markerOffset, stableOffset: (this.oldestOpen as OpenTransaction).firstOffset })
+      this.#ended.push({ markerOffset, stableOffset: (this.oldestOpen as OpenTransaction).firstOffset, open })
       if (this.#ended.length > ENDED_MAX) this.#mergeOldestEnded()
       if (!committed) this.aborted.add({ producerId, firstOffset: open.firstOffset, markerOffset })
       this.#open.delete(producerId)

@@ -199,7 +199,7 @@ class ReplicaFetch implements SessionFetch {
     if (partition === undefined || refused !== undefined) return failureOf(entry, refused)
     try {
       partition.checkLeadership(position.leaderEpoch)
-      if (diverging !== undefined) return { ...resultOf(partition, NO_BATCHES, 0), diverging, producers: archivedProducers(partition) }
+      if (diverging !== undefined) return { ...resultOf(partition, NO_BATCHES, 0), diverging, producers: earlierProducers(partition) }
       const { log } = partition
       const { fetchOffset, suspect } = position
       log.checkOffset(fetchOffset)
@@ -285,11 +285,15 @@ function failureOf({ position, partition }: SessionPartition, caught: unknown): 
     sparseBelow: 0,
     replicatedBelow: 0,
     lateAppendMs: undefined,
-    producers: error.code === 'OFFSET_OUT_OF_RANGE' ? partition && archivedProducers(partition) : undefined,
+    producers: error.code === 'OFFSET_OUT_OF_RANGE' ? partition && earlierProducers(partition) : undefined,
   }
 }
 
-/** Local retention can be shorter than the time for which producers retry, so a new replica needs the state of the archived batches. */
-function archivedProducers({ archiveState, log }: Partition): Buffer | undefined {
-  return archiveState && log.producersBelow(log.logStartOffset)
+/**
+ * The state that a new replica cannot rebuild: transactions that began in deleted records, and the producers of archived batches, because
+ * local retention can be shorter than the time for which producers retry.
+ */
+function earlierProducers({ archiveState, log }: Partition): Buffer | undefined {
+  const isNeeded = archiveState !== undefined || log.transactions?.openAt(log.logStartOffset) !== undefined
+  return isNeeded ? log.producersBelow(log.logStartOffset) : undefined
 }

@@ -112,7 +112,8 @@ export interface ReplicaFetchResult {
     | undefined;
   /**
    * A producer snapshot as of `log_start_offset`, for a follower that restarts its log there. Without it the follower could not recognize
-   * the retry of an archived batch. Set with OFFSET_OUT_OF_RANGE or `diverging`, if the partition has an archive.
+   * the retry of an archived batch, or end a transaction that began in deleted records. Set with OFFSET_OUT_OF_RANGE or `diverging`, if the
+   * partition has an archive or such a transaction.
    */
   producers?:
     | Buffer

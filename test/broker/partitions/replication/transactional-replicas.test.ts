@@ -160,3 +160,53 @@ describe('a follower that was down with an open transaction', () => {
     await replicas.expectState({ c: 'kept' })
   })
 })
+
+describe('an open transaction whose records are deleted', () => {
+  const openOn = ({ cluster }: Replicas) => cluster.nodes.map(({ partition }) => partition?.log.transactions?.oldestOpen?.firstOffset)
+
+  async function deleteAll(replicas: Replicas): Promise<void> {
+    await replicas.pass(200)
+    await replicas.cluster.run(replicas.leader.log.deleteRecordsBefore(replicas.leader.log.logEndOffset))
+    await replicas.pass(1000)
+  }
+
+  it.each([1, 2])('stays open on a follower that starts a new log at offset %i', async (startOffset) => {
+    const replicas = await new Replicas().start()
+    await replicas.takeDown()
+    replicas.write(['a=deleted'])
+    replicas.write(['b=deleted', 'c=kept'], false)
+    await replicas.pass(200)
+    await replicas.cluster.run(replicas.leader.log.deleteRecordsBefore(startOffset))
+    await replicas.cluster.start(replicas.lagging)
+    await replicas.pass(1500)
+    expect(openOn(replicas)).toEqual([0, 0, 0])
+    replicas.end(false)
+    await replicas.expectState(startOffset === 1 ? { b: 'deleted', c: 'kept' } : { c: 'kept' })
+  })
+
+  it.each([
+    ['a record', (replicas: Replicas) => replicas.write(['b=lost'], false)],
+    ['its marker', (replicas: Replicas) => replicas.end(false)],
+  ])('stays open on a deposed leader that truncates %s', async (_what, append) => {
+    const replicas = await new Replicas().start()
+    const { cluster } = replicas
+    replicas.write(['a=deleted'])
+    await deleteAll(replicas)
+    replicas.write(['c=kept'], false)
+    await replicas.pass(200)
+    const deposed = cluster.nodes[cluster.state.leader - 1] as Node
+    for (const { nodeId } of cluster.nodes) if (nodeId !== deposed.nodeId) cluster.network.cut(deposed.nodeId, nodeId)
+    await replicas.pass(100)
+    append(replicas)
+    await replicas.pass(100)
+    cluster.fence(deposed)
+    cluster.deliverAll()
+    cluster.network.heal()
+    cluster.unfence(deposed)
+    await replicas.pass(6000)
+    expect(deposed.partition?.log.logEndOffset).toBe(2)
+    expect(openOn(replicas)).toEqual([0, 0, 0])
+    replicas.end(false)
+    await replicas.expectState({ c: 'kept' })
+  })
+})
