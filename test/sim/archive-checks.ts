@@ -144,7 +144,10 @@ export class ArchiveChecks {
 
   /** The partitions with a point manifest whose number is in the future. The sweep must assume that its point may still finish. */
   #foldersOfUnfinishedPoints(keys: readonly string[]): string[] {
-    const newest = Math.max(this.#cluster.time.now(), parsePointKey(this.points.all.at(-1)?.key ?? '')?.number ?? 0)
+    const { time, activeController } = this.#cluster
+    // Points are numbered in cluster time, which is behind if most clocks are.
+    const nowMs = Math.min(time.now(), activeController?.life?.inside?.broker()?.time.now() ?? time.now())
+    const newest = Math.max(nowMs, parsePointKey(this.points.all.at(-1)?.key ?? '')?.number ?? 0)
     return keys.filter((key) => key.includes('/points/') && numberOfManifest(key) > newest).map((key) => key.replace(/points\/[^/]+$/, ''))
   }
 
