@@ -190,7 +190,11 @@ export class MirrorDriver {
       if (name === 'lossy' || !block.isSkippable || this.#clusters.target.seed % 2 === 0) await this.#admin.deleteTopic(name)
       else this.#model.skipping.add(topicId)
     }
-    if (this.#model.skipping.size > 0) await this.#admin.mirrors.resume(MIRROR, { skipMissing: true })
+    if (this.#model.skipping.size === 0) return
+    // The request accepts the gaps of the whole mirror, including those that are found while it is in flight.
+    await this.#admin.mirrors.resume(MIRROR, { skipMissing: true }).finally(() => {
+      for (const topicId of this.#model.skippable) this.#model.skipping.add(topicId)
+    })
   }
 
   /** The source keeps receiving records, and may still be reachable. */
