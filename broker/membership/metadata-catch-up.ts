@@ -35,14 +35,20 @@ export class MetadataCatchUp {
 
   /**
    * Synchronizes the metadata if any of these topics is unknown on this node, because another node may already have confirmed the topic's
-   * creation. Call this before responding to a request about these topics.
+   * creation. Resolves to false if the synchronization fails.
    */
-  async ensureTopics(topics: Iterable<string>): Promise<void> {
-    for (const topic of topics) {
-      if (this.#view.image.topics.has(topic)) continue
-      await this.sync()
-      return
-    }
+  async lookForTopics(topics: readonly string[]): Promise<boolean> {
+    return this.#knowsAll(topics) || this.sync()
+  }
+
+  /** Like `lookForTopics`, for a caller that treats an unknown topic as nonexistent. Rejects if that cannot be confirmed. */
+  async ensureTopics(topics: readonly string[]): Promise<void> {
+    if (!(await this.lookForTopics(topics))) this.requireKnown(topics)
+  }
+
+  /** Throws the retriable `UNAVAILABLE` if any of these topics is unknown on this node. Call this after a failed synchronization. */
+  requireKnown(topics: readonly string[]): void {
+    if (!this.#knowsAll(topics)) throw staleMetadataError()
   }
 
   /**
@@ -82,6 +88,10 @@ export class MetadataCatchUp {
     if (this.#inFlight === undefined) return this.#start()
     this.#next ??= this.#inFlight.then(() => this.#start())
     return this.#next
+  }
+
+  #knowsAll(topics: readonly string[]): boolean {
+    return topics.every((topic) => this.#view.image.topics.has(topic))
   }
 
   #start(): Promise<boolean> {

@@ -32,7 +32,7 @@ export interface ListOptions extends QueueFilter {
  * `retryMs` and then rejects with a retriable error.
  */
 export async function listQueues(broker: ListQueuesDeps, filter: ListOptions, retryMs: number): Promise<QueueSummary[]> {
-  await broker.catchUp.ensureTopics([broker.queues.coordinator.topic.name])
+  await broker.catchUp.lookForTopics([broker.queues.coordinator.topic.name])
   return broker.router.retry(THIS_NODE, retryMs, () => listOnce(broker, filter))
 }
 

@@ -40,7 +40,7 @@ async function deleteAnyShareGroups(
   groups: readonly string[],
 ): Promise<GroupResult[]> {
   const { catchUp, view, lazyQueues, lazyShares } = broker
-  await catchUp.ensureTopics([QUEUE_STATE_TOPIC])
+  await catchUp.lookForTopics([QUEUE_STATE_TOPIC])
   if (!view.image.topics.has(QUEUE_STATE_TOPIC) && lazyShares.present === undefined) return []
   const [{ deleteShareGroups }] = await Promise.all([import('./share-admin.ts'), lazyQueues.load(), lazyShares.load()])
   return deleteShareGroups(context, broker, groups)

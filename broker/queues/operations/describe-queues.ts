@@ -73,7 +73,10 @@ export async function describeQueues(
 ): Promise<QueueDescription[]> {
   broker.checkServing()
   if (group !== '') access.check('describe', 'group', group)
-  if (topic !== '') access.check('describe', 'topic', topic)
+  if (topic !== '') {
+    access.check('describe', 'topic', topic)
+    await broker.catchUp.ensureTopics([topic])
+  }
   const metadata = broker.view.image.topics.get(topic)
   if (topic !== '' && metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const knownQueues = metadata === undefined || group === '' ? undefined : queueIdsOf(group, metadata)

@@ -42,6 +42,7 @@ export async function prepareJobs(
   const all = [...dependencies, ...unwritten]
   checkCount('dependencies', all.length, DEPENDENCIES_MAX)
   for (const id of all) parseJobId(id)
+  await broker.catchUp.ensureTopics([topic])
   const { source, queueId } = await placeOf(broker, { topic, group, partition: 0 })
   await enableFeature(broker, 'job-options', signal)
   const errors = new Map<string, TidemarkError>()

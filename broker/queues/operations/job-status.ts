@@ -59,6 +59,7 @@ export async function describeJobs(
   checkAllNodesSupport(broker.view.image, 'job-results')
   checkIds(broker, request, ids)
   if (count === 0) return []
+  await broker.catchUp.ensureTopics([request.topic])
   const query = await placeOf(broker, request)
   const check = (): void => {
     broker.checkServing()
@@ -107,6 +108,7 @@ export async function cancelJob(
   broker.checkServing()
   authorize(context.access, permissions)
   checkIds(broker, request, request.id === undefined ? [] : [request.id])
+  await broker.catchUp.ensureTopics([request.topic])
   const query = await placeOf(broker, request)
   context.access.checkCompanion('results', request)
   await enableFeature(broker, freeDedupe ? 'job-retries' : request.id === undefined ? 'job-results' : 'job-options', context.signal)

@@ -60,6 +60,7 @@ async function rerun(
     authorize(context.access, workPermissions(request))
     checkIds(broker, request, request.id === undefined ? [] : [request.id])
     checkAllNodesSupport(broker.view.image, 'job-retries')
+    await broker.catchUp.ensureTopics([request.topic])
     const job = await describeOne(broker, request)
     if (!isDue(job)) return { job, applied }
     const { partition, offset } = job.duplicateOf ?? { ...request, offset: job.offset }

@@ -336,8 +336,8 @@ export async function describeLogs(
   topics: readonly string[],
 ): Promise<PartitionLogDescription[]> {
   broker.checkServing()
-  await broker.catchUp.ensureTopics(topics)
   const isVisible = visibleTo(access)
+  await broker.catchUp.ensureTopics(topics.filter(isVisible))
   if (topics.length === 0)
     return broker.partitions
       .all()

@@ -87,7 +87,7 @@ export async function topicOf(
   if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal: only tidemark writes to it`)
   const known = view.image.topics.get(topic)
   // Refresh the metadata before reporting an error, because it may be stale.
-  if (known === undefined || (topicId !== undefined && known.topicId !== topicId)) await catchUp.sync()
+  if (known === undefined || (topicId !== undefined && known.topicId !== topicId)) await catchUp.requireSync()
   const found = view.image.topics.get(topic)
   if (found === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
   if (topicId !== undefined && found.topicId !== topicId)

@@ -59,7 +59,10 @@ export async function describeConfigs(
   resources: readonly ConfigResource[],
 ): Promise<ConfigDescription[]> {
   broker.checkServing()
-  await broker.catchUp.ensureTopics(resources.flatMap(({ scope, name }) => (scope === 'topic' ? [name] : [])))
+  const allowed = resources.filter(
+    (resource) => resource.scope === 'topic' && refusalOf(access, 'describe-configs', resource) === undefined,
+  )
+  await broker.catchUp.ensureTopics(allowed.map(({ name }) => name))
   if (resources.some(({ scope }) => scope === 'cluster')) await broker.catchUp.sync()
   return resources.map((resource) => {
     const error = refusalOf(access, 'describe-configs', resource)

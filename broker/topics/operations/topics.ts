@@ -76,6 +76,8 @@ export interface DescribeTopicsRequest {
   readonly asOfVersion?: number | undefined
   /** If true, the response includes all changes committed before the request, or the call fails. */
   readonly current: boolean
+  /** Set if the client retries `UNKNOWN_TOPIC`. Otherwise the call fails if this node cannot confirm that a topic does not exist. */
+  readonly retriesUnknown?: boolean
 }
 
 export interface DescribedTopic {
@@ -116,17 +118,18 @@ export async function describeTopics(
     broker.checkServing()
   }
   // A client that lists all topics treats a missing topic as deleted, so the list must be current.
-  if (request.all || request.current) {
-    const isCurrent = await broker.catchUp.sync()
-    if (request.current && !isCurrent)
-      throw new TidemarkError(
-        'NOT_CONTROLLER',
-        `node ${broker.config.nodeId} cannot confirm that its metadata is current: no controller is responding`,
-      )
-  } else await broker.catchUp.ensureTopics(request.topics)
+  const isConfirmed = await (request.all || request.current ? broker.catchUp.sync() : broker.catchUp.lookForTopics(request.topics))
+  if (request.current && !isConfirmed)
+    throw new TidemarkError(
+      'NOT_CONTROLLER',
+      `node ${broker.config.nodeId} cannot confirm that its metadata is current: no controller is responding`,
+    )
   if (broker.config.autoCreateTopics && !request.all) await createMissing(context, broker, request)
-  const image = broker.view.image
   const { access } = context
+  // The whole call fails, because clients then try another node. They treat the error of one topic as final.
+  if (!isConfirmed && !request.all && request.retriesUnknown !== true)
+    broker.catchUp.requireKnown(request.topics.filter((name) => access.allows('describe', 'topic', name)))
+  const image = broker.view.image
   const topics = request.all
     ? [...image.topics.values()]
         .filter(({ name }) => access.allows('describe', 'topic', name))

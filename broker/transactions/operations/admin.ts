@@ -239,7 +239,7 @@ async function reportPartitions(
 
 /** Whether the cluster has used transactions. Asks the controller before it denies that, because another node may just have enabled them. */
 async function isUsed({ catchUp, view }: TransactionAdminDeps): Promise<boolean> {
-  await catchUp.ensureTopics([TRANSACTION_STATE_TOPIC])
+  await catchUp.lookForTopics([TRANSACTION_STATE_TOPIC])
   return view.image.featureLevel >= levelOf('transactions')
 }
 

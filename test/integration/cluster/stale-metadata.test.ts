@@ -4,9 +4,11 @@ import tls from 'node:tls'
 import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import { MetadataLease } from '../../../broker/membership/metadata-lease.ts'
+import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import { DELETE_RECORDS } from '../../../broker/transport/kafka/schemas/admin.ts'
 import { LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH } from '../../../broker/transport/kafka/schemas/data.ts'
 import { OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH } from '../../../broker/transport/kafka/schemas/groups.ts'
+import { METADATA } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import { FetchOffsetsRequest, GroupsService } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { fromPartial } from '../../support/partial-messages.ts'
@@ -177,4 +179,70 @@ it('OffsetFetch denies a hidden topic in the same way whether or not it exists, 
   for (const topic of ['known', 'hidden', 'absent'])
     expect(await fetchOffset(topic, client)).toMatchObject({ errorCode: 29, committedOffset: -1 })
   client.socket.destroy()
+})
+
+/** Calls that name one topic, and their requests. */
+const TOPIC_CALLS: Readonly<Record<string, (topic: string) => object>> = {
+  'Cluster/DescribeTopics': (topic) => ({ topics: [topic] }),
+  'Cluster/DescribeConfigs': (topic) => ({ resources: [{ scope: 'CONFIG_SCOPE_TOPIC', name: topic }] }),
+  'Queues/DescribeQueues': (topic) => ({ topic }),
+  'Queues/PurgeQueues': (topic) => ({ group: 'workers', topic }),
+  'Jobs/PrepareJobs': (topic) => ({ group: 'workers', topic }),
+  'Jobs/DescribeJobs': (topic) => ({ group: 'workers', topic, offsets: [0] }),
+  'Jobs/CancelJob': (topic) => ({ group: 'workers', topic, offset: 0 }),
+  'Jobs/RetryJob': (topic) => ({ group: 'workers', topic, offset: 0 }),
+}
+
+async function answerTo(call: string, topic: string): Promise<string> {
+  return JSON.stringify((await post(cluster, coordinator, call, TOPIC_CALLS[call]?.(topic) ?? {})).body)
+}
+
+it.each(Object.keys(TOPIC_CALLS))('%s reports a topic as unknown if the controller confirms that', async (call) => {
+  await cluster.untilInSync()
+  expect(await answerTo(call, 'absent')).toContain('UNKNOWN_TOPIC')
+})
+
+it('RetryJob finds a topic that was just created', async () => {
+  using lag = await changeUnseen('created', 'retried')
+  lag.endOnCatchUp()
+  expect(await answerTo('Jobs/RetryJob', 'retried')).not.toContain('UNKNOWN_TOPIC')
+})
+
+// These tests come last, because the node stays behind for long enough to be demoted.
+describe('a node that stays behind the creation of a topic', () => {
+  let stranger: string | undefined
+  beforeAll(async () => {
+    stranger = (await cluster.createUser('stranger', [])).token
+    const lag = await changeUnseen('created', 'unseen')
+    return () => lag[Symbol.dispose]()
+  })
+
+  // RetryJob retries by itself for as long as a failover can take.
+  it.concurrent.each(Object.keys(TOPIC_CALLS).filter((call) => call !== 'Jobs/RetryJob'))(
+    'answers %s with a retriable error',
+    async (call) => {
+      expect(await answerTo(call, 'unseen')).toContain('UNAVAILABLE: this node cannot confirm with the controller')
+    },
+  )
+
+  it('describes the topics that it knows', async () => {
+    const { body } = await post(cluster, coordinator, 'Cluster/DescribeTopics', { topics: ['known'] })
+    expect(body).toMatchObject({ topics: [{ name: 'known', partitions: expect.arrayContaining([expect.anything()]) }] })
+  })
+
+  it('denies a hidden topic in the same way whether or not it exists', async () => {
+    const response = await fetch(cluster.url('/tidemark.v1.Cluster/DescribeTopics', coordinator), {
+      method: 'POST',
+      headers: { authorization: `Bearer ${stranger}`, 'content-type': 'application/json' },
+      body: JSON.stringify({ topics: ['known', 'unseen', 'absent'] }),
+    })
+    const denied = { error: { code: 'TOPIC_AUTHORIZATION_FAILED' } }
+    expect(await response.json()).toMatchObject({ topics: [denied, denied, denied] })
+  })
+
+  it('gives Kafka clients the known topics beside an error that they retry', async () => {
+    const topics = ['known', 'unseen'].map((name) => ({ name, topicId: NO_ID }))
+    const response = await kafka.ask(METADATA, 9, { topics, allowAutoTopicCreation: false })
+    expect(response.topics.map(({ errorCode }) => errorCode)).toEqual([0, 3])
+  })
 })

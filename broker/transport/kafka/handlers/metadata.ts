@@ -138,6 +138,7 @@ async function describe(
     afterVersion: version,
     maxWaitMs: [...nodes.values()].some(isLiveBroker) ? 0 : NO_BROKER_WAIT_MS,
     current: false,
+    retriesUnknown: true,
   }
   try {
     return (await describeTopics(context, broker, requested)).topics

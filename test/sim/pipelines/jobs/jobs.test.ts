@@ -34,3 +34,7 @@ it('a seed has the same trace each time', async () => {
 it('a run does not end while the backlog limit holds back a delayed job that is due', async () => {
   expect((await runJobs(768476339)).failure).toBeUndefined()
 })
+
+it('a job is added to a topic whose controller died right after creating it', async () => {
+  expect((await runJobs(912762656)).failure).toBeUndefined()
+})
