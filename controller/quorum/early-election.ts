@@ -3,6 +3,8 @@
  *
  * The remaining voters take turns in the order of their node ids, one heartbeat interval apart, which avoids split votes. A false alarm is
  * harmless: a campaign starts with a pre-vote, and voters that still receive the leader's heartbeats do not grant it.
+ *
+ * If the election timeouts expire first, they can split the vote. The candidates then take turns too, instead of waiting for another timeout.
  */
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 import { NO_NODE } from '../raft/messages.ts'
@@ -21,6 +23,7 @@ export interface EarlyElectionParts {
   readonly timers: Timers
   readonly heartbeatIntervalMs: number
   readonly status: () => Status
+  readonly needsVoteOf: (nodeId: number) => boolean
   readonly forgetLeader: () => void
   readonly campaign: () => void
 }
@@ -29,17 +32,20 @@ export class EarlyElection {
   readonly #parts: EarlyElectionParts
   /** The leader whose connection was reset but has not been refused yet, or `NO_NODE`. */
   #resetLeader: number = NO_NODE
+  /** The last term whose split vote started the turns. Repeated reports must not restart them. */
+  #splitTerm = 0
   #timer: Timer | undefined
 
   constructor(parts: EarlyElectionParts) {
     this.#parts = parts
   }
 
-  /** Reports that the connection to a node broke. Has no effect unless this node follows it. */
+  /** Reports that the connection to a node broke. Has no effect unless this node follows it, or cannot be elected without it. */
   connectionLost(nodeId: number, how: 'reset' | 'refused'): void {
     const { id, leader, role, term, confState } = this.#parts.status()
     const isConfirmation = how === 'refused' && leader === NO_NODE && this.#resetLeader === nodeId
-    if (role !== 'follower' || (leader !== nodeId && !isConfirmation)) return
+    if (how === 'refused' && term !== this.#splitTerm && this.#parts.needsVoteOf(nodeId)) this.#splitTerm = term
+    else if (role !== 'follower' || (leader !== nodeId && !isConfirmation)) return
     this.#resetLeader = how === 'reset' ? nodeId : NO_NODE
     this.#parts.forgetLeader()
     const candidates = confState.voters.filter((voter) => voter !== nodeId)

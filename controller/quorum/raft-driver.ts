@@ -157,6 +157,7 @@ export class RaftDriver implements QuorumReceiver {
       timers: runtime.timers,
       heartbeatIntervalMs,
       status: () => this.raw.status(),
+      needsVoteOf: (nodeId) => this.raw.needsVoteOf(nodeId),
       forgetLeader: () => this.input(() => this.raw.forgetLeader()),
       campaign: () => this.input(() => this.raw.campaign()),
     })

@@ -24,6 +24,7 @@ import {
   type Snapshot,
 } from './messages.ts'
 import { changeMembers, keepsVoters } from './conf-change.ts'
+import { voteResult } from './quorum.ts'
 import { Raft, type RaftConfig } from './raft.ts'
 import type { ProposeRefusal, ProposeResult, Ready, SoftState, Status } from './ready.ts'
 import { step, tick } from './step.ts'
@@ -110,6 +111,12 @@ export class RawNode {
   /** Starts an election without waiting for the timeout. */
   campaign(): void {
     hup(this.#raft, false)
+  }
+
+  /** Whether this node is a candidate that loses its election unless node `id`, which has not responded, votes for it. */
+  needsVoteOf(id: number): boolean {
+    const { role, members, votes } = this.#raft
+    return role === 'candidate' && voteResult(members.voters, new Map([[id, false], ...votes])) === 'lost'
   }
 
   /** Transfers leadership to node `id` once it has all entries. The transfer is aborted after an election timeout. */

@@ -2,6 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { isNodeReady } from '../../../broker/monitoring/operations/health.ts'
 import { SIM_CONFIG } from '../cluster.ts'
+import { runLastingFault } from '../lasting/run.ts'
 import type { SimNode } from '../node.ts'
 import { play, type Scenario, type ScenarioOptions, TOPIC } from './scenario.ts'
 
@@ -264,4 +265,12 @@ describe('metadata that cannot be confirmed within a second', () => {
       for (const hold of holds) hold.release()
       await s.cluster.run(Promise.all([consumer.close(), running]))
     }))
+})
+
+it('a split vote after the active controller freezes does not cost another election timeout', async () => {
+  const lines: string[] = []
+  const { failure } = await runLastingFault({ seed: 752123563, print: (line) => void lines.push(line) })
+  expect(failure).toBeUndefined()
+  // The frozen controller has epoch 2, so the election for epoch 3 had no winner.
+  expect(lines.join('\n')).toContain('controller.activated epoch=4 formerId=1')
 })
