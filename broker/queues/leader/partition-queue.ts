@@ -578,6 +578,9 @@ export class PartitionQueue {
     const { decide, clock, timers, random } = this.#parts
     let untilMs: number | undefined
     for (let attempt = 1; ; attempt++) {
+      // No attempt of such a round has been applied, so it has leased no jobs and can be abandoned.
+      if (calls.some(({ isRefused }) => isRefused))
+        throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', "the queue's coordinator is not available", { outcome: 'failed' })
       const sentMs = clock.monotonic()
       for (const call of calls) call.sentCount++
       try {

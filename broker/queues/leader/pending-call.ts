@@ -19,6 +19,8 @@ export class PendingCall implements Deadline {
    * have been applied.
    */
   sentCount = 0
+  /** True once the worker has been told that the call's changes were not applied. The call must not reach the coordinator after that. */
+  isRefused = false
 
   constructor(request: JobRequest, arrivedMs: number, onResponse: ResponseCallback, onExpiry: () => void) {
     this.request = request
@@ -38,7 +40,8 @@ export class PendingCall implements Deadline {
   complete(response: JobResponse | TidemarkError): void {
     if (this.isDone) return
     this.isDone = true
-    const mayBeApplied = this.sentCount > 0 && changesQueue(this.request)
-    this.#onResponse(mayBeApplied && TidemarkError.is(response) ? withOutcome(response, 'indeterminate') : response)
+    const isFailedChange = TidemarkError.is(response) && changesQueue(this.request)
+    this.isRefused = isFailedChange && this.sentCount === 0
+    this.#onResponse(isFailedChange && !this.isRefused ? withOutcome(response, 'indeterminate') : response)
   }
 }

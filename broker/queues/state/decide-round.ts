@@ -83,7 +83,8 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   const leased = mayLease ? leaseJobs(state, draft, request.calls, leasing, request.policy?.startsMax) : []
   if (mayLease && leasesMax > 0 && request.advance?.wanted !== undefined) grantAdvanceLease(state, draft, request.advance.wanted, rules)
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
-  draft.progress.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
+  // A request without an id may arrive between two attempts of a round, so it keeps that round's result.
+  if (round !== undefined) draft.progress.round = { id: round, answers: results.map(toStoredResult) }
   const records = draft.records()
   return {
     records: records.length === 0 && request.calls.some(acknowledgesInTransaction) ? leadershipProof(state) : records,

@@ -161,6 +161,38 @@ it('a node that loses leadership during a backoff releases the jobs of the repea
   expect(returned).toEqual([4])
 })
 
+it.each([
+  ['the node loses leadership', 'NOT_LEADER'],
+  ['the queue is closed', 'SHUTTING_DOWN'],
+  ['the coordinator stays unavailable', 'COORDINATOR_LOAD_IN_PROGRESS'],
+] as const)('an acknowledgement that has failed because %s is not applied afterwards', async (_cause, code) => {
+  const time = new VirtualTime()
+  const applied: unknown[] = []
+  let isLeader = true
+  let response: JobResponse | TidemarkError | undefined
+  const queue = queueWith(time, {
+    isPaused: false,
+    checkLeadership: () => {
+      if (!isLeader) throw new TidemarkError('NOT_LEADER')
+    },
+    // The coordinator becomes available right after the worker has its response.
+    decide: async ({ calls }) => {
+      if (response === undefined) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', 'loading', { outcome: 'failed' })
+      applied.push(...calls.flatMap(({ settlements }) => settlements))
+      return { answers: calls.map(() => ({ lost: [], leased: [] })), ...NO_MORE }
+    },
+  })
+  const settlements = [{ offset: 1, attempt: 1, outcome: { kind: 'done' } as const }]
+  queue.submit({ ...requestAt(time), settlements }, (result) => (response = result))
+  await time.advance(0)
+  if (code === 'NOT_LEADER') isLeader = false
+  if (code === 'SHUTTING_DOWN') queue.close(new TidemarkError(code))
+  await time.advance(20_000)
+  expect(response).toMatchObject({ code })
+  expect(response).not.toMatchObject({ outcome: 'indeterminate' })
+  expect(applied).toEqual([])
+})
+
 it('while the group is paused, it only settles jobs and requests the start position at most once', async () => {
   const time = new VirtualTime()
   const asked: (readonly [settled: number, wanted: number])[] = []

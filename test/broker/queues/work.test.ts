@@ -122,6 +122,16 @@ describe('a request that is retried after a lost response', () => {
     expect(before.leased.map(({ offset }) => offset)).toEqual([0, 1])
   })
 
+  it('gets the same response after a release that was sent outside a round', () => {
+    const played = new Played(10)
+    played.work('a', 2, [], { round: 1 })
+    const settlements = [{ offset: 0, attempt: 1, outcome: done }]
+    const first = played.work('a', 1, settlements, { round: 2 })
+    played.work('a', 0, [{ offset: 1, attempt: 1, outcome: { kind: 'return' } }])
+    played.reload()
+    expect(played.work('a', 1, settlements, { round: 2 })).toMatchObject({ errors: [undefined], leased: first.leased })
+  })
+
   it('gets no job whose lease has expired since', () => {
     const played = new Played(2)
     played.work('a', 2, [], { round: 1 })
