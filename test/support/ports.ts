@@ -14,6 +14,11 @@ const FIRST_PORT = 10_240
 const FIRST_EPHEMERAL_PORT = 32_768
 const BLOCK_SIZE = 64
 const BLOCK_COUNT = (FIRST_EPHEMERAL_PORT - FIRST_PORT) / BLOCK_SIZE
+/**
+ * The first ports of the blocks that the clusters in `test/compatibility/version-*` were stored with. Their nodes connect to the stored
+ * addresses until they learn the new ones, so they would reach the servers of another test.
+ */
+const FIXTURE_BLOCKS = [14_272, 29_952]
 
 /** The unused ports of the current block. */
 let unused: number[] = []
@@ -41,6 +46,7 @@ async function lockBlock(): Promise<void> {
   const start = randomInt(BLOCK_COUNT)
   for (let attempt = 0; attempt < BLOCK_COUNT; attempt++) {
     const first = FIRST_PORT + ((start + attempt) % BLOCK_COUNT) * BLOCK_SIZE
+    if (FIXTURE_BLOCKS.includes(first)) continue
     const lock = await tryListen(first)
     if (lock === undefined) continue
     lock.unref()
