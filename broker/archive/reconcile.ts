@@ -8,6 +8,7 @@ import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { AT, readBaseOffset, readLastOffset } from '../../protocol/records/batch-header.ts'
 import { splitBatches } from '../../protocol/records/batch-reader.ts'
+import { mayDifferByCompaction } from '../../protocol/records/batch-rewrite.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Manifest } from '../../protocol/gen/tidemark/v1/archive_records.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
@@ -118,7 +119,8 @@ async function hasSameBatch(writer: ManifestWriter, stored: Manifest, offset: nu
   if (local === undefined || archived === undefined) return undefined
   if (local.compare(archived, 0, AT.attributes, 0, AT.attributes) === 0) return true
   const rewrittenBelow = Math.max(log.compactor.sparseBelow, stored.compactedOffset, isCompacted(config) ? committedEnd(writer) : 0)
-  return offset < rewrittenBelow ? undefined : false
+  // A replica that fetches compacted batches raises its `sparseBelow` only if it meets a gap.
+  return offset < rewrittenBelow || mayDifferByCompaction(local, archived) ? undefined : false
 }
 
 async function archivedBatchAt({ services: { stores } }: ManifestWriter, stored: Manifest, offset: number): Promise<Buffer | undefined> {

@@ -14,8 +14,11 @@ import {
   DELETE_HORIZON_BIT,
   isTransactional,
   readAttributes,
+  readBaseOffset,
   readBaseSequence,
   readBaseTimestamp,
+  readLastOffsetDelta,
+  readLeaderEpoch,
   readMaxTimestamp,
   readProducerId,
   readRecordCount,
@@ -90,6 +93,15 @@ export function asPlainBatch(batch: Buffer): Buffer {
   plain.writeInt16BE(readAttributes(batch) & ~TRANSACTIONAL_BIT, AT.attributes)
   updateChecksum(plain, 0)
   return plain
+}
+
+/** Whether two different batches can be copies of one batch, at least one of which compaction has rewritten. */
+export function mayDifferByCompaction(one: Buffer, other: Buffer): boolean {
+  const retained = [readBaseOffset, readLastOffsetDelta, readLeaderEpoch, readProducerId, readBaseSequence]
+  if (retained.some((read) => read(one) !== read(other))) return false
+  const isRewritten = (batch: Buffer): boolean =>
+    readRecordCount(batch) <= readLastOffsetDelta(batch) || readDeleteHorizon(batch) !== undefined
+  return isRewritten(one) || isRewritten(other) || isTransactional(readAttributes(one)) !== isTransactional(readAttributes(other))
 }
 
 /**

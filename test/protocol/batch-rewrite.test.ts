@@ -12,7 +12,14 @@ import {
   writeInt64,
 } from '../../protocol/records/batch-header.ts'
 import { readRecords } from '../../protocol/records/batch-reader.ts'
-import { asPlainBatch, isAbortedOrMarker, readDeleteHorizon, withoutRecords, withRecords } from '../../protocol/records/batch-rewrite.ts'
+import {
+  asPlainBatch,
+  isAbortedOrMarker,
+  mayDifferByCompaction,
+  readDeleteHorizon,
+  withoutRecords,
+  withRecords,
+} from '../../protocol/records/batch-rewrite.ts'
 import { buildMarker } from '../../protocol/records/control-batch.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { RecordCursor } from '../../protocol/records/record-cursor.ts'
@@ -177,4 +184,16 @@ describe('a batch rewritten with fewer records', () => {
     expect(rewritten.readInt16BE(AT.attributes)).toBe(0x40)
     expect(() => validateProducedBatch(rewritten)).toThrow(expect.objectContaining({ code: 'INVALID_RECORD' }))
   })
+})
+
+it('tells the compacted copy of a batch from another batch at the same offsets', () => {
+  const batch = fourRecords()
+  const [transactional, otherEpoch, otherRecords] = [fourRecords(), fourRecords(), fourRecords()]
+  transactional.writeInt16BE(TRANSACTIONAL_BIT, AT.attributes)
+  patchBatch(otherEpoch, 0, 100, 4)
+  otherRecords.write('x', otherRecords.lastIndexOf('v3'))
+  expect(mayDifferByCompaction(batch, withoutRecords(batch))).toBe(true)
+  expect(mayDifferByCompaction(asPlainBatch(transactional), transactional)).toBe(true)
+  expect(mayDifferByCompaction(batch, withoutRecords(otherEpoch))).toBe(false)
+  expect(mayDifferByCompaction(batch, otherRecords)).toBe(false)
 })

@@ -150,6 +150,33 @@ describe('a manifest with an unknown outcome', () => {
       await s.advance(100)
     }))
 
+  it.each([
+    ['removed the record', 'a=1'],
+    ['set the delete horizon', 'b'],
+  ])('has not diverged from a log in which an earlier leader has %s of its last batch', (_change, record) =>
+    playArchived({ configs: { ...COMPACTED, 'delete.retention.ms': '1h' } }, async (s) => {
+      s.acceptDeletion()
+      const [old, next] = await placeAwayFromController(s)
+      next.losePower()
+      const commits = s.holdCalls(old.nodeId, COMMIT, 'asked by')
+      await write(s, record)
+      await s.until('the commit is sent', () => commits.count > 0)
+      s.cluster.bucket.faultOf = ({ host }) => (host === old.host ? 'rejected' : undefined)
+      await write(s, 'a=2')
+      await s.until('the log is compacted', () => s.replicaOn(old).log.compactor.sparseBelow === 2)
+      next.start()
+      await s.until('the replica is open', () => s.cluster.partitionOf(next, TOPIC) !== undefined)
+      // The next leader must receive the compacted batch, and not compact it itself.
+      const reconciled = Promise.withResolvers<void>()
+      void s.replicaOn(next).log.compactor.paused(() => reconciled.promise)
+      await s.untilInSync(1, 2, 3)
+      await s.lead(next.nodeId)
+      await s.until('the records are archived', () => archiveOf(s).endOffset === 2)
+      reconciled.resolve()
+      expect(s.countOf('archive.diverged')).toBe(0)
+    }),
+  )
+
   it.each(['survives', 'crashes'])('stays valid if the response to its commit is lost and the leader %s', (fate) =>
     playArchived({}, async (s) => {
       const [leader] = await placeAwayFromController(s)
