@@ -54,8 +54,9 @@ const DIRECT_RETRY_AFTER_MS = 60_000
 const OPTIONS: grpc.ChannelOptions = {
   ...CHANNEL_OPTIONS,
   // Keep the reconnect backoff short, because callers apply their own. With a long one, calls would keep failing after the node has
-  // recovered.
-  'grpc.max_reconnect_backoff_ms': 100,
+  // recovered. A channel reconnects at this interval even while its callers wait, so a restarting node gets eight attempts per second
+  // from each client.
+  'grpc.max_reconnect_backoff_ms': 125,
   'grpc.client_idle_timeout_ms': IDLE_MS,
 }
 
