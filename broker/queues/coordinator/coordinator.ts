@@ -232,10 +232,11 @@ export class QueueCoordinator {
       const cutoffOffset =
         jobCutoff && jobCutoff.leaderEpoch === request.leader?.epoch && this.#isCurrent(queueId, jobCutoff) ? jobCutoff.offset : 0
       const advance = this.#allowedAdvance(queue, request)
+      const latestLeaderEpoch = this.#observeLeader(queue, request)
       const result = decideRound(
         queue.state,
         { ...request, calls, policy, advance },
-        { ...limits, leasesMax, partitionCount, nowMs, cutoffOffset },
+        { ...limits, leasesMax, partitionCount, nowMs, cutoffOffset, latestLeaderEpoch },
       )
       const respond = () => {
         if (result.isDeferred !== true) queue.watch.report(calls, result.results)
@@ -258,6 +259,14 @@ export class QueueCoordinator {
       isDeferred,
       answers: results.map((result) => answerOf(result, nowMs, graceMs)),
     }
+  }
+
+  /** Returns the latest known leader epoch. The metadata replaces what an earlier coordinator has seen. */
+  #observeLeader(queue: LiveQueue, { leader }: RoundRequest): number {
+    const { topicId, partition } = queue.state.queueId
+    const known = queue.latestLeaderEpoch ?? topicById(this.#parts.view.image, topicId)?.partitions[partition]?.leaderEpoch ?? 0
+    queue.latestLeaderEpoch = Math.max(known, leader?.epoch ?? 0)
+    return queue.latestLeaderEpoch
   }
 
   #allowedAdvance(queue: LiveQueue, { advance }: RoundRequest): RoundRequest['advance'] {

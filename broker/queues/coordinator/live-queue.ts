@@ -22,6 +22,8 @@ export class LiveQueue implements Entity<QueueRecord> {
   retentionRisk = { offset: 0, untilMs: 0 }
   /** The partition leader's latest report for `jobs.retention.ms`. Rounds apply it to the jobs that were leased when it arrived. */
   jobCutoff: JobCutoff | undefined
+  /** The latest known epoch of the partition leader. The stored epoch lags behind it until that leader has reported on its log. */
+  latestLeaderEpoch: number | undefined
   /** Until this time, the queue shows a warning that its workers disagree on ordering by key. */
   mixedOrderingUntilMs = 0
   readonly deadLetterFailures = new WriteFailures()

@@ -3,7 +3,7 @@
  * jobs. Pure: returns the state records to write.
  */
 import { type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
-import { gapAt, type Gaps } from '../../../protocol/offset-gaps.ts'
+import { gapAt } from '../../../protocol/offset-gaps.ts'
 import { endAdvanceLease, grantAdvanceLease, voidAdvanceLease } from './advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from './attempts.ts'
 import { Draft } from './draft.ts'
@@ -24,6 +24,8 @@ export interface RoundContext extends IntakeLimits, LeaseContext {
   readonly partitionCount: number
   /** The jobs below this offset are older than `jobs.retention.ms`. */
   readonly cutoffOffset?: number
+  /** Leaders of earlier epochs are fenced, because this one may already have retired the worker ids of their rounds. */
+  readonly latestLeaderEpoch?: number
   /** Whether a review ignores a rescanned record, by offset. */
   readonly neverRun?: ReadonlyMap<number, boolean> | undefined
 }
@@ -41,8 +43,8 @@ export interface RoundResult extends Pick<RoundResponse, 'hasSkippedJobs' | 'isD
 }
 
 /**
- * Decides one batch of worker requests. Throws `FENCED_LEADER_EPOCH` if the queue has stored a later leader epoch than the sender's,
- * because the sender's records may no longer be in the partition.
+ * Decides one batch of worker requests. Throws `FENCED_LEADER_EPOCH` if a later leader epoch than the sender's is known, because the
+ * sender's records may no longer be in the partition.
  */
 export function decideRound(state: QueueState, request: RoundRequest, context: RoundContext): RoundResult {
   const { leader, round } = request
@@ -56,7 +58,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
     leader?.epoch,
   )
   draft.nowMs = context.nowMs
-  const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context.gaps)
+  const isLogContinuous = leader === undefined || acceptLeader(draft, leader, context)
   if (!endAdvanceLease(draft, request, isLogContinuous)) return { records: [], results: [], isDeferred: true }
   draft.keepsResults ||= request.calls.some(({ reportsResults }) => reportsResults)
   if (!draft.progress.hasWorkers && request.calls.some(({ worker, wanted }) => wanted.max > 0 && !isWebhookWorker(worker)))
@@ -166,13 +168,14 @@ function replayRound(state: QueueState, calls: readonly WorkerCall[], { answers 
  * Reconciles the queue state with the log of a new partition leader. Returns false if the leader has not yet reported the offset at which
  * the stored leader epoch ends in its log.
  */
-function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo, gaps: Gaps): boolean {
+function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo, { gaps, latestLeaderEpoch = 0 }: RoundContext): boolean {
   const { leaderEpoch } = draft
-  if (leaderEpoch === undefined || leaderEpoch === epoch) return true
-  if (leaderEpoch > epoch)
-    throw new TidemarkError('FENCED_LEADER_EPOCH', `leader epoch ${epoch} is stale: the partition has a leader of epoch ${leaderEpoch}`, {
+  const latestEpoch = Math.max(leaderEpoch ?? 0, latestLeaderEpoch)
+  if (latestEpoch > epoch)
+    throw new TidemarkError('FENCED_LEADER_EPOCH', `leader epoch ${epoch} is stale: the partition has a leader of epoch ${latestEpoch}`, {
       outcome: 'failed',
     })
+  if (leaderEpoch === undefined || leaderEpoch === epoch) return true
   if (inherited?.epoch !== leaderEpoch) return false
   // A queue that was restored from a later moment than its topic has scanned records that are lost.
   const gap = gapAt(gaps, draft.nextOffset)
