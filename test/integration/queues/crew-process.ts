@@ -5,6 +5,7 @@
  *
  * Writes one JSON line to standard output for each job event, with the job, the attempt and the time.
  */
+import { writeSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type ConnectOptions, type Job } from '../../../client/index.ts'
 
@@ -20,7 +21,8 @@ process.stdin.on('data', () => process.kill(process.pid, 'SIGSTOP'))
 process.stdin.unref()
 
 function report({ partition, offset, attempt }: Pick<Job<unknown, unknown>, 'partition' | 'offset' | 'attempt'>, did: string): void {
-  process.stdout.write(`${JSON.stringify({ job: `${partition}/${offset}`, attempt, did, atMs: Date.now() })}\n`)
+  // `process.stdout` buffers if the parent reads slowly, so a kill or a pause could hide the end of an acknowledged job.
+  writeSync(1, `${JSON.stringify({ job: `${partition}/${offset}`, attempt, did, atMs: Date.now() })}\n`)
 }
 
 await using tm = await connect(address.split(','), { connectTimeout: '60s', ...(JSON.parse(options) as ConnectOptions) })
