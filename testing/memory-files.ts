@@ -166,6 +166,8 @@ export class MemoryFiles implements Files {
 
   async syncDirectory(path: string): Promise<void> {
     await this.enter('syncDirectory', path)
+    // A crash can happen between the end of `enter` and this line. Its image lacks the entries, so the sync must not succeed.
+    if (this.#isDead) return new Promise(() => {})
     this.#directory(path).sync()
   }
 

@@ -56,6 +56,8 @@ export class MemoryHandle implements FileHandle {
     const fault = this.#files.takeFault('datasync', this.path)
     const sync = this.#file.beginSync()
     await this.#files.settle('datasync')
+    // A crash can happen between the end of `settle` and this line. Its image lacks the data, so the sync must not succeed.
+    if (this.#files.isDead) return new Promise(() => {})
     if (fault === undefined) {
       sync.end()
       return

@@ -31,6 +31,10 @@ describe('crash regressions', () => {
   it('seed 1008: an index that is created after a truncation is either complete or absent', async () => {
     expect((await runCrashes({ seed: 1008 })).failure).toBeUndefined()
   })
+
+  it('seed 494897677: a sync that is in progress at a power loss acknowledges nothing', async () => {
+    expect((await runCrashes({ seed: 494897677 })).failure).toBeUndefined()
+  })
 })
 
 describe('the images of one crash point', () => {

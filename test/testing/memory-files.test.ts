@@ -48,6 +48,27 @@ describe('memory files', () => {
     expect(await contentOf(files.crash(), '/d/a')).toBe('abcdef')
   })
 
+  it.each(['datasync', 'syncDirectory'])('never report the success of a %s whose data a crash has lost', async (call) => {
+    const outcomes = new Set<string>()
+    // The crash happens at each microtask from the start of the call to after its end.
+    for (let microtasks = 0; microtasks < 12; microtasks++) {
+      const files = await withFile('/d/a', 'old')
+      const handle = await files.open('/d/a', 'readWrite')
+      await handle.write([Buffer.from('new')], 0)
+      await files.makeDirectory('/d/new')
+      let hasSucceeded = false
+      void (call === 'datasync' ? handle.datasync() : files.syncDirectory('/d')).then(() => {
+        hasSucceeded = true
+      })
+      for (let n = 0; n < microtasks; n++) await Promise.resolve()
+      const survivor = files.crash()
+      await new Promise(setImmediate)
+      const isKept = call === 'datasync' ? (await contentOf(survivor, '/d/a')) === 'new' : (await survivor.list('/d')).includes('new')
+      outcomes.add(`${hasSucceeded ? 'succeeded' : 'pending'}, ${isKept ? 'kept' : 'lost'}`)
+    }
+    expect([...outcomes]).toEqual(['pending, lost', 'succeeded, kept'])
+  })
+
   it('do not let a sync cover a write that had not settled when it began', async () => {
     const files = await withFile('/d/a', 'abc')
     const handle = await files.open('/d/a', 'readWrite')
