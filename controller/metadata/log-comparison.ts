@@ -101,7 +101,8 @@ function continues({ log: longer }: LogReport, { log: shorter, isDamaged }: LogR
   if (longer.endOffset <= shorter.endOffset || longer.startOffset < shorter.startOffset) return false
   const last = shorter.epochs.at(-1)
   if (last === undefined) return true
-  // A report lists only the newest epochs. A damaged log that ends before all of them has no better alternative.
-  if (isDamaged && last.epoch < (longer.epochs[0]?.epoch ?? -1)) return true
+  // A report lists only the newest epochs, and none from before its start offset. If a log ends before all of them, it cannot be compared.
+  // It has no better alternative if it is damaged, and no records to lose if it ends where the longer log has deleted committed records.
+  if (last.epoch < (longer.epochs[0]?.epoch ?? -1)) return isDamaged || shorter.endOffset <= longer.startOffset
   return longer.epochs.some(({ epoch, endOffset }) => epoch === last.epoch && endOffset >= shorter.endOffset)
 }
