@@ -99,6 +99,11 @@ export class Registration {
     return this.#isFenced
   }
 
+  /** True once the node has begun to request a controlled shutdown. */
+  get isLeaving(): boolean {
+    return this.#wantShutdown
+  }
+
   /** True if the node has applied every metadata change older than one session timeout. */
   get isUpToDate(): boolean {
     return this.#lease.isValid

@@ -164,6 +164,11 @@ export class NodeLifecycle {
     return this.#registration?.isUpToDate ?? false
   }
 
+  /** Like `isUpToDate`, but false during a controlled shutdown, because `stale-leases.ts` does not track the lease of such a node. */
+  get hasTrackedLease(): boolean {
+    return this.isUpToDate && this.#registration?.isLeaving === false
+  }
+
   /** Upper bound, in milliseconds, on how long a former leader can keep acting after a failover. */
   get staleLeaderMaxMs(): number {
     const { sessionTimeoutMs, electionTimeoutMs } = this.#config

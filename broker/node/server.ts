@@ -404,7 +404,7 @@ class Node implements RunningNode {
       failingTasks: this.#failingTasks,
       damage: () => this.#replication?.damage,
       servesAsFollower: (partition) => cluster.isUpToDate && this.#replication?.admitConsumer(partition) === true,
-      hasMetadataLease: () => cluster.isUpToDate,
+      hasMetadataLease: () => cluster.hasTrackedLease,
       createPartitions: (waiting, archive) => this.#createPartitions(dataDir, cluster, waiting, archive),
       openStore: this.#options.openStore,
       openSource: this.#options.openSource ?? openKafkaSource,

@@ -316,6 +316,35 @@ it.each(['first', 'repeated'])('a node that is mistaken for crashed does not con
   }),
 )
 
+// A new controller gives its predecessor only half a session timeout, which is shorter than a metadata lease.
+it('a stopping node that does not know that it is fenced does not return a message after a bind', () =>
+  play({ config: CALM_CONFIG }, async (scenario) => {
+    const { cluster } = scenario
+    const [first, second, stopping] = scenario.nodesByController as [number, number, number]
+    const [subscriber, publisher] = [await open(scenario, first), await open(scenario, stopping)]
+    await cluster.run(subscriber.declare(QUEUE, {}, { durable: false }))
+    // Outlasts the stale leases that the nodes have assumed at their start.
+    await scenario.advance(4000)
+    for (const nodeId of [first, second]) cluster.network.refuse(`n${nodeId}`, `n${stopping}`)
+    const stopped = scenario.node(stopping).stop()
+    await scenario.until('the node is fenced', () => brokerOf(scenario.node(first)).view.image.nodes.get(stopping)?.fenced === true)
+    await cluster.run(subscriber.bind(QUEUE, 'new'))
+    expect(await cluster.run(publisher.publish('new', 'a'))).not.toBe('returned')
+    await cluster.run(stopped)
+  }))
+
+it('a node confirms messages while it transfers its partitions', () =>
+  play(OPTIONS, async (scenario) => {
+    const received = await consume(scenario, await declare(scenario))
+    const publisher = await open(scenario, 3)
+    const heartbeats = scenario.holdCalls(3, 'Controller/Heartbeat', 'asked by')
+    const stopped = scenario.node(3).stop()
+    expect(await scenario.cluster.run(publisher.publish(QUEUE, 'a'))).toBe('confirmed')
+    await scenario.until('the message is delivered', () => received.length === 1)
+    heartbeats.release()
+    await scenario.cluster.run(stopped)
+  }))
+
 it.each(['opens its first session', 'restarts'])('a node that %s after a mistaken fencing waits for the stale lease', (event) =>
   play(OPTIONS, async (scenario) => {
     const { cluster } = scenario
