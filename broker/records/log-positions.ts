@@ -1,13 +1,14 @@
 /** Queries partition leaders for the offset ranges of logs, record timestamps and record counts. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
+import type { PartitionServices } from '../partitions/services.ts'
 import type { LogPosition } from './log-position.ts'
 import type { LogsDeps } from './operations/logs.ts'
 import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult, type OffsetTarget } from './operations/logs.ts'
 import type { Router } from './router.ts'
 import { THIS_NODE } from './router.ts'
 
-export type LogPositionsDeps = LogsDeps & { readonly router: Router }
+export type LogPositionsDeps = LogsDeps & Pick<PartitionServices, 'view'> & { readonly router: Router }
 
 /** Timeout of the lookup at each leader. If one leader times out, the results from the others are still returned. */
 const LOOKUP_TIMEOUT_MS = 2000
@@ -83,11 +84,14 @@ async function lookUpAtLeader(
   leader: number,
   queries: readonly PositionQuery[],
 ): Promise<(LogPosition | TidemarkError)[]> {
-  const partitions = queries.flatMap(({ topic, partition, target, isUncommitted = false }): ListOffsetsPartition[] => [
-    { topic, partition, leaderEpoch: undefined, target: { kind: 'earliest' } },
-    { topic, partition, leaderEpoch: undefined, target: { kind: 'latest' } },
-    { topic, partition, leaderEpoch: undefined, target, isUncommitted },
-  ])
+  const partitions = queries.flatMap(({ topic, partition, target, isUncommitted = false }): ListOffsetsPartition[] => {
+    const place = { topic, topicId: broker.view.image.topics.get(topic)?.topicId, partition, leaderEpoch: undefined }
+    return [
+      { ...place, target: { kind: 'earliest' } },
+      { ...place, target: { kind: 'latest' } },
+      { ...place, target, isUncommitted },
+    ]
+  })
   try {
     const results = await broker.router.toNode(THIS_NODE, leader, {
       kind: 'read',

@@ -162,6 +162,7 @@ export async function listPartitionOffsets(
 }
 
 interface KnownPartition extends LookupPartition {
+  readonly topicId: Buffer
   readonly leaderEpochPlusOne: number
 }
 
@@ -179,9 +180,10 @@ async function listOnce(
   if (leaderless !== undefined) client.invalidateLeaders(leaderless.topic)
   // Send the cached leader epoch, so that a former leader rejects the request. Otherwise a former leader that is cut off from the cluster
   // could return stale offsets while the new leader is down.
-  const known = partitions.map(
-    (entry): KnownPartition => ({ ...entry, leaderEpochPlusOne: leaderEpochPlusOne(infos.get(entry.topic), entry.partition) }),
-  )
+  const known = partitions.map((entry): KnownPartition => {
+    const info = infos.get(entry.topic) as TopicInfo
+    return { ...entry, topicId: info.topicId, leaderEpochPlusOne: leaderEpochPlusOne(info, entry.partition) }
+  })
   const byNode = Map.groupBy(known, ({ topic, partition }) => leaderAddress(infos.get(topic) as TopicInfo, partition))
   const requests = [...byNode].flatMap(([address, group]) => inRequests(group).map((part) => [address, part] as const))
   const failures = await Promise.all(

@@ -97,13 +97,14 @@ async function findOffsetsAtLeaders(
   broker: AtLeaderDeps,
   partitions: readonly ListOffsetsPartition[],
 ): Promise<ListOffsetsResult[]> {
-  const { router } = broker
+  const { router, view } = broker
   const results = (await findOffsets(broker, partitions)).map((result) => withExactError(broker, result))
   const unresolved = (): (ListOffsetsPartition & { readonly index: number; readonly error: TidemarkError })[] =>
     partitions.flatMap((entry, index) => {
       const lookupError = results[index]?.error
       const error = lookupError && router.explain(entry, lookupError)
-      return error?.retriable === true && error.code !== 'FENCED_LEADER_EPOCH' ? [{ ...entry, index, error }] : []
+      const topicId = view.image.topics.get(entry.topic)?.topicId
+      return error?.retriable === true && error.code !== 'FENCED_LEADER_EPOCH' ? [{ ...entry, topicId, index, error }] : []
     })
   const attempt = async (): Promise<void> => {
     const lookups = [...router.byLeader(unresolved())].map(async ([leader, entries]) => {

@@ -57,6 +57,8 @@ export type OffsetTarget =
 
 export interface ListOffsetsPartition {
   readonly topic: string
+  /** The id that the caller knows. A node that does not know it catches up first, because it may have a deleted topic of that name. */
+  readonly topicId?: string | undefined
   readonly partition: number
   /** The leader epoch that the client knows, which must match the partition's. Undefined skips the check. */
   readonly leaderEpoch: number | undefined
@@ -138,21 +140,23 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
   broker.checkServing()
   checkCount('partitions', partitions.length, PARTITIONS_MAX)
   return Promise.all(
-    partitions.map(async ({ topic, partition: number, leaderEpoch, target, isUncommitted = false }): Promise<ListOffsetsResult> => {
-      try {
-        await broker.catchUp.ensureAll([{ topic, partition: number }])
-        const partition = broker.partitions.find(topic, number, undefined)
-        partition.checkLeadership(leaderEpoch)
-        const lookup = findOffset(broker, partition, target, isUncommitted).catch((error: unknown) => {
-          throw readErrorOf(partition, error)
-        })
-        const isArchived = target.kind === 'offset' && partition.isTiered && target.offset < partition.log.logStartOffset
-        const found = await (isArchived ? withinArchiveWait(broker, lookup) : lookup)
-        return { topic, partition: number, error: undefined, ...found, leaderEpoch: partition.leaderEpoch }
-      } catch (error) {
-        return { topic, partition: number, error: TidemarkError.from(error), found: undefined, leaderEpoch: undefined }
-      }
-    }),
+    partitions.map(
+      async ({ topic, topicId, partition: number, leaderEpoch, target, isUncommitted = false }): Promise<ListOffsetsResult> => {
+        try {
+          await broker.catchUp.ensureAll([{ topic, topicId, partition: number }])
+          const partition = broker.partitions.find(topic, number, undefined)
+          partition.checkLeadership(leaderEpoch)
+          const lookup = findOffset(broker, partition, target, isUncommitted).catch((error: unknown) => {
+            throw readErrorOf(partition, error)
+          })
+          const isArchived = target.kind === 'offset' && partition.isTiered && target.offset < partition.log.logStartOffset
+          const found = await (isArchived ? withinArchiveWait(broker, lookup) : lookup)
+          return { topic, partition: number, error: undefined, ...found, leaderEpoch: partition.leaderEpoch }
+        } catch (error) {
+          return { topic, partition: number, error: TidemarkError.from(error), found: undefined, leaderEpoch: undefined }
+        }
+      },
+    ),
   )
 }
 

@@ -132,8 +132,9 @@ export function encodeFetchResults(correlationId: number, results: readonly Fetc
 }
 
 export function decodeListOffsetsRequest({ partitions }: ListOffsetsRequest): ListOffsetsPartition[] {
-  return partitions.map(({ topic, partition, leaderEpochPlusOne, target, uncommitted }) => ({
+  return partitions.map(({ topic, topicId, partition, leaderEpochPlusOne, target, uncommitted }) => ({
     topic,
+    ...(topicId !== undefined && { topicId: topicIdOf(topicId) }),
     partition,
     leaderEpoch: decodeEpoch(leaderEpochPlusOne),
     target: decodeTarget(target),
@@ -143,8 +144,9 @@ export function decodeListOffsetsRequest({ partitions }: ListOffsetsRequest): Li
 
 export function encodeListOffsetsRequest(partitions: readonly ListOffsetsPartition[]): ListOffsetsRequest {
   return {
-    partitions: partitions.map(({ topic, partition, leaderEpoch, target, isUncommitted }) => ({
+    partitions: partitions.map(({ topic, topicId, partition, leaderEpoch, target, isUncommitted }) => ({
       topic,
+      ...(topicId !== undefined && { topicId: Buffer.from(topicId, 'base64url') }),
       partition,
       leaderEpochPlusOne: encodeEpoch(leaderEpoch),
       target: encodeTarget(target),

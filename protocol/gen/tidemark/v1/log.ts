@@ -277,7 +277,14 @@ export interface ListOffsetsPartition {
    * By default, the lookup ends at the last stable offset and ignores aborted records. If true, it covers all records up to the high
    * watermark.
    */
-  uncommitted?: boolean | undefined;
+  uncommitted?:
+    | boolean
+    | undefined;
+  /**
+   * The 16-byte id that the caller knows for the topic. A node that does not know it updates its metadata first, so that it does not
+   * report the offsets of a deleted topic with the same name. Older nodes ignore it.
+   */
+  topicId?: Buffer | undefined;
 }
 
 /** The last records of a partition. Transaction markers and aborted records are not counted. */
@@ -1598,7 +1605,14 @@ export const ListOffsetsRequest: MessageFns<ListOffsetsRequest> = {
 };
 
 function createBaseListOffsetsPartition(): ListOffsetsPartition {
-  return { topic: "", partition: 0, leaderEpochPlusOne: 0, target: undefined, uncommitted: undefined };
+  return {
+    topic: "",
+    partition: 0,
+    leaderEpochPlusOne: 0,
+    target: undefined,
+    uncommitted: undefined,
+    topicId: undefined,
+  };
 }
 
 export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
@@ -1628,6 +1642,9 @@ export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
     }
     if (message.uncommitted !== undefined) {
       writer.uint32(56).bool(message.uncommitted);
+    }
+    if (message.topicId !== undefined) {
+      writer.uint32(74).bytes(message.topicId);
     }
     return writer;
   },
@@ -1707,6 +1724,14 @@ export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
             }
 
             message.uncommitted = reader.bool();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.topicId = Buffer.from(reader.bytes());
             continue;
           }
         }
