@@ -5,6 +5,8 @@ import { DELAY_MS } from './contract.ts'
 
 const KINDS = ['plain', 'plain', 'delayed', 'plain', 'retried']
 const PENDING_SENDS_MAX = 5
+/** A failed receive usually ends a Celery worker. If it is noticed in a timer, the worker logs this and never receives again. */
+const CELERY_STOPPED_RECEIVING = `Error in timer: AttributeError("'list' object has no attribute 'get'")`
 
 export class Application {
   readonly #producer: Program
@@ -55,8 +57,8 @@ export class Application {
     return [...this.#workers].filter((worker) => tasksOf(worker, 'stalled').length > 0)
   }
 
-  get exitedWorkers(): Program[] {
-    return [...this.#workers].filter((worker) => worker.hasEnded)
+  get brokenWorkers(): Program[] {
+    return [...this.#workers].filter((worker) => worker.hasEnded || worker.errors.includes(CELERY_STOPPED_RECEIVING))
   }
 
   /** Whether every current worker has completed a task other than the first `count` that were submitted. */

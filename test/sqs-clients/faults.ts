@@ -24,7 +24,7 @@ export class FaultRun {
   readonly #endpoint: NodeProcess
   readonly #application: Application
   #isFeeding = true
-  /** Whether a worker that exits is restarted, as by a process supervisor. Otherwise its exit fails the run. */
+  /** Whether a broken worker is restarted, as by a process supervisor. Otherwise it fails the run. */
   #isSupervised = false
   #restartCount = 0
 
@@ -113,7 +113,7 @@ export class FaultRun {
     })
     const { sent, failed, done } = application
     const totals = `${sent.length} tasks sent, none lost, ${done.length - new Set(done).size} repeated, ${failed.length} sends failed`
-    console.log(`  ${fault} killed: so far ${totals}, ${this.#restartCount} workers exited`)
+    console.log(`  ${fault} killed: so far ${totals}, ${this.#restartCount} workers restarted`)
   }
 
   async #until(what: string, isDone: () => boolean | Promise<boolean>): Promise<void> {
@@ -127,8 +127,8 @@ export class FaultRun {
       if (this.#isFeeding) await application.feed()
       await sleep(STEP_MS)
       application.check()
-      for (const worker of application.exitedWorkers) {
-        if (!this.#isSupervised) throw new Error(`a worker exited:\n${errorsOf(worker)}`)
+      for (const worker of application.brokenWorkers) {
+        if (!this.#isSupervised) throw new Error(`a worker has stopped:\n${errorsOf(worker)}`)
         application.replace(worker)
         this.#restartCount++
       }
