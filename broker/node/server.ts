@@ -545,7 +545,7 @@ class Node implements RunningNode {
     // A restore point needs a leader for every partition. The last broker takes it when its clients can no longer write.
     const archiveGraceMs = shutdownTimeoutMs * ARCHIVE_FRACTION
     const isLast = !this.#hasOtherBroker()
-    if (!isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs))
+    if (!isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs), isLast)
     await this.#cluster?.leave(fit(shutdownTimeoutMs * HANDOVER_FRACTION))
     await this.#broker?.lazyWebhooks.present?.finish(fit(PUSH_GRACE_MS))
     this.#listening?.stop()
@@ -553,7 +553,7 @@ class Node implements RunningNode {
     this.#broker?.stopServing()
     await this.#listening?.drain(fit(CALL_GRACE_MS))
     await this.#audit?.audit.close(fit(AUDIT_GRACE_MS))
-    if (isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs))
+    if (isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs), isLast)
     this.#broker?.lazyArchive.close(new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 }))
     for (const loop of this.#backgroundTasks) await loop.close()
     await this.#broker?.lazyArchive.present?.finished()

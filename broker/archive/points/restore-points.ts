@@ -13,8 +13,9 @@ import { PointTaker } from './point-taker.ts'
 import { EMPTY_REQUEST, EMPTY_RESPONSE, type PointRequest, type PointResponse, WRITE_TIMEOUT_MS } from './steps.ts'
 import { responsibleNode } from '../../../controller/metadata/lookup.ts'
 
-/** How long a node that is stopping repeats failed attempts. The other nodes may be stopping too. */
-const SHUTDOWN_RETRY_MS = 1000
+/** A node that is stopping repeats failed attempts for this fraction of its grace period. The rest is left for uploading its records. */
+const SHUTDOWN_RETRY_FRACTION = 1 / 3
+const SHUTDOWN_RETRY_MIN_MS = 1000
 
 export class RestorePoints {
   readonly participant: PointParticipant
@@ -51,19 +52,24 @@ export class RestorePoints {
     return (await withRetries(runtime, runtime.clock.monotonic() + retryMs, signal, attempt)).timeMs
   }
 
-  /** Takes a last point before the node stops. If that fails, uploads at least this node's records. Returns within `graceMs`. */
-  async finish(graceMs: number): Promise<void> {
+  /**
+   * Takes a last point before the node stops. If that fails, uploads at least this node's records. Returns within `graceMs`. `isLast` is true
+   * if no other broker is available.
+   */
+  async finish(graceMs: number, isLast: boolean): Promise<void> {
     const { runtime, view } = this.#services.node
     if (!this.#services.isActive()) return
     const { signal, abort } = linkAbort()
     const timer = runtime.timers.after(graceMs, abort)
     const describe = (error: unknown): string => (signal.aborted ? `not finished after ${graceMs} ms` : TidemarkError.from(error).message)
     const pendingBytes = (): number => this.#led().reduce((sum, { progress }) => sum + (progress?.pendingBytes ?? 0), 0)
-    // The last node of a cluster has no quorum, and usually nothing to upload.
     const hasRecords = pendingBytes() > 0
+    // The last node of a cluster has no quorum, and usually nothing to upload. The others retry even without records: if all are stopping,
+    // those that left early would take the quorum with them.
+    const retryMs = hasRecords || !isLast ? Math.max(SHUTDOWN_RETRY_MIN_MS, graceMs * SHUTDOWN_RETRY_FRACTION) : 0
     try {
       if (allNodesSupport(view.image, 'restore-points'))
-        await this.request(false, hasRecords ? SHUTDOWN_RETRY_MS : 0, signal).catch((error: unknown) => {
+        await this.request(false, retryMs, signal).catch((error: unknown) => {
           runtime.log[hasRecords ? 'warn' : 'info']('archive.no-final-point', { error: describe(error) })
         })
       await Promise.all(this.#led().map((archive) => archive.uploadUpTo(archive.partition.stableOffset, signal)))

@@ -1,6 +1,7 @@
 /** Taking restore points, and restoring a cluster or a table as it was at one. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { pointWarnings } from '../../../broker/archive/monitoring.ts'
+import { PointParticipant } from '../../../broker/archive/points/point-participant.ts'
 import { ScheduleShard } from '../../../broker/schedules/schedule-shard.ts'
 import type { RestoreClusterOptions, Tidemark } from '../../../client/index.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -15,6 +16,8 @@ const FAST = { interval: 20 }
 const HOUR_MS = 3_600_000
 /** After the first point, only requests and shutdowns take one. */
 const ON_REQUEST = { everyMs: HOUR_MS }
+/** The default timeout. Test nodes have a much shorter one, which leaves little time to retry the last point. */
+const DEFAULT_SHUTDOWN = { shutdownTimeoutMs: 30_000 }
 const COMPACTED = { 'cleanup.policy': 'compact', 'segment.ms': '100', 'max.compaction.lag.ms': '100' }
 
 const isPointKey = (key: string): boolean => /^[^/]+\/points\/./.test(key)
@@ -136,7 +139,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it('takes a point when the nodes stop', async () => {
     const bucket = new Bucket()
-    const cluster = await deploy(bucket.options(ON_REQUEST))
+    const cluster = await deploy(bucket.options(ON_REQUEST, { settings: DEFAULT_SHUTDOWN }))
     const clusterId = await idOf(cluster)
     await cluster.createTopic('orders', { partitions: 3 })
     await produce(cluster.tm, 'orders', numbers(9))
@@ -162,6 +165,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     })
     await expect(reader.admin.archive.createPoint()).rejects.toMatchObject({ code: 'CLUSTER_AUTHORIZATION_FAILED' })
   })
+})
+
+it('retries the last point when all nodes stop at once, even on nodes without records to upload', async () => {
+  const bucket = new Bucket()
+  const cluster = await SECURED_CLUSTER.deploy(bucket.options(ON_REQUEST, { settings: { audit: 'off', ...DEFAULT_SHUTDOWN } }))
+  const clusterId = await idOf(cluster)
+  await cluster.tm.admin.archive.createPoint()
+  await cluster.createTopic('orders', { partitions: 1 })
+  // Each node's first request fails. An attempt sends `prepare` to all three nodes.
+  const run = vi.spyOn(PointParticipant.prototype, 'run')
+  onTestFinished(() => run.mockRestore())
+  for (const _ of numbers(9)) run.mockRejectedValueOnce(new TidemarkError('UNAVAILABLE', 'a partition is loading'))
+  await Promise.all(cluster.nodes.map((node) => node.stop()))
+  expect(await (await restore(bucket, clusterId)).tm.admin.describeTopic('orders')).toMatchObject({ name: 'orders' })
 })
 
 it('completes a transaction that was decided, but had its marker in only one of its partitions', async () => {
