@@ -16,6 +16,12 @@ import { AclIndex, type AuthorizationRequest, type Verdict } from './acl-index.t
 /** Maximum number of decisions cached per `Access`. */
 const DECISION_CACHE_MAX = 10_000
 
+/**
+ * How long a request in progress keeps its permissions after its login has expired. Otherwise a part of it would be refused, or left out of
+ * a listing, and the client could not tell that it should retry. New requests are rejected, and streams closed, at the expiry itself.
+ */
+const EXPIRY_GRACE_MS = 30_000
+
 export type { Login }
 
 export interface AuthorizationEvent {
@@ -90,9 +96,9 @@ export class AccessControl {
     return new CallerAccess(this, login, host)
   }
 
-  /** Returns an error if the login has expired or its credential was revoked or replaced. */
-  loginError({ user, credential, expiresMs }: Login): TidemarkError | undefined {
-    if (expiresMs !== undefined && this.#parts.now() >= expiresMs)
+  /** Returns an error if the login expired at least `graceMs` ago, or its credential was revoked or replaced. */
+  loginError({ user, credential, expiresMs }: Login, graceMs = 0): TidemarkError | undefined {
+    if (expiresMs !== undefined && this.#parts.now() >= expiresMs + graceMs)
       return new TidemarkError('UNAUTHENTICATED', `the session of ${user} has expired`)
     const isPresent = credential === undefined || isSameEntry(this.#parts.image().access.get(accessKey(credential)), credential)
     return isPresent ? undefined : new TidemarkError('UNAUTHENTICATED', `the credential of ${user} was revoked or replaced`)
@@ -228,6 +234,6 @@ class CallerAccess implements Access {
   }
 
   #loginError(): TidemarkError | undefined {
-    return this.#login && this.#control.isEnforced ? this.#control.loginError(this.#login) : undefined
+    return this.#login && this.#control.isEnforced ? this.#control.loginError(this.#login, EXPIRY_GRACE_MS) : undefined
   }
 }

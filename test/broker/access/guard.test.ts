@@ -80,6 +80,36 @@ it('reports when the credential of a caller changes, expires or was already remo
   expect(ends).toEqual(['one UNAUTHENTICATED', 'two UNAUTHENTICATED'])
 })
 
+it('a request that was admitted before its token expired keeps its permissions for 30 s, unless the token is revoked', async () => {
+  const metadata = new GuardedMetadata()
+  const guard = await metadata.guard()
+  const expiresMs = metadata.time.now() + 1000
+  const tokenOf = (name: string): AccessEntry => ({
+    $case: 'token',
+    value: { user: 'app', name, digest: digestOfToken(`tmk_${name}`), createdMs: 1, expiresMs },
+  })
+  for (const entry of [rule('User:app'), tokenOf('kept'), tokenOf('revoked')]) metadata.change(entry)
+  const requests = await Promise.all([guard.admit(PEER, 'Bearer tmk_kept'), guard.admit(PEER, 'Bearer tmk_revoked')])
+  const decisions = () =>
+    requests.map((access) => [
+      access.refusal('read', 'topic', 't')?.code,
+      access.allows('read', 'topic', 't'),
+      access.allowsSome('read', 'topic'),
+    ])
+  const [allowed, refused] = [
+    [undefined, true, true],
+    ['UNAUTHENTICATED', false, false],
+  ]
+  await metadata.time.advance(1000)
+  await expect(guard.admit(PEER, 'Bearer tmk_kept')).rejects.toThrow('has expired')
+  expect(decisions()).toEqual([allowed, allowed])
+  metadata.change(tokenOf('revoked'), true)
+  await metadata.time.advance(29_999)
+  expect(decisions()).toEqual([allowed, refused])
+  await metadata.time.advance(1)
+  expect(decisions()).toEqual([refused, refused])
+})
+
 it('identifies connections that are open to eavesdropping', async () => {
   const guard = await new GuardedMetadata().guard()
   guard.secured('10.0.0.2:1')
