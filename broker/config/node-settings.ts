@@ -272,7 +272,7 @@ const ROWS = {
     field: 'shutdownTimeoutMs',
     type: duration(100, 3_600_000),
     defaultText: '30s',
-    text: 'Maximum duration of a graceful shutdown, after which the process exits anyway. Up to half of it is used to transfer leadership, and a quarter for the last uploads to the archive. Waits are shortened to leave a quarter for flushing the logs.',
+    text: 'Maximum duration of a graceful shutdown, after which the process exits anyway. Up to half of it is used to transfer leadership, and a quarter for the last uploads to the archive. Waits are shortened to leave a quarter for flushing the logs, or up to half on an overloaded machine.',
   },
   log_level: {
     field: 'logLevel',

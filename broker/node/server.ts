@@ -49,7 +49,7 @@ import { tcpNetwork } from '../transport/tcp-network.ts'
 import type { NodeTls } from '../transport/tls/node-tls.ts'
 import { NodeLifecycle } from './node-lifecycle.ts'
 import { type QuiesceStep, quiesce } from './quiesce.ts'
-import { startShutdownBudget } from './shutdown-budget.ts'
+import { withShutdownBudget } from './shutdown-budget.ts'
 import type { OpenSource } from '../mirrors/source.ts'
 
 /** Grace period for in-flight calls at shutdown, after parked requests have been completed. */
@@ -538,9 +538,9 @@ class Node implements RunningNode {
     return image !== undefined && allBrokers(image).some((node) => node.nodeId !== this.nodeId && isAvailable(node))
   }
 
-  async #stop(): Promise<void> {
+  /** The steps of a shutdown that wait for clients, other nodes or the archive. `fit` shortens each wait to fit `shutdown_timeout`. */
+  async #finishWork(fit: (graceMs: number) => number): Promise<void> {
     const { shutdownTimeoutMs } = this.#config
-    const fit = startShutdownBudget(this.#runtime.clock, shutdownTimeoutMs)
     await this.#broker?.lazyRoutes.present?.finish(fit(ROUTE_GRACE_MS))
     // A restore point needs a leader for every partition. The last broker takes it when its clients can no longer write.
     const archiveGraceMs = shutdownTimeoutMs * ARCHIVE_FRACTION
@@ -554,6 +554,10 @@ class Node implements RunningNode {
     await this.#listening?.drain(fit(CALL_GRACE_MS))
     await this.#audit?.audit.close(fit(AUDIT_GRACE_MS))
     if (isLast) await this.#broker?.lazyArchive.present?.points.finish(fit(archiveGraceMs), isLast)
+  }
+
+  async #stop(): Promise<void> {
+    await withShutdownBudget(this.#runtime, this.#config.shutdownTimeoutMs, (fit) => this.#finishWork(fit))
     this.#broker?.lazyArchive.close(new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 }))
     for (const loop of this.#backgroundTasks) await loop.close()
     await this.#broker?.lazyArchive.present?.finished()

@@ -9,7 +9,7 @@ import '../transaction-modules.ts'
 import { TRANSACTION_CONFIG } from '../transaction-workload.ts'
 import { play, TOPIC } from './scenario.ts'
 
-function stopsInTime(shutdownTimeoutMs: number, fsyncMs: number): Promise<void> {
+function stopsInTime(shutdownTimeoutMs: number, fsyncMs: number, stallMs = 0): Promise<void> {
   return play({ config: { ...TRANSACTION_CONFIG, ...ARCHIVE_CONFIG, shutdownTimeoutMs } }, async (s) => {
     const { cluster, admin } = s
     await untilArchiving(cluster)
@@ -20,8 +20,15 @@ function stopsInTime(shutdownTimeoutMs: number, fsyncMs: number): Promise<void> 
     s.cut(1, [2, 3])
     s.cut(2, [3])
     for (const { disk } of cluster.nodes) disk.extraMs = { datasync: fsyncMs }
+    const stalls = cluster.time.every(stallMs + 100, () => {
+      for (const { life } of stallMs > 0 ? cluster.nodes : []) {
+        life?.process.pause()
+        cluster.time.after(stallMs, () => life?.process.resume())
+      }
+    })
     const startedMs = cluster.time.nowMs
     await cluster.run(Promise.all(cluster.nodes.map((node) => node.stop())))
+    stalls.cancel()
     expect(cluster.time.nowMs - startedMs).toBeLessThan(shutdownTimeoutMs)
     expect([s.countOf('handover.unconfirmed'), s.countOf('node.stopped')]).toEqual([3, 3])
   })
@@ -33,3 +40,5 @@ it.each([2000, 5000, 10_000, 30_000])('isolated nodes with a route and an archiv
 
 // Closing the logs takes four fsyncs in sequence, so it needs almost a quarter of the timeout.
 it('isolated nodes with slow disks stop in time', () => stopsInTime(20_000, 1200))
+
+it('isolated nodes on an overloaded machine stop in time', () => stopsInTime(20_000, 1200, 800))
