@@ -10,6 +10,10 @@ function rule(principal: string): AccessEntry {
   return { $case: 'acl', value: { principal, host: '*', ...about } }
 }
 
+function tokenOf(name: string, expiresMs = 0): AccessEntry {
+  return { $case: 'token', value: { user: 'app', name, digest: digestOfToken(`tmk_${name}`), createdMs: 1, expiresMs } }
+}
+
 function basic(user: string, password: string): string {
   return `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`
 }
@@ -57,10 +61,6 @@ it('a cached caller is not admitted without TLS, or after a password change', as
 it('reports when the credential of a caller changes, expires or was already removed', async () => {
   const metadata = new GuardedMetadata()
   const guard = await metadata.guard()
-  const tokenOf = (name: string, expiresMs = 0): AccessEntry => ({
-    $case: 'token',
-    value: { user: 'app', name, digest: digestOfToken(`tmk_${name}`), createdMs: 1, expiresMs },
-  })
   const inAMonth = metadata.time.now() + 30 * 86_400_000
   for (const entry of [tokenOf('one'), tokenOf('two', inAMonth), tokenOf('three')]) metadata.change(entry)
   const ends: string[] = []
@@ -84,11 +84,7 @@ it('a request that was admitted before its token expired keeps its permissions f
   const metadata = new GuardedMetadata()
   const guard = await metadata.guard()
   const expiresMs = metadata.time.now() + 1000
-  const tokenOf = (name: string): AccessEntry => ({
-    $case: 'token',
-    value: { user: 'app', name, digest: digestOfToken(`tmk_${name}`), createdMs: 1, expiresMs },
-  })
-  for (const entry of [rule('User:app'), tokenOf('kept'), tokenOf('revoked')]) metadata.change(entry)
+  for (const entry of [rule('User:app'), tokenOf('kept', expiresMs), tokenOf('revoked', expiresMs)]) metadata.change(entry)
   const requests = await Promise.all([guard.admit(PEER, 'Bearer tmk_kept'), guard.admit(PEER, 'Bearer tmk_revoked')])
   const decisions = () =>
     requests.map((access) => [
@@ -103,7 +99,7 @@ it('a request that was admitted before its token expired keeps its permissions f
   await metadata.time.advance(1000)
   await expect(guard.admit(PEER, 'Bearer tmk_kept')).rejects.toThrow('has expired')
   expect(decisions()).toEqual([allowed, allowed])
-  metadata.change(tokenOf('revoked'), true)
+  metadata.change(tokenOf('revoked', expiresMs), true)
   await metadata.time.advance(29_999)
   expect(decisions()).toEqual([allowed, refused])
   await metadata.time.advance(1)
