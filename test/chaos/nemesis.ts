@@ -195,6 +195,10 @@ export class Nemesis {
       trouble = idle === undefined ? undefined : `nothing is written to partition ${idle[0]}`
       return trouble === undefined
     }
-    return (await until(isWhole, patienceMs)) ? undefined : trouble
+    const startedMs = performance.now()
+    if (!(await until(isWhole, patienceMs))) return trouble
+    // The last check may have begun before the deadline and ended after it.
+    const tookMs = Math.ceil(performance.now() - startedMs)
+    return tookMs > patienceMs ? `the recovery took ${tookMs} ms, more than ${patienceMs} ms` : undefined
   }
 }
