@@ -28,13 +28,17 @@ const STALL_TICKS = 8
 /** The timeout of a witness's ping, which leaves one tick for its response. */
 const WITNESS_PING_TICKS = STALL_TICKS - WITNESS_TICKS - 1
 
-/** The interval between the attempts of a degraded active controller to hand over. It accepts no proposals during an attempt. */
-const TRANSFER_TICKS = 5 * STALL_TICKS
+/**
+ * The interval between the attempts of a degraded active controller to hand over, in election timeouts. An attempt lasts up to one, and no
+ * proposals are accepted meanwhile. A late handover delays the node's readmission, because the next controller restarts its probation.
+ */
+const TRANSFER_INTERVAL_ELECTIONS = 5
 
 export interface StallDetectorParts {
   readonly runtime: Pick<Runtime, 'timers' | 'log'>
   readonly nodeId: number
   readonly stallTimeoutMs: number
+  readonly electionTimeoutMs: number
   readonly controller: Controller
   readonly log: RaftLog
   readonly channels: () => Promise<PeerChannels>
@@ -167,7 +171,7 @@ export class StallDetector {
 
   /** Transfers the role of the active controller from a degraded node to a healthy voter. */
   #handOverIfDegraded(): void {
-    const { controller, log, nodeId } = this.#parts
+    const { controller, log, nodeId, electionTimeoutMs, stallTimeoutMs } = this.#parts
     const { nodes } = controller.image
     if (--this.#ticksUntilTransfer > 0 || !log.leadership.isActive || nodes.get(nodeId)?.degradation === undefined) return
     const successor = log.status.peers.find(({ id, isAlive, isLearner }) => {
@@ -175,7 +179,7 @@ export class StallDetector {
       return isAlive && !isLearner && node !== undefined && isAvailable(node) && node.degradation === undefined
     })
     if (successor === undefined) return
-    this.#ticksUntilTransfer = TRANSFER_TICKS
+    this.#ticksUntilTransfer = Math.ceil((TRANSFER_INTERVAL_ELECTIONS * electionTimeoutMs * STALL_TICKS) / stallTimeoutMs)
     void log.transferLeadership(successor.id)
   }
 }

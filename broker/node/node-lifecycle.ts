@@ -307,9 +307,9 @@ export class NodeLifecycle {
 
   /** Resolves once the node may lead partitions. */
   async enter(): Promise<void> {
-    const { nodeId, stallTimeoutMs, advertiseWaitMs: timeoutMs } = this.#config
+    const { nodeId, stallTimeoutMs, electionTimeoutMs, advertiseWaitMs: timeoutMs } = this.#config
     const parts = { runtime: this.#runtime, nodeId, channels: () => this.loadChannels() }
-    const detection = this.#controllerNode && { ...this.#controllerNode, ...parts, stallTimeoutMs }
+    const detection = this.#controllerNode && { ...this.#controllerNode, ...parts, stallTimeoutMs, electionTimeoutMs }
     if (detection !== undefined) this.#detectors = [new CrashDetector(detection), new StallDetector(detection)]
     await this.#orFailure(whenReachable({ ...parts, view: this.view, timeoutMs, signal: this.#stopSignal }))
     if (this.#config.roles.includes('broker'))

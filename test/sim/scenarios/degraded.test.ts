@@ -113,6 +113,24 @@ describe('a slow disk', () => {
     }),
   )
 
+  it.each([{}, { sessionTimeoutMs: 6000 }])(
+    'on the active controller delays no readmission if its first handover fails, with %o',
+    (config) =>
+      playShipped({ config }, async (s) => {
+        const [successor, , slow] = threeNodes(s)
+        slow.disk.extraMs = { datasync: 200 }
+        successor.disk.extraMs = { save: 3000 }
+        while (causeOf(s, slow) === undefined) await writeFor(s, 1)
+        slow.disk.extraMs = {}
+        successor.disk.extraMs = {}
+        await s.advance(2500)
+        expect(s.cluster.activeController).toBe(slow)
+        // The next controller restarts the probation of 30 s.
+        await s.until('another controller is active', () => ![slow, undefined].includes(s.cluster.activeController), 5000)
+        await s.until('the node is readmitted', () => causeOf(s, slow) === undefined, 32_000)
+      }),
+  )
+
   it('rejoins the ISR when a healthy node crashes, and leaves it when that node is back', () =>
     playShipped({}, async (s) => {
       const [slow, crashing, controller] = threeNodes(s)
