@@ -180,6 +180,9 @@ export class LogWriter implements JournalSource {
   }
 
   async #runSynced(job: () => Promise<void>): Promise<void> {
+    // A job can be queued after the log has released its files. The directory may then belong to another log.
+    const { ended } = this.#parts.pool
+    if (ended !== undefined) throw ended
     await this.#storeUnlessFull()
     await this.#syncAndRelease()
     await job()
