@@ -14,6 +14,7 @@ const COMMITS = {
   'version-1-extended': '89e77ffc4fc99507e2b62a29649b498ac4156317',
   'version-0.2.0': 'a8305c06ec0cd1c66477df320852c5804ad24cda',
   'version-0.3.0': '2432f8f35a2ca4e48e05257fa744eb06605d8e5c',
+  'version-0.4.0': 'c0b51aa0955a1042e338ae4770d02fa15a15091a',
   'level-3': '87bf737d6a0f28ee847aa94f588d7c9462a3b80c',
 } as const
 

@@ -28,6 +28,7 @@ const RELEASES = [
   { version: 'version-1-extended', clusterLevel: 1, intervalMs: 150 },
   { version: 'version-0.2.0', clusterLevel: 6, intervalMs: 1000 },
   { version: 'version-0.3.0', clusterLevel: 7, intervalMs: 1000 },
+  { version: 'version-0.4.0', clusterLevel: 8, intervalMs: 1000 },
 ] as const
 
 /** The topics that receive each record exactly once, from a route or a consumer of the same name. */
@@ -155,6 +156,34 @@ async function addDeduplicatedJob({ root, libraries }: Upgrade): Promise<() => P
   }
 }
 
+/** Frees a deduplication value on the old nodes, which needs level 8. Returns a check that the upgraded nodes accept the value again. */
+async function freeDedupeValue({ root, libraries }: Upgrade): Promise<() => Promise<void>> {
+  await root.admin.createTopic('freed', { partitions: 1, replicas: 3 })
+  const open = async (connectAs: Connect) => (await connectAs(APP)).queue('freed', { group: 'g', results: 'string' })
+  const old = await open(libraries.old)
+  await old.cancel(await old.add('cancelled', { dedupe: 'once' }), { freeDedupe: true })
+  return async () => {
+    const queue = await open(libraries.new)
+    const done = new AbortController()
+    const working = queue.work(({ value }) => String(value), { signal: done.signal })
+    expect(await queue.result(await queue.add('added again', { dedupe: 'once' }))).toBe('added again')
+    done.abort()
+    await working
+  }
+}
+
+/** Creates a topic and writes keys with the old library. Returns a check that both libraries still choose the same partitions. */
+async function placeKeys({ libraries }: Upgrade, topic: string): Promise<() => Promise<void>> {
+  const records = Array.from({ length: 30 }, (_, at) => ({ key: `key-${at}`, value: '' }))
+  const partitionsOf = async (tm: Tidemark) => (await tm.producer().send(topic, records)).map(({ partition }) => partition)
+  const old = await libraries.old(ADMIN)
+  await old.admin.createTopic(topic, { partitions: 3, replicas: 3 })
+  const before = await partitionsOf(old)
+  return async () => {
+    for (const connectAs of Object.values(libraries)) expect(await partitionsOf(await connectAs(APP))).toEqual(before)
+  }
+}
+
 async function archiveOf({ admin }: Tidemark) {
   return (await admin.archive.status({ topics: [TOPIC] })).topics.flatMap(({ partitions }) => partitions)
 }
@@ -231,6 +260,8 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
     await startLoad(upgrade)
     if (hasLevel6) await startLevel6Load(upgrade)
     const expectJobRunsOnce = from.clusterLevel >= 7 ? await addDeduplicatedJob(upgrade) : undefined
+    const expectValueIsFree = from.clusterLevel >= 8 ? await freeDedupeValue(upgrade) : undefined
+    const expectSamePartitions = await placeKeys(upgrade, 'keyed-before')
     await expectProgress(upgrade, 'no upgraded node')
 
     // The active controller goes last, so the other nodes register with a controller of the old version.
@@ -249,6 +280,9 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
     await expectNothingLost(upgrade)
     if (hasLevel6) await expectExactCopies(upgrade)
     await expectJobRunsOnce?.()
+    await expectValueIsFree?.()
+    await expectSamePartitions()
+    await (await placeKeys(upgrade, 'keyed-after'))()
   } catch (error) {
     // This shows whether a worker is only behind, or its jobs are gone.
     console.error(JSON.stringify(await root.admin.queues.describe({ topic: TOPIC }).catch(String)))
