@@ -61,7 +61,9 @@ async function allSettings(): Promise<readonly SettingDescription[]> {
   }
   return [
     ...Object.entries(NODE_SETTINGS).map(([key, setting]) => described('node', key, setting)),
-    ...Object.entries(TOPIC_SETTINGS).map(([key, setting]) => described('topic', key, setting)),
+    ...Object.entries(TOPIC_SETTINGS).map(([key, setting]) =>
+      described('topic', key, { ...setting, defaultText: setting.initialText ?? setting.defaultText }),
+    ),
   ]
 }
 

@@ -4,6 +4,7 @@ import { growthWarnings } from '../../client/admin/growth-warnings.ts'
 import { affectsRetention, needsArchive, retentionWarnings } from '../../client/admin/retention-warnings.ts'
 import type { Admin, ConfigEntry } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { NEW_TOPIC_PARTITIONER } from '../../protocol/settings/topic-config.ts'
 import { collect, pairOf, wholeNumber } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printOne, printRows, type Row } from '../terminal/output.ts'
@@ -196,10 +197,11 @@ async function remove(names: readonly string[], options: GlobalOptions): Promise
   })
 }
 
-/** Formats topic settings as `key=value` text for a table. Returns the object unchanged for the other output formats. */
+/** Formats topic settings as `key=value` text for a table, without the usual partitioner. Other output formats get the object unchanged. */
 function formatConfigs(configs: Readonly<Record<string, string>>, options: GlobalOptions): unknown {
   if (options.output !== 'table') return configs
   return Object.entries(configs)
+    .filter(([key, value]) => key !== 'partitioner' || value !== NEW_TOPIC_PARTITIONER)
     .map(([key, value]) => `${key}=${value}`)
     .join(' ')
 }

@@ -27,7 +27,7 @@ export interface CreateTopicOptions {
   readonly replicas?: number
   /** How durably a record must be stored before it is acknowledged. Default: the cluster default, initially `fsync`. */
   readonly durability?: Durability
-  /** The hash function that maps keys to partitions. Cannot be changed later. Default: the cluster default, initially `murmur3`. */
+  /** The hash function that maps keys to partitions. Cannot be changed later. Default: the cluster default, initially `murmur2`. */
   readonly partitioner?: PartitionerName
   /** Retention by age, and optionally by partition size. Default: the cluster default, initially 7 days with no size limit. */
   readonly retention?: Duration | { readonly age?: Duration; readonly bytes?: Size }

@@ -8,6 +8,7 @@ import type {
   MirrorTopicChange,
 } from '../../protocol/gen/tidemark/v1/controller.ts'
 import { type MetadataRecord, StoredMirror } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { DEFAULT_TOPIC_CONFIG } from '../../protocol/settings/topic-config.ts'
 import { alterConfigs } from './configs.ts'
 import type { Decision } from './decision.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
@@ -73,7 +74,9 @@ function createCopies(
 ): MetadataRecord[] {
   const ids = changes.map(() => context.newTopicId())
   const unused = [...ids]
-  const topics = changes.map(({ name, partitions, configs }) => ({ name, partitions, replicas: undefined, configs }))
+  // A node of version 0.4.0 omits the source's partitioner if it equals this one.
+  const { partitioner = DEFAULT_TOPIC_CONFIG.partitioner } = image.clusterConfigs
+  const topics = changes.map(({ name, partitions, configs }) => ({ name, partitions, configs: { partitioner, ...configs } }))
   const { records, response } = createTopics(
     image,
     { topics, validateOnly: false },

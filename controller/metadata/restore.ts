@@ -3,7 +3,6 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { RestoredTopic, RestoreMetadataRequest } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
-import { DEFAULT_TOPIC_CONFIG } from '../../protocol/settings/topic-config.ts'
 import { accessKey } from './access.ts'
 import { applyBatch } from './apply.ts'
 import { archiveRecord } from './archives.ts'
@@ -78,13 +77,11 @@ function missingRecords(image: MetadataImage, restored: MetadataRecord): Metadat
 }
 
 function topicRecords(image: MetadataImage, topics: readonly RestoredTopic[]): MetadataRecord[] {
-  // A topic without its own partitioner has the built-in one, whatever this cluster's default is.
-  const pinned = 'partitioner' in image.clusterConfigs ? { partitioner: DEFAULT_TOPIC_CONFIG.partitioner } : {}
   const requested = topics.map(({ name, replicas, configs, partitions }) => ({
     name,
     replicas,
     partitions: partitions.length,
-    configs: isInternalTopic(name) ? {} : { ...pinned, ...configs },
+    configs: isInternalTopic(name) ? {} : configs,
   }))
   let created = 0
   const context = { defaults: { partitions: 1, replicas: 1 }, newTopicId: () => (topics[created++] as RestoredTopic).topicId }

@@ -5,6 +5,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { INTERNAL_TOPICS, isInternalTopic } from '../../protocol/internal-topics.ts'
 import { topicCollisionKey, validateTopicName } from '../../protocol/names.ts'
+import { NEW_TOPIC_PARTITIONER } from '../../protocol/settings/topic-config.ts'
 import { machineCount } from '../machines.ts'
 import { placementNodes, placeReplicas } from '../placement.ts'
 import type {
@@ -46,7 +47,7 @@ export interface CreateContext {
   readonly defaults: { readonly partitions: number; readonly replicas: number }
   /** Generates a new id in the format of `encodeUuid`. */
   readonly newTopicId: () => string
-  /** A restore adds topics in any order, so their dead-letter targets are not checked. */
+  /** A restore keeps the settings of its topics as they are. It adds them in any order, so their dead-letter targets are not checked. */
   readonly isRestore?: boolean
 }
 
@@ -235,8 +236,8 @@ function createTopic(
   if (ownConfigs !== undefined && Object.keys(requested.configs).length > 0)
     throw new TidemarkError('INVALID_CONFIG', `topic ${requested.name} is an internal topic, and its settings are fixed`)
   // The partitioner cannot change later, so the topic keeps the default that applies now.
-  const { partitioner } = cluster
-  const configs = ownConfigs ?? { ...(partitioner !== undefined && { partitioner }), ...requested.configs }
+  const { partitioner = NEW_TOPIC_PARTITIONER } = cluster
+  const configs = ownConfigs ?? { ...(!context.isRestore && { partitioner }), ...requested.configs }
   checkMinIsrSupported(image, configs, replicas)
   if (!context.isRestore) checkSqsQueue(image, requested.name, configs, partitions)
   const deadLetters = targetIn(configs) === '' ? undefined : targets?.set(requested.name, targetIn(configs))

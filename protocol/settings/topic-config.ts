@@ -89,6 +89,8 @@ export interface TopicSetting extends ValueRules {
   readonly field: keyof TopicConfig
   /** The default, in the syntax that a user would enter. */
   readonly defaultText: string
+  /** The default of new topics, which store it. `defaultText` then applies only to topics that were created without a value. */
+  readonly initialText?: string
   /** Cannot be changed after the topic is created. */
   readonly fixed?: boolean
   /** The name of a deprecated setting whose value applies if this setting is not set. */
@@ -103,13 +105,17 @@ const INT_MAX = 2 ** 31 - 1
 
 const atLeast = (min: number): Range => ({ min, max: Number.POSITIVE_INFINITY })
 
+/** New topics agree with Kafka's producers. A topic that stores no partitioner has keys that murmur3 has placed, and must keep using it. */
+export const NEW_TOPIC_PARTITIONER: PartitionerName = 'murmur2'
+
 export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
   partitioner: {
     field: 'partitioner',
     type: { kind: 'choice', values: ['murmur3', 'murmur2'] },
     defaultText: 'murmur3',
+    initialText: NEW_TOPIC_PARTITIONER,
     fixed: true,
-    text: "The hash function that maps keys to partitions. Kafka clients choose partitions themselves; murmur2 matches Kafka's Java client.",
+    text: "The hash function that maps keys to partitions. Kafka clients choose partitions themselves; murmur2 matches Kafka's Java client. A topic that version 0.4.0 or earlier created without this setting uses murmur3.",
   },
   durability: {
     field: 'durability',

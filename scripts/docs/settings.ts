@@ -13,8 +13,8 @@ export function settingsPage(): string {
       `| \`${key}\` | ${range(type)} | ${defaultText === '' ? '–' : `\`${defaultText}\``} | \`${environmentName(key)}\` | ${text} |`,
   )
   const topicRows = Object.entries(TOPIC_SETTINGS).map(
-    ([key, { type, defaultText, text, fixed }]) =>
-      `| \`${key}\` | ${range(type)} | ${defaultText === '' ? '–' : `\`${defaultText}\``} | ${text}${fixed ? ' Cannot be changed after the topic is created.' : ''} |`,
+    ([key, { type, defaultText, initialText = defaultText, text, fixed }]) =>
+      `| \`${key}\` | ${range(type)} | ${initialText === '' ? '–' : `\`${initialText}\``} | ${text}${fixed ? ' Cannot be changed after the topic is created.' : ''} |`,
   )
   return [
     '# Settings',
@@ -73,7 +73,7 @@ function clusterDefaultsSection(): string[] {
     '`tidemark topic config NAME` shows the effective value and the source of each setting.',
     '',
     '```sh',
-    'tidemark cluster config -c retention.ms=30d -c partitioner=murmur2   # without options: show all',
+    'tidemark cluster config -c retention.ms=30d -c num.partitions=6   # without options: show all',
     'tidemark cluster config --reset retention.ms',
     'kafka-configs.sh --bootstrap-server 127.0.0.1:9092 --alter --entity-type brokers --entity-default --add-config log.retention.ms=-1',
     '```',

@@ -54,7 +54,7 @@ it('rejects another leader epoch, a stale manifest, and changes that would lose 
   expect(stateOf(rejected.image)).toEqual(stateOf(image))
 })
 
-it('a restored topic keeps the built-in partitioner in a cluster with another default', () => {
+it('a restored topic that stores no partitioner keeps murmur3 in a cluster with another default', () => {
   const resources = [{ resource: { scope: 'cluster' as const, name: '' }, set: { partitioner: 'murmur2' }, reset: [] }]
   const image = commit(ONE_NODE, alterConfigs(ONE_NODE, { resources, validateOnly: false }))
   const topic = { name: 'orders', topicId: idOf(7), replicas: 1, configs: {}, partitions: [{ leaderEpoch: 9, archive: FIRST.state }] }

@@ -247,7 +247,7 @@ describe('raiseInternal', () => {
     expect(partitions.every(({ isr }) => isr.length === 3)).toBe(true)
     expect(configs['min.insync.replicas']).toBe('2')
     expect(topicOf(image, 'orders').partitions.map(({ replicas }) => replicas.length)).toEqual([1, 1, 1])
-    expect(topicOf(image, 'orders').configs).toEqual({})
+    expect(topicOf(image, 'orders').configs).toEqual({ partitioner: 'murmur2' })
     expect(Object.values(counts(image, 'leads')).every((leads) => leads >= Math.floor((REASSIGNMENTS_MAX + 7) / 3))).toBe(true)
     expect(raiseInternal(image)).toEqual([])
   })

@@ -34,7 +34,7 @@ describe('alterConfigs', () => {
   it('sets and resets settings, and leaves the others', () => {
     const { image, results } = alter([change('a', { 'retention.ms': '2h', 'max.message.bytes': '2MiB' }, ['segment.ms'])])
     expect(results).toEqual([{ resource: { scope: 'topic', name: 'a' }, error: undefined }])
-    expect(image.topics.get('a')?.configs).toEqual({ 'retention.ms': '2h', 'max.message.bytes': '2MiB' })
+    expect(image.topics.get('a')?.configs).toEqual({ partitioner: 'murmur2', 'retention.ms': '2h', 'max.message.bytes': '2MiB' })
     expect(image.topics.get('a')?.config.retentionMs).toBe(7_200_000)
   })
 
@@ -48,9 +48,9 @@ describe('alterConfigs', () => {
         },
       },
     ])
-    expect(image.topics.get('b')?.configs).toEqual({ 'flush.ms': '1000' })
-    expect(imageFromSnapshot(imageToSnapshot(image)).topics.get('b')?.configs).toEqual({ 'flush.ms': '1000' })
-    expect(alter([change('b', {}, ['flush.ms'])], image).image.topics.get('b')?.configs).toEqual({})
+    expect(image.topics.get('b')?.configs).toEqual({ partitioner: 'murmur2', 'flush.ms': '1000' })
+    expect(imageFromSnapshot(imageToSnapshot(image)).topics.get('b')?.configs).toEqual({ partitioner: 'murmur2', 'flush.ms': '1000' })
+    expect(alter([change('b', {}, ['flush.ms'])], image).image.topics.get('b')?.configs).toEqual({ partitioner: 'murmur2' })
   })
 
   it('records the reset of an unset setting once, so that a delayed request to set it is stale', () => {
@@ -76,7 +76,7 @@ describe('alterConfigs', () => {
     ])
     expect(results[1]?.error?.message).toBe('partitioner is fixed when a topic is created')
     expect(results[3]?.error?.message).toContain('configuration file')
-    expect(image.topics.get('b')?.configs).toEqual({ 'retention.ms': '3h' })
+    expect(image.topics.get('b')?.configs).toEqual({ partitioner: 'murmur2', 'retention.ms': '3h' })
     expect(image.topics.get('a')).toBe(IMAGE.topics.get('a'))
   })
 

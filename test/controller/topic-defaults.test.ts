@@ -81,18 +81,18 @@ describe('a cluster-wide default', () => {
   })
 
   it('gives only new topics their partitioner, partition count and replication factor', () => {
-    const defaults = ofCluster({ partitioner: 'murmur2', 'num.partitions': '4', 'default.replication.factor': '2' })
+    const defaults = ofCluster({ partitioner: 'murmur3', 'num.partitions': '4', 'default.replication.factor': '2' })
     const image = alter(create(alter(IMAGE, defaults), { name: 'new' }, { name: AUDIT_TOPIC }), ofCluster({}, ['partitioner']))
     const shapes = ['orders', 'new', AUDIT_TOPIC].map((name) => {
       const { config, partitions } = anyTopic(image, name)
       return [config.partitioner, partitions.length, partitions[0]?.replicas.length]
     })
     expect(shapes).toEqual([
-      ['murmur3', 1, 3],
-      ['murmur2', 4, 2],
+      ['murmur2', 1, 3],
+      ['murmur3', 4, 2],
       ['murmur3', 1, 1],
     ])
-    expect(orders(alter(IMAGE, defaults)).config.partitioner).toBe('murmur3')
+    expect(orders(alter(IMAGE, defaults)).config.partitioner).toBe('murmur2')
   })
 
   it('changes eligible leaders exactly as a topic-level min.insync.replicas does', () => {
@@ -132,7 +132,7 @@ describe('a cluster-wide default', () => {
 describe('the implicit min.insync.replicas', () => {
   it('is a default that returns after a reset, and that a cluster-wide default replaces', () => {
     expect(orders(IMAGE)).toMatchObject({ config: { minInsyncReplicas: 2 } })
-    expect(orders(IMAGE).configs).toEqual({})
+    expect(orders(IMAGE).configs).toEqual({ partitioner: 'murmur2' })
     const reset = alter(alter(IMAGE, ofOrders({ [MIN_ISR]: '1' })), ofOrders({}, [MIN_ISR]))
     expect(orders(reset).config.minInsyncReplicas).toBe(2)
     expect(orders(alter(reset, ofCluster({ [MIN_ISR]: '1' }))).config.minInsyncReplicas).toBe(1)

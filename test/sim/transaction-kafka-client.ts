@@ -115,7 +115,7 @@ export class KafkaTransferClient {
 
   /** Returns false if the producer is fenced. */
   async #write(producer: Identity & { readonly transactionalId: string }, { topic: name, key, value }: TransferRecord): Promise<boolean> {
-    const index = partitionForKey('murmur3', Buffer.from(key), TRANSFER_PARTITIONS[name] as number)
+    const index = partitionForKey('murmur2', Buffer.from(key), TRANSFER_PARTITIONS[name] as number)
     const add = async (client: RawClient): Promise<{ errorCode: number } | undefined> =>
       (await client.ask(ADD_PARTITIONS_TO_TXN, 3, { ...producer, topics: [{ name, partitions: [index] }] })).results[0]?.partitions[0]
     if (!this.#isV2 && (await this.#toCoordinator(add)) === undefined) return false

@@ -71,6 +71,7 @@ export async function restoreTopic(
   const hasOnlyOwn = found.clusters.length === 1 && found.clusters[0]?.clusterId === broker.view.image.clusterId
   const catalog = await openCatalog(services, hasOnlyOwn ? { ...found, clusterId: broker.view.image.clusterId } : found, signal)
   const { source, otherIds } = await findTopic(catalog, request, catalog.clusterId === broker.view.image.clusterId)
+  checkSamePartitioner(source, request.configs)
   const restorable = name === source.name ? findRestorable(services, catalog, source) : undefined
   const { 'remote.storage.enable': _enabled, 'remote.log.delete.on.disable': _deleted, ...configs } = source.configs
   // A copy under another name has other subjects, so it would refuse every record.
@@ -107,6 +108,16 @@ export async function restoreTopic(
   if (restorable !== undefined && (broker.view.image.topics.get(name)?.restoreId ?? restoreId) !== restoreId)
     throw new TidemarkError('TOPIC_ALREADY_EXISTS', `another request has restored ${name}`, { outcome: 'failed' })
   return response
+}
+
+/** The records return to their partitions, so another partitioner would send later records of a key elsewhere. */
+function checkSamePartitioner({ name, configs }: ArchivedTopic, requested: RestoreTopicRequest['configs']): void {
+  const { partitioner } = parseTopicConfig(configs)
+  if ((requested['partitioner']?.trim() ?? partitioner) === partitioner) return
+  throw new TidemarkError(
+    'INVALID_CONFIG',
+    `the keys of ${name} were placed with partitioner=${partitioner}, which a restore cannot change; omit the setting`,
+  )
 }
 
 /** The caller becomes the owner of the restored topic's dead-letter target. */

@@ -117,8 +117,8 @@ export function changedSettings({ broker, mirror }: Link, name: string, settings
   if (retentionMs > parseTopicConfig(wanted).retentionMs) wanted['retention.ms'] = formatDuration(retentionMs)
   if (topics.has(name)) delete wanted['partitioner']
   const [theirs, ours] = [parseTopicConfig(wanted), parseTopicConfig(topics.get(name)?.configs ?? {}, clusterConfigs)]
-  // The cleanup policy is always set, because a new cluster-wide default could otherwise compact the copy.
-  const isUnset = (key: string): boolean => key === 'cleanup.policy' && !topics.has(name)
+  // A new copy always gets these two, because a default could otherwise compact it, or map its keys to other partitions.
+  const isUnset = (key: string): boolean => (key === 'cleanup.policy' || key === 'partitioner') && !topics.has(name)
   return Object.fromEntries(
     Object.entries(wanted).filter(([key]) => isUnset(key) || theirs[topicSetting(key).field] !== ours[topicSetting(key).field]),
   )

@@ -17,7 +17,7 @@ import { splitList } from '../../../protocol/settings/java-values.ts'
 import { keptSetting, NO_EFFECT } from '../../../protocol/settings/kept-settings.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { ambiguityRefusal } from '../../../protocol/settings/setting-spellings.ts'
-import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/settings/topic-config.ts'
+import { NEW_TOPIC_PARTITIONER, TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/settings/topic-config.ts'
 import { type Access, type AclOperation, CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import { ownerOf } from '../../access/owner-access.ts'
@@ -278,6 +278,7 @@ function clusterEntries(broker: ConfigsDeps, name: string): ConfigEntry[] {
   const replicas = clusterNumber(image.clusterConfigs, 'default.replication.factor') ?? defaultReplicas(broker)
   const configured = {
     ...builtInDefaults(replicas),
+    partitioner: NEW_TOPIC_PARTITIONER,
     'num.partitions': String(broker.config.defaultPartitions),
     'default.replication.factor': String(defaultReplicas(broker)),
   }

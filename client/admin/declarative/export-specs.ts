@@ -15,7 +15,8 @@ import type { Setting } from './topic-state.ts'
 import type { AclSpec, QuotaSpec, RouteSpec, ScheduleSpec, TopicSpec } from './types.ts'
 
 export function topicSpec({ partitions, replicas }: TopicDescription, settings: readonly Setting[]): TopicSpec {
-  const own = settings.filter(({ source }) => source === 'topic').sort((a, b) => (a.key < b.key ? -1 : 1))
+  // A topic that stores no partitioner has another one than a new topic would get.
+  const own = settings.filter(({ key, source }) => source === 'topic' || key === 'partitioner').sort((a, b) => (a.key < b.key ? -1 : 1))
   const typed = (text: string): unknown => (/^(true|false|-?[1-9]\d{0,14}|0)$/.test(text) ? JSON.parse(text) : text)
   // A stored `6M` means minutes, and another cluster would refuse it.
   const valueOf = ({ key, value }: Setting): unknown => (settingAmbiguity(key, value) === undefined ? typed(value) : value.toLowerCase())

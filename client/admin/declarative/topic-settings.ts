@@ -59,7 +59,7 @@ export async function planAlterations(
 ): Promise<Alteration[]> {
   const compared = desired.filter(({ name, settings }) => {
     const configs = current.get(name)?.configs
-    return configs !== undefined && settings.size + Object.keys(configs).length > 0
+    return configs !== undefined && (settings.size > 0 || Object.keys(configs).some((key) => !TOPIC_SETTINGS[key]?.fixed))
   })
   const alterations: Alteration[] = []
   // The description of a topic's settings is large, so only one batch is held at a time.
@@ -109,7 +109,8 @@ function alterationOf(
     const target = text ?? entry?.defaultValue ?? ''
     const isSame = entry !== undefined && (text === null && !isOwn ? true : normalized(key, entry.value) === normalized(key, target))
     if (TOPIC_SETTINGS[key]?.fixed === true) {
-      if (!isSame) field.fail(`${key} is ${entry?.value} and cannot be changed: create a new topic and copy the records with a route`)
+      if (text !== null && !isSame)
+        field.fail(`${key} is ${entry?.value} and cannot be changed: create a new topic and copy the records with a route`)
       continue
     }
     // An inherited value that equals the desired one is still set, so that a later change of the cluster's default does not affect it.

@@ -22,7 +22,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(JSON.stringify([changes, await admin.export()])).not.toMatch(/hunter2|whsec_/)
     const equivalent: Configuration = {
       topics: {
-        'a-in': { 'retention.ms': 604_800_000, partitioner: 'murmur3' },
+        'a-in': { 'retention.ms': 604_800_000, partitioner: 'murmur2' },
         'a-out': { configs: { 'cleanup.policy': 'delete, compact' } },
       },
       acls: [{ user: 'User:a', operation: 'read', topic: 'a*', host: '*', denied: false }],
@@ -110,7 +110,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const before = await admin.export()
     const problems = await problemsOf(
       admin.apply({
-        topics: { 'c-valid': {}, 'c-in': { partitions: 1, replicas: 5, partitioner: 'murmur2' }, 'c-wide': { replicas: 9 } },
+        topics: { 'c-valid': {}, 'c-in': { partitions: 1, replicas: 5, partitioner: 'murmur3' }, 'c-wide': { replicas: 9 } },
         schedules: {
           c1: { cron: '61 * * * *', to: 'c-valid', value: '' },
           c2: { cron: '@daily', zone: 'Mars/Base', to: 'c-valid', value: '', partition: 9 },

@@ -31,7 +31,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     } as const
     await admin.apply(others)
     await admin.apply({
-      topics: { a: { retention: '1h', partitioner: 'murmur2' }, b: {} },
+      topics: { a: { retention: '1h', partitioner: 'murmur3' }, b: {} },
       acls: [{ user: 'u', operation: ['read', 'write'], topic: 'a' }],
       quotas: [
         { user: 'u', produce: 1000, consume: 1000 },

@@ -145,7 +145,7 @@ describe('persistence', () => {
     ])
     await node.restart()
     expect((await readAll('t')).map((message) => String(message.value)).sort()).toEqual(['1', '2'])
-    expect((await tm.admin.describeTopic('t')).configs).toEqual({ 'retention.ms': '1h' })
+    expect((await tm.admin.describeTopic('t')).configs).toEqual({ partitioner: 'murmur2', 'retention.ms': '1h' })
   })
 })
 

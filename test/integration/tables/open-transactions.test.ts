@@ -79,7 +79,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('after the topic has grown, a delete waits for the records that are held back in the former partition', async () => {
     const cluster = await deploy({ settings: SETTINGS })
     const Flags = await compactedTopic(cluster, 'flags')
-    const key = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'].find((one) => partitionForKey('murmur3', Buffer.from(one), 2) === 1) as string
+    const key = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'].find((one) => partitionForKey('murmur2', Buffer.from(one), 2) === 1) as string
     const client = new ControlledClient(cluster)
     const table = await client.tm.table(Flags)
     const open = await openTransaction(cluster, Flags, 'open')

@@ -10,7 +10,7 @@ const KEYS = Array.from({ length: 200 }, (_, n) => `u${n}`)
 const VALUES = Object.fromEntries(KEYS.map((key) => [key, 'valid']))
 const UPDATES = KEYS.map((key) => ({ key, value: 'valid' }))
 const TOMBSTONES = KEYS.map((key) => ({ key, value: null }))
-const MURMUR2 = { partitioner: 'murmur2' }
+const MURMUR3 = { partitioner: 'murmur3' }
 
 /** Places each key consistently, but not as either of tidemark's partitioners does. */
 const CUSTOM: ICustomPartitioner =
@@ -33,7 +33,7 @@ async function mixedTopics(cluster: Deployment): Promise<string[]> {
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('warns about Kafka tombstones in a murmur3 topic, also after a restart, until the data has moved to a murmur2 topic', async () => {
     const cluster = await deploy()
-    const Old = await compactedTopic(cluster, 'sessions', 6)
+    const Old = await compactedTopic(cluster, 'sessions', 6, MURMUR3)
     await produce(cluster.tm, Old, { ...VALUES, kept: 'valid' })
     await (await kafkaProducer(cluster)).send({ topic: 'sessions', messages: TOMBSTONES, compression: CompressionTypes.GZIP })
     await expect
@@ -44,7 +44,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await cluster.restart()
     await expect.poll(() => mixedTopics(cluster)).toEqual(['sessions'])
 
-    const New = await compactedTopic(cluster, 'sessions-2', 6, MURMUR2)
+    const New = await compactedTopic(cluster, 'sessions-2', 6)
     const old = contentsOf(await cluster.tm.table(Old))
     expect(Object.keys(old).length).toBeGreaterThan(100)
     await produce(cluster.tm, New, old)
@@ -57,7 +57,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
 it('warns about a single key that a Kafka client deletes in another partition', async () => {
   const cluster = await Deployment.open()
-  const Flags = await compactedTopic(cluster, 'flags', 2)
+  const Flags = await compactedTopic(cluster, 'flags', 2, MURMUR3)
   const isMoved = (key: Buffer): boolean => partitionForKey('murmur3', key, 2) > partitionForKey('murmur2', key, 2)
   const key = KEYS.find((one) => isMoved(Buffer.from(one))) as string
   await produce(cluster.tm, Flags, { [key]: 'on' })
@@ -72,7 +72,7 @@ it('warns about two Kafka partitioners, but not about consistent placement, grow
 
   await compactedTopic(cluster, 'kafka-only', 6)
   await java.send({ topic: 'kafka-only', messages: UPDATES })
-  await compactedTopic(cluster, 'changelog', 6, MURMUR2)
+  await compactedTopic(cluster, 'changelog', 6)
   await custom.send({ topic: 'changelog', messages: UPDATES })
   const explicit = UPDATES.map((record, n) => ({ ...record, partition: n % 6 }))
   await tm.producer().send(await compactedTopic(cluster, 'explicit', 6), explicit)
@@ -80,7 +80,7 @@ it('warns about two Kafka partitioners, but not about consistent placement, grow
   await produce(tm, topic('not-compacted', { key: 'string', value: 'string' }), VALUES)
   await java.send({ topic: 'not-compacted', messages: UPDATES })
 
-  const Grown = await compactedTopic(cluster, 'grown', 3, MURMUR2)
+  const Grown = await compactedTopic(cluster, 'grown', 3)
   await produce(tm, Grown, VALUES)
   await tm.admin.growTopic(Grown, 7)
   const stale = UPDATES.map((record) => ({ ...record, partition: partitionForKey('murmur2', Buffer.from(record.key), 3) }))
@@ -88,7 +88,7 @@ it('warns about two Kafka partitioners, but not about consistent placement, grow
   const table = await tm.table(Grown)
   await Promise.all(KEYS.map((key) => table.set(key, 'new').then(() => table.delete(key))))
 
-  const Mixed = await compactedTopic(cluster, 'two-clients', 6, MURMUR2)
+  const Mixed = await compactedTopic(cluster, 'two-clients', 6)
   for (const producer of [java, custom]) await producer.send({ topic: 'two-clients', messages: UPDATES })
   await expect.poll(() => mixedTopics(cluster)).toEqual(['two-clients'])
   expect(await warningsOf(cluster)).toEqual([expect.stringContaining('partitioner=murmur2_random')])
