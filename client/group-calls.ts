@@ -9,13 +9,7 @@ import type { UnaryCalls } from './transport/transport.ts'
 import { withAnySignal } from '../runtime/abort.ts'
 
 export type GroupCallName =
-  | 'heartbeat'
-  | 'commitOffsets'
-  | 'fetchOffsets'
-  | 'describeGroups'
-  | 'resetOffsets'
-  | 'deleteGroups'
-  | 'deleteOffsets'
+  'heartbeat' | 'commitOffsets' | 'fetchOffsets' | 'describeGroups' | 'resetOffsets' | 'deleteGroups' | 'deleteOffsets'
 
 export interface GroupCallControl {
   readonly signal?: AbortSignal | undefined

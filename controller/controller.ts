@@ -110,7 +110,9 @@ export class Controller implements requests.ControllerCalls {
     const batching: RequestBatcherParts = {
       image: () => this.image,
       readBarrier: () => log.readBarrier(),
-      commit: async (records) => void (await log.propose({ records: [...records] })),
+      commit: async (records) => {
+        await log.propose({ records: [...records] })
+      },
     }
     this.#batchers = { nodes: new RequestBatcher(batching), clients: new RequestBatcher(batching) }
     const heartbeatWaitMs = Math.min(HEARTBEAT_WAIT_MAX_MS, parts.sessionTimeoutMs / 8)

@@ -48,7 +48,9 @@ export class LogRetention {
   /** Rolls the active segment if it is old enough, even without new appends. */
   async roll(): Promise<void> {
     if (this.#segments.active !== undefined && this.#writer.isRollDueByAge())
-      await this.#writer.run(async () => void (await this.#writer.roll()))
+      await this.#writer.run(async () => {
+        await this.#writer.roll()
+      })
   }
 
   /** Deletes the segments below `highWatermark` that exceed the retention limits, and returns their count. */

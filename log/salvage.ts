@@ -76,7 +76,7 @@ export class Salvage {
   /** Copies up to the end of the log, or up to the first corruption, which a retry could not read either. */
   async #copy(log: PartitionLog, from: number, handle: FileHandle): Promise<void> {
     const { topic, partition, logEndOffset } = log
-    for (let offset = from, position = 0; offset < logEndOffset; ) {
+    for (let offset = from, position = 0; offset < logEndOffset;) {
       const read = await log.read(offset, READ_BYTES, logEndOffset).catch((error: unknown) => {
         if (!TidemarkError.is(error) || error.code !== 'CORRUPT_LOG') throw error
         this.#runtime.log.warn('salvage.incomplete', { topic, partition, offset, error })

@@ -136,7 +136,10 @@ async function encodeGroup(
   options: EncoderOptions,
 ): Promise<undefined> {
   const isForeign = typeof id === 'number' && (await subject?.versions.load())?.every((one) => one.id !== id) === true
-  if (id !== undefined && !isForeign) return void (await encodeFields(fields, id, `schema ${id}`, options))
+  if (id !== undefined && !isForeign) {
+    await encodeFields(fields, id, `schema ${id}`, options)
+    return
+  }
   if (subject === undefined) throw new TidemarkError('UNKNOWN_SCHEMA', 'the subject does not exist')
   const latest = await subject.latest.load()
   let rest = await encodeFields(fields, latest.id, `version ${latest.version} of subject ${subject.name}`, options)

@@ -183,7 +183,7 @@ export class MemoryFile {
       return
     }
     const end = change.position + change.length
-    for (let at = change.position; at < end; ) {
+    for (let at = change.position; at < end;) {
       const sectorEnd = Math.min(end, (Math.floor(at / SECTOR_BYTES) + 1) * SECTOR_BYTES)
       if (keep()) {
         this.#resize(Math.max(this.sizeBytes, sectorEnd))

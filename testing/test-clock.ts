@@ -81,7 +81,7 @@ class Activity {
   async settled(): Promise<void> {
     const waits = this.#waits
     const startedMs = nodeClock.monotonic()
-    for (let idleCount = 0; idleCount < IDLE_SAMPLES; ) {
+    for (let idleCount = 0; idleCount < IDLE_SAMPLES;) {
       const wasDeadLettering = waits.isDeadLettering
       const before = performance.eventLoopUtilization()
       await sleep(SAMPLE_MS, nodeTimers)

@@ -50,7 +50,7 @@ export function subjectName(certificate: Buffer): string {
 /** Splits `bytes` into consecutive DER values. */
 export function readDer(bytes: Buffer): DerValue[] {
   const values: DerValue[] = []
-  for (let start = 0; start < bytes.length; ) {
+  for (let start = 0; start < bytes.length;) {
     const [tag = 0, lengthByte = 0x80] = bytes.subarray(start, start + 2)
     const lengthBytes = lengthByte > 0x80 ? lengthByte - 0x80 : 0
     const contentStart = start + 2 + lengthBytes

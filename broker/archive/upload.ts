@@ -95,7 +95,7 @@ export async function uploadRange(writer: ManifestWriter, from: number, endOffse
     for (const part of parts) freeRead(part)
   }
   const fail = (error: unknown): undefined => void failures.push(error)
-  for (let next = from; next < endOffset && uploaded.length < objectsMax && failures.length === 0; ) {
+  for (let next = from; next < endOffset && uploaded.length < objectsMax && failures.length === 0;) {
     await uploads.acquire()
     const object = await readObject(writer, next, endOffset).catch(fail)
     if (object === undefined) {

@@ -77,7 +77,7 @@ export class PartitionShardLog implements ShardLog {
     // The shard is the only writer, so the current log end offset covers everything, including records that the previous leader had not
     // committed.
     const endOffset = log.logEndOffset
-    for (let offset = log.logStartOffset; offset < endOffset && !shouldStop(); ) {
+    for (let offset = log.logStartOffset; offset < endOffset && !shouldStop();) {
       const batches = await readLog(log, offset, endOffset, REPLAY_STEP_BYTES)
       if (batches.length === 0) break
       for (const batch of batches) {

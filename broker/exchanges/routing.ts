@@ -120,7 +120,7 @@ function wordsOf(key: string): string[] {
 /** Backtracks only to the last `#`, so that no pattern takes exponential time. */
 function matchesTopic(pattern: readonly string[], words: readonly string[]): boolean {
   let [at, afterHash, hashEnd] = [0, -1, 0]
-  for (let word = 0; word < words.length; ) {
+  for (let word = 0; word < words.length;) {
     if (pattern[at] === '#') [afterHash, hashEnd] = [++at, word]
     else if (pattern[at] === '*' || pattern[at] === words[word]) [at, word] = [at + 1, word + 1]
     else if (afterHash >= 0) [at, word] = [afterHash, ++hashEnd]

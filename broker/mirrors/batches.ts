@@ -34,7 +34,7 @@ const CONVERTED_BYTES_MAX = 16 * 1024 * 1024
 /** Returns the complete batches in `records`, which it modifies. Throws `CORRUPT_BATCH` or a codec error if one is invalid. */
 export function importBatches(records: Buffer): Buffer[] {
   const batches: Buffer[] = []
-  for (let at = 0, bytes = 0; records.length - at > AT.magic && bytes < CONVERTED_BYTES_MAX; ) {
+  for (let at = 0, bytes = 0; records.length - at > AT.magic && bytes < CONVERTED_BYTES_MAX;) {
     const size = readBatchSize(records, at)
     if (size <= AT.magic || size > BATCH_BYTES_MAX) throw corrupt(`has ${size} bytes, at most ${BATCH_BYTES_MAX} are supported`)
     if (size > records.length - at) break

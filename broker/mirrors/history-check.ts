@@ -36,7 +36,7 @@ export async function isHistoryReplaced({ records, log }: Partition, range: Copi
 async function searchBackwards(range: CopiedRange, startOffset: number): Promise<Buffer | undefined> {
   let found: Buffer | undefined
   for (let end = range.localEnd - 1, span = WIDENING; found === undefined && end > startOffset; end -= span, span *= WIDENING) {
-    for (let offset = Math.max(startOffset, end - span); offset < end; ) {
+    for (let offset = Math.max(startOffset, end - span); offset < end;) {
       const batches = await fetchPage(range, offset)
       found = lastBelow(batches, end) ?? found
       offset = readLastOffset(batches.at(-1) as Buffer) + 1

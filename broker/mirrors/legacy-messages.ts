@@ -58,7 +58,7 @@ function unwrap({ attributes, value }: LegacyMessage, isFormat0: boolean): Legac
   if (value === null) throw corrupt()
   const [codec, max] = [compressionOfNumber(codecOf(attributes)), DECOMPRESSED_BYTES_MAX_DEFAULT]
   const messages: LegacyMessage[] = []
-  for (let rest = codec === 'lz4' && isFormat0 ? decompressLegacyLz4(value, max) : decompressSync(codec, value, max); rest.length > 0; ) {
+  for (let rest = codec === 'lz4' && isFormat0 ? decompressLegacyLz4(value, max) : decompressSync(codec, value, max); rest.length > 0;) {
     const size = rest.length < MESSAGE_BYTES_MIN ? 0 : readBatchSize(rest)
     if (size <= 0 || size > rest.length || messages.length === MESSAGES_MAX) throw corrupt()
     const message = readMessage(rest.subarray(0, size))

@@ -38,7 +38,9 @@ export function auditTopic({ config, clock, view, controller, broker }: AuditTop
       kind: 'write',
       timeoutMs: COMMIT_TIMEOUT_MS,
       local: () => appendLocally(node.partitions, batch, clock),
-      remote: async (leader) => void (await leader.produce({ acks: 'all', timeoutMs: COMMIT_TIMEOUT_MS, partitions })),
+      remote: async (leader) => {
+        await leader.produce({ acks: 'all', timeoutMs: COMMIT_TIMEOUT_MS, partitions })
+      },
     })
   }
 }

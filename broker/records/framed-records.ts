@@ -16,8 +16,7 @@ export interface DecodeOptions {
 
 /** Only the error `SERIALIZATION_FAILED` means that the bytes do not match their schema. After any other, a later attempt may succeed. */
 export type Decoded =
-  | { readonly type: SchemaType; readonly json: string; readonly message?: string | undefined }
-  | { readonly error: TidemarkError }
+  { readonly type: SchemaType; readonly json: string; readonly message?: string | undefined } | { readonly error: TidemarkError }
 
 export interface FrameDecoder {
   /** Yields one result for each frame, in order. It decodes a bounded part ahead, and can be abandoned at any time. */

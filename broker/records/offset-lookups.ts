@@ -80,7 +80,7 @@ export class OffsetLookups {
       return 'stop'
     }
     // Read batches until a record is found, because compaction may have removed every record of a batch.
-    for (let next = from, isMissing = true; isMissing; ) {
+    for (let next = from, isMissing = true; isMissing;) {
       next = Math.max(next, log.logStartOffset)
       const [batch] = next < stableOffset ? await readPartition(partition, next, stableOffset, 1) : []
       if (batch === undefined) break

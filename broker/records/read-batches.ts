@@ -97,7 +97,7 @@ type RecordRange = Pick<Selection, 'from' | 'upTo' | 'offsets'>
 export async function* recordPortions(memory: ReadMemory, batch: Buffer, range: RecordRange): AsyncGenerator<readonly RecordView[]> {
   const lease = new ReadLease(memory)
   try {
-    for (let { from } = range; from < (range.upTo ?? Number.POSITIVE_INFINITY); ) {
+    for (let { from } = range; from < (range.upTo ?? Number.POSITIVE_INFINITY);) {
       const selection = { ...range, from, maxBytes: WINDOW_BYTES, needsFirst: true }
       const { records, nextOffset, stoppedAtMs } = await decodeRecords(lease, [batch], selection)
       from = nextOffset

@@ -209,7 +209,7 @@ async function spansOf(view: LogView, from: number, upTo: number): Promise<{ spa
 
 /** Reads from `from` to the end of the view. Skips the offsets that retention deletes meanwhile. */
 async function* stepsOf({ partition: { records: log }, endOffset, isUncommitted }: LogView, from: number): AsyncGenerator<Step> {
-  for (let nextOffset = from; nextOffset < endOffset; ) {
+  for (let nextOffset = from; nextOffset < endOffset;) {
     const offset = Math.max(nextOffset, log.logStartOffset)
     const isCold = isColdRead(log, offset, endOffset)
     const read = await readWithAborted(log, offset, READ_STEP_BYTES, endOffset, isCold).catch((error: unknown) => {

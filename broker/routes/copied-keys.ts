@@ -56,7 +56,7 @@ export class CopiedKeys {
     for (const partition of partitions.keys()) {
       const target = { topic, topicId, partition }
       const { logStartOffset, highWatermark } = await logRangeOf(this.#broker, target)
-      for (let from = Math.max(this.#offsets[partition] ?? 0, logStartOffset); from < highWatermark; ) {
+      for (let from = Math.max(this.#offsets[partition] ?? 0, logStartOffset); from < highWatermark;) {
         signal.throwIfAborted()
         // Committed copies can lie behind another producer's open transaction.
         const batches = await readBatches(this.#broker, target, from, 'uncommitted')

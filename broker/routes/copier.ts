@@ -97,7 +97,7 @@ export class Copier {
   async #run(): Promise<void> {
     const { timers, random } = this.#broker.runtime
     const { signal } = this.#stopped
-    for (let failures = 0; !signal.aborted; ) {
+    for (let failures = 0; !signal.aborted;) {
       try {
         this.#woken = Promise.withResolvers()
         await this.#step()

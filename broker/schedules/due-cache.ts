@@ -43,7 +43,7 @@ export class DueCache {
   async *scan(offsets: readonly number[]): AsyncGenerator<readonly DueRecord[]> {
     const { log } = this.#parts
     const sorted = offsets.toSorted((a, b) => a - b)
-    for (let done = 0; done < sorted.length && !this.#isClosed; ) {
+    for (let done = 0; done < sorted.length && !this.#isClosed;) {
       if (done > 0) await log.pause(0)
       const { records, count } = await log.readFirst(sorted.slice(done, done + STEP_RECORDS))
       done += count

@@ -181,7 +181,7 @@ export class DueIndex {
  */
 function countLeading(length: number, predicate: (index: number) => boolean): number {
   let from = 0
-  for (let to = length; from < to; ) {
+  for (let to = length; from < to;) {
     const middle = (from + to) >> 1
     if (predicate(middle)) from = middle + 1
     else to = middle

@@ -291,7 +291,7 @@ export class PartitionMover {
 /** The records at these offsets, in this order. Omits cancelled records that compaction has removed. */
 export async function readAll(source: Pick<MoverHost, 'readFirst'>, offsets: readonly number[]): Promise<DueRecord[]> {
   const records: DueRecord[] = []
-  for (let done = 0; done < offsets.length; ) {
+  for (let done = 0; done < offsets.length;) {
     const first = await source.readFirst(offsets.slice(done))
     records.push(...first.records)
     done += first.count

@@ -21,11 +21,11 @@ export function summarizeWaiting(value: Buffer): WaitingSummary {
   let topicId = ''
   let key: Buffer | null = null
   let delayStartMs: number | undefined
-  for (const outer = new Fields(value, 0, value.length); outer.next(); ) {
+  for (const outer = new Fields(value, 0, value.length); outer.next();) {
     if (outer.number === TOPIC_ID) topicId = value.toString('latin1', outer.start, outer.position)
     else if (outer.number === DELAY_START) delayStartMs = outer.varint
     else if (outer.number === RECORD)
-      for (const inner = new Fields(value, outer.start, outer.position); key === null && inner.next(); )
+      for (const inner = new Fields(value, outer.start, outer.position); key === null && inner.next();)
         if (inner.number === RECORD_KEY) key = value.subarray(inner.start, inner.position)
   }
   if (!Number.isSafeInteger(delayStartMs ?? 0)) throw malformedField(DELAY_START)

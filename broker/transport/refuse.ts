@@ -37,7 +37,7 @@ function refuseRequest(socket: net.Socket, { code, message, help }: TidemarkErro
 
 function refuseCalls(socket: net.Socket, error: TidemarkError): void {
   const server = http2.createServer()
-  server.on('stream', (stream) => {
+  server.on('stream', (stream: http2.ServerHttp2Stream) => {
     stream.on('error', () => {})
     stream.respond(
       {

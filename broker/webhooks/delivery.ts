@@ -162,7 +162,9 @@ export class Delivery {
     const submit = this.#submit.bind(this)
     this.#leases = new LeaseKeeper({ clock, timers, leaseMs: this.#leaseMs, extend: submit })
     // Ignore settlement errors: a record that cannot be settled is redelivered when its lease expires.
-    this.#settler = new Settler(async (partition, settlements) => void (await submit(partition, settlements).catch(() => {})))
+    this.#settler = new Settler(async (partition, settlements) => {
+      await submit(partition, settlements).catch(() => {})
+    })
     this.#running = this.#run()
   }
 

@@ -40,7 +40,9 @@ export function startStatusLine(): StatusLine {
   const { stderr } = process
   const keys = new Set<string>()
   let printedMs = Number.NEGATIVE_INFINITY
-  const clear = (): void => void (stderr.isTTY && stderr.write('\r\u001b[K'))
+  const clear = (): void => {
+    if (stderr.isTTY) stderr.write('\r\u001b[K')
+  }
   return {
     update(text) {
       clear()

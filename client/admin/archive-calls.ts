@@ -118,7 +118,7 @@ export async function verifyArchive(client: ClusterClient, options: VerifyArchiv
   const abort = linkAbort(options.signal)
   const verify = async ({ topic, partition, endOffset, problems }: (typeof parts)[number]): Promise<void> => {
     // Stopping at the initial end offset bounds the work for a partition that keeps growing.
-    for (let offset: number | undefined = 0; offset !== undefined && offset < endOffset; ) {
+    for (let offset: number | undefined = 0; offset !== undefined && offset < endOffset;) {
       const page: wire.VerifyArchiveResponse = await client.call(
         'verifyArchive',
         { topic, partition, offset },

@@ -131,7 +131,9 @@ export class Attempts {
     this.signal = signal
   }
 
-  readonly onAttempt = (): void => void this.count++
+  readonly onAttempt = (): void => {
+    this.count++
+  }
 
   readonly onFailure = (error: TidemarkError): void => {
     if (isRejection(error)) this.#rejectedCount++

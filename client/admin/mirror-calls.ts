@@ -78,7 +78,7 @@ export async function verifyMirror(client: ClusterClient, name: string, options:
   try {
     await mapConcurrently(partitions, 4, async ({ topic, partition, endOffset = Number.POSITIVE_INFINITY }) => {
       // Stopping at the initial end offset bounds the work for a partition that keeps growing.
-      for (let offset: number | undefined = 0; offset !== undefined && offset < endOffset; ) {
+      for (let offset: number | undefined = 0; offset !== undefined && offset < endOffset;) {
         const page: wire.VerifyMirrorResponse = await compare(topic, partition, offset)
         differences.push(...page.differences)
         comparedBytes += page.comparedBytes

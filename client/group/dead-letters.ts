@@ -81,7 +81,10 @@ export class DeadLetters {
       const { topic, record } = await this.#addressed(letter, message)
       try {
         // A dead letter must have the headers of its original, so tracing must not add any.
-        return void (await tracing.suppressed(() => this.#producer.send(topic, record)))
+        {
+          await tracing.suppressed(() => this.#producer.send(topic, record))
+          return
+        }
       } catch (caught) {
         const refusal = TidemarkError.from(caught)
         const isDeleted = refusal.code === 'UNKNOWN_TOPIC' || refusal.code === 'UNKNOWN_TOPIC_ID'

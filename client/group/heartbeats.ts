@@ -170,7 +170,7 @@ export class Heartbeats {
   }
 
   async #loop(): Promise<void> {
-    for (let failureCount = 0; !this.#isStopped; ) {
+    for (let failureCount = 0; !this.#isStopped;) {
       // Avoids a busy loop of joins if the coordinator ends each session immediately.
       const delayMs = this.#epoch === 0 ? this.#joinedMs + MIN_DELAY_MS - this.#runtime.clock.monotonic() : 0
       if (delayMs > 0) {

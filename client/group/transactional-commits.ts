@@ -122,7 +122,7 @@ export class TransactionalCommits {
     this.#isSending = true
     // Lets the handlers that finish in this event loop turn share the transaction.
     await nextTurn(runtime.timers)
-    for (let failureCount = 0; this.#due.size > 0 && this.failure === undefined && !leaving.aborted; ) {
+    for (let failureCount = 0; this.#due.size > 0 && this.failure === undefined && !leaving.aborted;) {
       const error = await this.#commitDue()
       failureCount = error === undefined ? 0 : failureCount + 1
       if (this.failure !== undefined) failed(this.failure)

@@ -153,7 +153,7 @@ export class Sender {
     const nowMs = this.#client.runtime.clock.monotonic()
     this.withdrawals?.apply()
     this.#accumulator.shed()
-    for (let isMore = true; isMore; ) {
+    for (let isMore = true; isMore;) {
       isMore = false
       const byNode = new Map<string, SentBatch[]>()
       for (const queue of queues) {

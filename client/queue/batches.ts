@@ -35,7 +35,9 @@ export function inBatches(
       running.add(handled)
     }
   }
-  const idle = async (): Promise<void> => void (await Promise.all(running))
+  const idle = async (): Promise<void> => {
+    await Promise.all(running)
+  }
   return {
     capacity: () => (concurrency - running.size) * size - waitingCount(),
     add(lease) {

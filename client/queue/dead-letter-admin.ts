@@ -152,7 +152,7 @@ class Pager {
   async run(): Promise<DeadLetterResult> {
     const { max = Number.POSITIVE_INFINITY, rate, dryRun, onSkip, onProgress, signal } = this.#options
     const pageSize = rate === undefined || dryRun === true ? PAGE_SIZE : Math.min(PAGE_SIZE, Math.ceil(rate / PAGES_PER_SECOND))
-    for (let token = ''; this.#count < max; ) {
+    for (let token = ''; this.#count < max;) {
       const { count, skipped = [], nextPageToken } = await this.#page(token, Math.min(pageSize, max - this.#count))
       this.#count += count
       for (const letter of skipped) {

@@ -57,7 +57,9 @@ export class PrioritySlots {
         this.#dispatch()
       },
       clear: () => void (lane.waiting = []),
-      idle: async () => void (await Promise.all(lane.running)),
+      idle: async () => {
+        await Promise.all(lane.running)
+      },
       alone: (run) => (this.#lastAlone = this.#runAlone(this.#lastAlone, run)),
       onOutlook: () => this.#dispatch(),
     }

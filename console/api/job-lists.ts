@@ -153,7 +153,7 @@ async function searchEndOf(part: Part, wanted: Searched): Promise<number> {
 async function rowsAt(part: Part, offsets: readonly number[], statuses: ReadonlyMap<number, Status>): Promise<JobRow[]> {
   const { topic, partition } = part.place
   const rows: JobRow[] = []
-  for (let rest = offsets; rest.length > 0; ) {
+  for (let rest = offsets; rest.length > 0;) {
     const from = Math.min(...rest)
     const limit = Math.min(2 * PAGE_JOBS, Math.max(...rest) - from + 1)
     const records = await readRecords(topic, { partition, from, limit, valueBytes: LINE_BYTES }, part.signal)

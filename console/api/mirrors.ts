@@ -22,7 +22,7 @@ export async function* verifyMirror(name: string, signal: AbortSignal): AsyncGen
   let result: Verification = { comparedBytes: 0, differences: [] }
   yield result
   for (const { topic, partition, endOffset } of (await loadMirror(name, signal)).partitions) {
-    for (let offset = 0; offset < Number(endOffset ?? Number.POSITIVE_INFINITY); ) {
+    for (let offset = 0; offset < Number(endOffset ?? Number.POSITIVE_INFINITY);) {
       const page = await call('Mirrors', 'verifyMirror', { name, topic, partition, offset }, { signal })
       result = {
         comparedBytes: result.comparedBytes + numberOf(page.comparedBytes),

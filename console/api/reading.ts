@@ -150,7 +150,7 @@ export class Reading {
   /** Reads all records between two offsets. This takes several requests if the records are large. */
   async #read(partition: number, from: number, to: number): Promise<readonly Message[]> {
     const found: Message[] = []
-    for (let next = from; next < to; ) {
+    for (let next = from; next < to;) {
       const range = { partition, from: next, limit: to - next, valueBytes: this.#valueBytes }
       const page = await withRetries(this.#retries, (signal) => readRecords(this.#topic, range, signal))
       const read = page.filter(({ offset }) => offset < to)
@@ -176,7 +176,7 @@ export class Reading {
 
   async #readMatching(partition: number, from: number, to: number): Promise<readonly Message[]> {
     const found: Message[] = []
-    for (let next = from; next < to; ) {
+    for (let next = from; next < to;) {
       const count = String(to - next)
       const query = { partition: String(partition), from: String(next), limit: count, scan: count, preview: String(this.#valueBytes) }
       const page = await withRetries(this.#retries, (signal) => readPage(this.#topic, query, signal, this.#filter))

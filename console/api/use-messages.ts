@@ -192,7 +192,7 @@ async function search(
   found: (messages: readonly Message[]) => void,
 ): Promise<void> {
   const scanEnd = reading.scannedCount + (filter.length > 0 && searchText === '' ? FILTERED_MAX : SCANNED_MAX)
-  for (let count = 0; count < PAGE_MESSAGES && reading.scannedCount < scanEnd && !reading.isDone; ) {
+  for (let count = 0; count < PAGE_MESSAGES && reading.scannedCount < scanEnd && !reading.isDone;) {
     const messages = await reading.next(searchText === '' ? PAGE_MESSAGES - count : 10 * PAGE_MESSAGES)
     if (signal.aborted) return
     const matching = messages.filter(isMatch)

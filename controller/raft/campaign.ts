@@ -23,7 +23,7 @@ export function campaign(raft: Raft, kind: 'preVote' | 'vote', isTransfer: boole
 /** Whether a committed membership change has not been applied yet, in which case the set of voters is about to change. */
 function hasPendingChange(raft: Raft): boolean {
   const { log } = raft
-  for (let from = log.applied + 1; from <= log.committed; ) {
+  for (let from = log.applied + 1; from <= log.committed;) {
     if (from < log.firstIndex) return true
     const entries = log.slice(from, log.committed + 1, raft.config.maxCommittedBytes)
     if (entries.some(({ type }) => type === 'confChange')) return true

@@ -28,17 +28,10 @@ export interface Ready {
 }
 
 export type ProposeResult =
-  | { readonly ok: true; readonly index: number; readonly term: number }
-  | { readonly ok: false; readonly reason: ProposeRefusal }
+  { readonly ok: true; readonly index: number; readonly term: number } | { readonly ok: false; readonly reason: ProposeRefusal }
 
 export type ProposeRefusal =
-  | 'not-leader'
-  | 'transferring'
-  | 'too-much-uncommitted'
-  | 'pending-conf-change'
-  | 'no-commit-in-term'
-  | 'removed'
-  | 'last-voter'
+  'not-leader' | 'transferring' | 'too-much-uncommitted' | 'pending-conf-change' | 'no-commit-in-term' | 'removed' | 'last-voter'
 
 export interface PeerStatus {
   readonly id: number

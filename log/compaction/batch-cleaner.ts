@@ -245,7 +245,7 @@ function rebaseTimestamps(batch: Buffer, plain: Buffer, { runs, count }: Retaine
   const record = new RecordCursor(batch, plain)
   const out = Buffer.allocUnsafeSlow(plain.length + count * GROWTH_MAX)
   let end = 0
-  for (let run = 0; record.next(); ) {
+  for (let run = 0; record.next();) {
     while (run < runs.length && (runs[run + 1] as number) <= record.start) run += 2
     if (run >= runs.length || record.start < (runs[run] as number)) continue
     const timestampDelta = record.timestampDelta + shift

@@ -94,7 +94,7 @@ function checksumOf(header: Buffer, batches: readonly Buffer[]): number {
 /** Splits a range into batches. Returns undefined unless they are all complete and intact. */
 function batchesIn(content: Buffer, from: number, end: number): Buffer[] | undefined {
   const batches: Buffer[] = []
-  for (let at = from; at < end; ) {
+  for (let at = from; at < end;) {
     const size = end - at < BATCH_HEADER_BYTES ? 0 : readBatchSize(content, at)
     if (size < BATCH_HEADER_BYTES || size > end - at || !isChecksumValid(content, at)) return undefined
     batches.push(content.subarray(at, at + size))
@@ -131,7 +131,7 @@ export function decodeRecords(content: Buffer, salt: Buffer): DecodedJournal {
   let expectedAt = 0
   let syncedBytes = 0
   let previousBytes: number | undefined
-  for (let at = content.indexOf(salt); at >= 0 && at + TARGET_AT <= content.length; ) {
+  for (let at = content.indexOf(salt); at >= 0 && at + TARGET_AT <= content.length;) {
     const dataAt = at + TARGET_AT + content.readUInt16BE(at + TARGET_LENGTH_AT)
     const end = recordEnd(content, at)
     const data = end <= content.length ? batchesIn(content, dataAt, end) : undefined

@@ -108,8 +108,7 @@ export type ReadResult =
 
 /** The result of searching one chunk. `more`: continue at `position` with a chunk of at least `neededBytes`. */
 export type ChunkResult =
-  | ReadResult
-  | { readonly kind: 'more'; readonly position: number; readonly neededBytes: number; readonly nextOffset: number }
+  ReadResult | { readonly kind: 'more'; readonly position: number; readonly neededBytes: number; readonly nextOffset: number }
 
 /** Extracts the requested batches from a chunk that starts at a batch boundary. */
 export function extractBatches(chunk: Buffer, position: number, fileBytes: number, firstOffset: number, range: ReadRange): ChunkResult {

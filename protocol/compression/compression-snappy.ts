@@ -73,7 +73,7 @@ export function* blocksOf(compressed: Buffer): Generator<Buffer> {
     return
   }
   if (compressed.length < FRAME_HEADER_BYTES) throw corruptStream('snappy', 'the frame header is cut off')
-  for (let at = FRAME_HEADER_BYTES; at < compressed.length; ) {
+  for (let at = FRAME_HEADER_BYTES; at < compressed.length;) {
     if (compressed.length - at < 4) throw corruptStream('snappy', 'the frame is cut off')
     const length = compressed.readInt32BE(at)
     at += 4
@@ -91,7 +91,7 @@ function decompressBlock(block: Buffer, maxBytes: number): Buffer {
     throw corruptStream('snappy', `a block of ${block.length} bytes claims to hold ${uncompressedBytes}`)
   const output = Buffer.allocUnsafe(uncompressedBytes)
   let written = 0
-  for (let at = position; at < block.length; ) {
+  for (let at = position; at < block.length;) {
     const tag = block[at++] as number
     const kind = tag & 3
     if (kind === 0) {

@@ -20,7 +20,7 @@ export function repeatCopy(output: Uint8Array, at: number, distance: number, len
     return
   }
   // Each iteration copies everything written so far. That is a multiple of `distance`, so the pattern stays aligned.
-  for (let done = 0; done < length; ) {
+  for (let done = 0; done < length;) {
     const count = Math.min(distance + done, length - done)
     output.copyWithin(at + done, from, from + count)
     done += count

@@ -41,7 +41,7 @@ export function unsizedFrameOf(frame: Buffer): UnsizedFrame | undefined {
 /** Whether the blocks and the checksum end with the input. An empty compressed block is excluded, because only a single pass rejects it. */
 function isOneFrame(frame: Buffer, blocksAt: number): boolean {
   const end = frame.length - ((frame.readUInt8(DESCRIPTOR_AT) & HAS_CHECKSUM) === 0 ? 0 : 4)
-  for (let at = blocksAt; at + BLOCK_HEADER_BYTES <= end; ) {
+  for (let at = blocksAt; at + BLOCK_HEADER_BYTES <= end;) {
     const header = frame.readUIntLE(at, BLOCK_HEADER_BYTES)
     const [isLast, type, size] = [(header & 1) === 1, (header >>> 1) & 3, header >>> 3]
     if (type === BLOCK_TYPE.compressed && size === 0) return false

@@ -9,7 +9,7 @@ export function asField(fieldNumber: number, pieces: readonly Uint8Array[]): Uin
 
 /** Returns a message field of an encoded message without decoding it. Empty if the field is missing. */
 export function encodedField(message: Uint8Array, fieldNumber: number): Uint8Array {
-  for (const reader = new BinaryReader(message); reader.pos < reader.len; ) {
+  for (const reader = new BinaryReader(message); reader.pos < reader.len;) {
     const [number, type] = reader.tag()
     if (number === fieldNumber) return reader.bytes()
     reader.skip(type, number)

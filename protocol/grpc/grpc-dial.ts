@@ -93,7 +93,9 @@ function dial(address: string, options: grpc.ChannelOptions, clock: Clock, secur
       watched.close()
     })
   }
-  const ended = (): void => void openCalls--
+  const ended = (): void => {
+    openCalls--
+  }
   const caller = <Name extends Call>(name: Name): grpc.Client[Name] =>
     ((...parameters: unknown[]): unknown => {
       const call = Reflect.apply(client[name], client, parameters) as grpc.ClientUnaryCall

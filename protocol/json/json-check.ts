@@ -28,7 +28,7 @@ export function isJson(bytes: Buffer): boolean {
 /** The position of the first byte from `start` on that is not JSON white space. */
 export function skipSpace(bytes: Buffer, start: number): number {
   let at = start
-  for (let byte = bytes[at]; byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09; ) byte = bytes[++at]
+  for (let byte = bytes[at]; byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09;) byte = bytes[++at]
   return at
 }
 
@@ -49,7 +49,7 @@ export function scalarAt(bytes: Buffer, start: number): string {
 export function* childrenOf(bytes: Buffer, container: number): Generator<{ start: number; nameEnd: number; valueStart: number }> {
   if (!isOpening(bytes[container])) return
   const hasNames = bytes[container] === OPEN_OBJECT
-  for (let start = skipSpace(bytes, container + 1); !isClosing(bytes[start]); ) {
+  for (let start = skipSpace(bytes, container + 1); !isClosing(bytes[start]);) {
     const valueStart = hasNames ? skipName(bytes, start) : start
     yield { start, nameEnd: hasNames ? skipString(bytes, start) : start, valueStart }
     start = skipSpace(bytes, skipValidValue(bytes, valueStart))

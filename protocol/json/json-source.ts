@@ -70,7 +70,7 @@ export function elementSources(array: string): string[] {
 export function compactJson(text: string): string {
   const hasEscapes = text.includes('\\')
   let [result, copied] = ['', 0]
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     const code = text.charCodeAt(at)
     if (code === QUOTE) {
       const end = stringEnd(text, at)
@@ -90,7 +90,7 @@ export function compactJson(text: string): string {
 /** Turns every number into a string. Parsing the result gives the same structure, with the source text in place of each number. */
 export function quoteNumbers(text: string): string {
   let [result, copied] = ['', 0]
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     const code = text.charCodeAt(at)
     if (code === QUOTE) at = stringEnd(text, at)
     else if (code === MINUS || (code >= ZERO && code <= NINE)) {

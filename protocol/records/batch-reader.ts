@@ -41,7 +41,7 @@ const NO_HEADERS: RecordView['headers'] = []
 /** Splits concatenated batches. Throws `CORRUPT_BATCH` if one is truncated. */
 export function splitBatches(buffer: Buffer): Buffer[] {
   const batches: Buffer[] = []
-  for (let at = 0; at < buffer.length; ) {
+  for (let at = 0; at < buffer.length;) {
     const sizeBytes = batchSizeAt(buffer, at, buffer.length, BATCH_BYTES_MAX)
     if (sizeBytes === undefined || sizeBytes > buffer.length - at)
       throw new TidemarkError('CORRUPT_BATCH', `a batch is cut off: ${buffer.length - at} bytes are left`)

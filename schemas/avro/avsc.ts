@@ -35,7 +35,7 @@ export interface Type {
   _write(tap: Tap, value: unknown): void
 }
 
-interface Avsc {
+export interface Avsc {
   /** The kind of JavaScript value that represents the type. */
   getTypeBucket(type: Type): string
   getValueBucket(value: unknown): string

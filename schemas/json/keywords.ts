@@ -7,16 +7,7 @@ const isSchema = (value: unknown): boolean => typeof value === 'boolean' || isJs
 const isString = (value: unknown): boolean => typeof value === 'string'
 
 type Shape =
-  | 'schema'
-  | 'list of schemas'
-  | 'map of schemas'
-  | 'reference'
-  | 'number'
-  | 'string'
-  | 'list'
-  | 'boolean'
-  | 'JSON type'
-  | 'value'
+  'schema' | 'list of schemas' | 'map of schemas' | 'reference' | 'number' | 'string' | 'list' | 'boolean' | 'JSON type' | 'value'
 
 const SHAPES: readonly [Shape, (value: unknown) => boolean, string][] = [
   ['schema', isSchema, 'not if then else items additionalItems contains unevaluatedItems'],

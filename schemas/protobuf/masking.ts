@@ -71,7 +71,7 @@ export class MaskedText {
     let equals = start
     while (/^[\w.()]+$/.test(this.original(equals))) equals++
     let end = equals + 1
-    for (let depth = depthChange(this.original(end)); depth > 0 && end < this.#tokens.length; ) depth += depthChange(this.original(++end))
+    for (let depth = depthChange(this.original(end)); depth > 0 && end < this.#tokens.length;) depth += depthChange(this.original(++end))
     const name = joined(this.#tokens.slice(start, equals)).replace(/ ?([.()]) ?/g, '$1')
     const path = name.match(/\([\w.]+\)|\w+/g)
     if (path?.join('.') !== name || this.original(equals) !== '=' || !/^[\w.+"'{-]/.test(this.original(equals + 1)))

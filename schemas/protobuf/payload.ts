@@ -147,7 +147,7 @@ function checkFields({ slots, required }: Layout, reader: BinaryReader, depth: n
     else if (wireType !== slot.wireType) {
       if (wireType !== WireType.LengthDelimited || !slot.isRepeated || slot.nested !== undefined)
         throw new Error(`${slot.path}: expected wire type ${slot.wireType}, got ${wireType}`)
-      for (const packed = new BinaryReader(reader.bytes()); packed.pos < packed.len; ) checkScalar(slot, packed)
+      for (const packed = new BinaryReader(reader.bytes()); packed.pos < packed.len;) checkScalar(slot, packed)
     } else if (slot.nested === undefined) checkScalar(slot, reader)
     else if (wireType === WireType.StartGroup) checkFields(slot.nested(), reader, depth + 1, number)
     else checkFields(slot.nested(), new BinaryReader(reader.bytes()), depth + 1)

@@ -55,7 +55,7 @@ async function fill(log: PartitionLog, { valueBytes, compression }: Case): Promi
   const digits = randomBytes(MIB).toString('hex')
   const keyCount = Math.ceil(LOG_BYTES / (valueBytes + 30) / 2)
   let count = 0
-  for (let bytes = 0; bytes < LOG_BYTES; ) {
+  for (let bytes = 0; bytes < LOG_BYTES;) {
     const builder = new BatchBuilder(BATCH_BYTES)
     for (; builder.sizeBytes < BATCH_BYTES - valueBytes - 60; count++)
       builder.append(

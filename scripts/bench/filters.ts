@@ -64,7 +64,7 @@ async function readPages(address: string, filter: readonly string[]): Promise<nu
   const query = new URLSearchParams({ limit: '10000' })
   for (const condition of filter) query.append('filter', condition)
   let path = `/topics/orders/records?${query.toString()}`
-  for (let count = 0; ; ) {
+  for (let count = 0; ;) {
     const page = (await (await fetch(`http://${address}${path}`)).json()) as { records: unknown[]; next: string; hasMore?: boolean }
     count += page.records.length
     if (!(page.hasMore ?? page.records.length > 0)) return count

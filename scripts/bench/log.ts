@@ -137,7 +137,7 @@ async function benchRawAppend(batches: readonly Buffer[], bytes: number, durabil
       let syncCount = 0
       let syncing: Promise<void> | undefined
       let isSyncing = false
-      for (let at = 0; at < batches.length; ) {
+      for (let at = 0; at < batches.length;) {
         const group: Buffer[] = []
         let groupBytes = 0
         while (at < batches.length && groupBytes < WINDOW_BYTES / 2) {
@@ -174,7 +174,7 @@ async function benchRawAppend(batches: readonly Buffer[], bytes: number, durabil
 }
 
 async function readAll(log: PartitionLog): Promise<void> {
-  for (let offset = 0; offset < log.flushedOffset; ) {
+  for (let offset = 0; offset < log.flushedOffset;) {
     const chunks = await log.read(offset, READ_BYTES, log.flushedOffset)
     for (const chunk of chunks) offset = endOf(chunk)
   }

@@ -52,12 +52,20 @@ export class StabilityLoad {
     await Promise.all([
       ...[records, jobs].flatMap((flow) => times(PRODUCERS, () => this.#produce(flow, signal))),
       ...times(CONSUMERS, () =>
-        this.#tm
-          .consumer(records.topic, { group: 'consumers', start: 'earliest', commit: { interval: '100ms' } })
-          .run(() => void records.processed++, { signal }),
+        this.#tm.consumer(records.topic, { group: 'consumers', start: 'earliest', commit: { interval: '100ms' } }).run(
+          () => {
+            records.processed++
+          },
+          { signal },
+        ),
       ),
       ...times(WORKERS, () =>
-        this.#tm.queue(jobs.topic, { group: 'workers' }).work(() => void jobs.processed++, { concurrency: WORKER_CONCURRENCY, signal }),
+        this.#tm.queue(jobs.topic, { group: 'workers' }).work(
+          () => {
+            jobs.processed++
+          },
+          { concurrency: WORKER_CONCURRENCY, signal },
+        ),
       ),
     ])
   }

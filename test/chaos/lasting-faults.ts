@@ -93,7 +93,7 @@ function delayDisk({ world, victim }: Scene, delays: DiskDelays): () => void {
 /** Leaves a lasting fault in effect, and records the nodes' health reports meanwhile. */
 export async function holdLasting(world: World, kind: string, expected: Expectation): Promise<void> {
   world.nemesis.write({ op: 'lasting', kind, ...expected })
-  for (const untilMs = performance.now() + HOLD_MS; performance.now() < untilMs; ) {
+  for (const untilMs = performance.now() + HOLD_MS; performance.now() < untilMs;) {
     await sleep(HEALTH_EVERY_MS)
     const described = world.admin.admin.describeCluster({ timeoutMs: HEALTH_TIMEOUT_MS }).catch(() => undefined)
     const [reports, cluster] = await Promise.all([healthReports(world), described])

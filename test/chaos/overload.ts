@@ -18,4 +18,4 @@ export function overload(directory: string): () => Promise<void> {
   }
 }
 
-if (!isMainThread) for (const bytes = Buffer.alloc(FILE_BYTES, 1); ; ) writeFileSync(workerData, bytes, { flush: true })
+if (!isMainThread) for (const bytes = Buffer.alloc(FILE_BYTES, 1); ;) writeFileSync(workerData, bytes, { flush: true })

@@ -33,7 +33,7 @@ export async function receiveWebhooks({ tm, history, stop, settings }: TidemarkL
   }
   const server = http.createServer((request, response) => void receive(request, response))
   await once(server.listen(Number(url.port), url.hostname), 'listening')
-  for (let isSubscribed = false; !isSubscribed; ) {
+  for (let isSubscribed = false; !isSubscribed;) {
     try {
       await tm.admin.push.create(WEBHOOK, { ...SUBSCRIPTION, url: url.href, signal: stop })
       isSubscribed = true

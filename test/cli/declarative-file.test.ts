@@ -90,7 +90,7 @@ it('keeps the exact numbers of a schedule', async () => {
   expect(schedules[0]?.value?.toString()).toBe('[12345678901234567890,19.90,1e3,-0]')
 })
 
-it('exports any text as ASCII that is read back unchanged', () => {
+it('exports any text as ASCII that is read back unchanged', async () => {
   const traps = fc.constantFrom('no', '0123', '1e3', '*', '<<', '', 'null', '~', '__proto__', ' a', 'a\r\n', '\u0085', '\ufeff', '# x')
   const unit = fc.constantFrom('\0', '\t', '\n', '\r', ' ', '"', '\\', '\x7f', '\xa0', 'ü', '\u2028', '\uffff', '😀')
   const text = fc.oneof(traps, fc.string(), fc.string({ unit }))
@@ -103,5 +103,5 @@ it('exports any text as ASCII that is read back unchanged', () => {
       expect([file.problems, JSON.stringify(file.value)]).toEqual([[], JSON.stringify(configuration)])
     }
   })
-  fc.assert(roundTrip, { seed: 46, numRuns: 80 })
+  await fc.assert(roundTrip, { seed: 46, numRuns: 80 })
 })

@@ -15,7 +15,7 @@ import { fc } from '../support/properties.ts'
 
 const list = <T>(length: number, item: (at: number) => T): T[] => Array.from({ length }, (_, at) => item(at))
 
-it('parsing in parts gives the same tree as parsing at once, and finds an error in the same files', () => {
+it('parsing in parts gives the same tree as parsing at once, and finds an error in the same files', async () => {
   const scalar = fc.constantFrom(1, 'a', 'a b', 'a\nb', '', null, '#')
   const collection = <T>(item: fc.Arbitrary<T>): fc.Arbitrary<unknown> =>
     fc.oneof(fc.array(item, { maxLength: 8 }), fc.dictionary(fc.stringMatching(/^[a-z]$/), item, { maxKeys: 8 }))
@@ -47,7 +47,7 @@ it('parsing in parts gives the same tree as parsing at once, and finds an error 
       expect(parts, text).toEqual(whole)
     },
   )
-  fc.assert(same, { seed: 58, numRuns: 300 })
+  await fc.assert(same, { seed: 58, numRuns: 300 })
 })
 
 it('resolves anchors, finds duplicates and locates problems across parts', () => {

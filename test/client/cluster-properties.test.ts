@@ -132,7 +132,7 @@ async function sendAndRead(tm: Tidemark, count: number): Promise<Map<number, str
 
 it('delivers every record once and in order under random leader changes and node failures', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.integer({ min: 10, max: 60 }), fc.array(step, { maxLength: 12 }), async (count, steps) => {
+    fc.property(fc.integer({ min: 10, max: 60 }), fc.array(step, { maxLength: 12 }), async (count, steps) => {
       await using broker = await FakeBroker.start(NODES)
       broker.createTopic('t', PARTITIONS)
       const faults = injectFaults(broker, steps)

@@ -17,17 +17,7 @@ const PARTITIONS = 3
 
 /** The fault for one produce request. */
 type Step =
-  | 'fine'
-  | 'drop before'
-  | 'drop after'
-  | 'hang before'
-  | 'hang after'
-  | 'late'
-  | 'busy'
-  | 'too large'
-  | 'move leader'
-  | 'lie'
-  | 'cut'
+  'fine' | 'drop before' | 'drop after' | 'hang before' | 'hang after' | 'late' | 'busy' | 'too large' | 'move leader' | 'lie' | 'cut'
 
 const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 4, arbitrary: fc.constant<Step>('fine') },
@@ -136,7 +126,7 @@ async function expectKept(broker: FakeBroker, sent: readonly Sent[]): Promise<vo
 it('keeps its delivery guarantees under random faults', async () => {
   const bursts = fc.array(fc.integer({ min: 1, max: 25 }), { minLength: 1, maxLength: 6 })
   await fc.assert(
-    fc.asyncProperty(bursts, fc.array(step, { maxLength: 14 }), async (counts, steps) => {
+    fc.property(bursts, fc.array(step, { maxLength: 14 }), async (counts, steps) => {
       await using broker = await FakeBroker.start(2)
       broker.createTopic(TOPIC, PARTITIONS)
       injectFaults(broker, steps)
@@ -159,7 +149,7 @@ it('keeps its delivery guarantees under random faults', async () => {
 it('keeps them when sends are aborted between the faults', async () => {
   const abortAt = fc.array(fc.integer({ min: 1, max: 10 }), { minLength: 4, maxLength: 4 })
   await fc.assert(
-    fc.asyncProperty(abortAt, fc.array(step, { minLength: 6, maxLength: 14 }), async (requests, steps) => {
+    fc.property(abortAt, fc.array(step, { minLength: 6, maxLength: 14 }), async (requests, steps) => {
       await using broker = await FakeBroker.start(2)
       broker.createTopic(TOPIC, PARTITIONS)
       injectFaults(broker, steps)

@@ -9,7 +9,11 @@ function setUp() {
   const events: string[] = []
   const timers: Timers = {
     ...nodeTimers,
-    nextTurn: (run) => nodeTimers.nextTurn(() => void (events.push('|') && run())),
+    nextTurn: (run) =>
+      nodeTimers.nextTurn(() => {
+        events.push('|')
+        run()
+      }),
     after(delayMs, run) {
       events.push(`(${delayMs} ms)`)
       return nodeTimers.after(0, run)

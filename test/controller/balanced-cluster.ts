@@ -27,7 +27,9 @@ export class Cluster {
   image: MetadataImage = clusterOf(0)
   readonly balancer = new Balancer(NO_EXPIRY, {
     ...silentLog,
-    warn: (event, fields) => void (event === 'reassignments.cancelled' || this.#failures.push(fields)),
+    warn: (event, fields) => {
+      if (event !== 'reassignments.cancelled') this.#failures.push(fields)
+    },
   })
   /** The number of nodes of each machine that has several, by the id of its first node. */
   readonly nodeCounts = new Map<number, number>()

@@ -71,7 +71,7 @@ class Rig {
 
   /** Lets `ms` pass, with a heartbeat from each node and a review every second. `reports` overrides the heartbeat of a healthy node. */
   run(ms: number, reports: Record<number, Partial<HeartbeatRequest>> = {}): void {
-    for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; ) {
+    for (const untilMs = this.nowMs + ms; this.nowMs < untilMs;) {
       this.nowMs += 1000
       for (const node of this.image.nodes.values()) {
         const healthy = { metadataVersion: this.image.version, wantFence: false, wantShutdown: false, syncMs: 2 }

@@ -49,7 +49,9 @@ it('archive progress does not make the balancer look at the partitions', async (
   await cluster.settle()
   const stepCount = async (): Promise<number> => {
     let count = 0
-    await cluster.balancer.run(async () => void count++)
+    await cluster.balancer.run(async () => {
+      count++
+    })
     return count
   }
   cluster.commit([archiveRecord(cluster.image.topics.get('orders')?.topicId ?? '', 0, EMPTY_ARCHIVE)])

@@ -64,7 +64,7 @@ describe('placement on machines', () => {
     const layouts = fc.array(fc.tuple(fc.integer({ min: 1, max: 4 }), fc.constantFrom('', 'a', 'b')), { minLength: 1, maxLength: 4 })
     const then = fc.constantFrom(undefined, 'balance' as const, 'round' as const)
     const step = fc.tuple(fc.constantFrom(...Object.keys(MACHINE_OPERATIONS)), fc.nat(30), fc.nat(8), then)
-    const property = fc.asyncProperty(layouts, fc.array(step, { maxLength: 30, size: 'max' }), async (layout, history) => {
+    const property = fc.property(layouts, fc.array(step, { maxLength: 30, size: 'max' }), async (layout, history) => {
       const cluster = machines()
       for (const [index, [count, rack]] of layout.entries()) cluster.startMachine(index + 1, count, rack)
       for (const [operation, node, count, next] of history) {

@@ -13,13 +13,13 @@ function spread(nodeIds: readonly number[], nodeCount: number): number {
 }
 
 describe('placeReplicas', () => {
-  it('spreads leaders and replicas evenly within one, with each partition on distinct nodes, from any start position', () => {
+  it('spreads leaders and replicas evenly within one, with each partition on distinct nodes, from any start position', async () => {
     const cases = fc
       .integer({ min: 1, max: 12 })
       .chain((nodeCount) =>
         fc.tuple(fc.constant(nodeCount), fc.integer({ min: 1, max: nodeCount }), fc.integer({ min: 0, max: 60 }), fc.nat(1000)),
       )
-    fc.assert(
+    await fc.assert(
       fc.property(cases, ([nodeCount, replicas, partitionCount, start]) => {
         const placed = placeReplicas(nodesOf(Array(nodeCount).fill('')), partitionCount, replicas, start)
         expect(placed).toHaveLength(partitionCount)
@@ -35,12 +35,12 @@ describe('placeReplicas', () => {
     )
   })
 
-  it('puts the replicas of a partition on as many racks as there are, and still spreads leaders within one', () => {
+  it('puts the replicas of a partition on as many racks as there are, and still spreads leaders within one', async () => {
     const racks = fc.array(fc.constantFrom('a', 'b', 'c', ''), { minLength: 1, maxLength: 10 })
     const cases = racks.chain((names) =>
       fc.tuple(fc.constant(names), fc.integer({ min: 1, max: names.length }), fc.integer({ min: 1, max: 40 }), fc.nat(100)),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(cases, ([names, replicas, partitionCount, start]) => {
         const placed = placeReplicas(nodesOf(names), partitionCount, replicas, start)
         // A node without a rack counts as its own rack.
@@ -59,7 +59,7 @@ describe('placeReplicas', () => {
     )
   })
 
-  it('keeps replica counts within two across equally sized racks', () => {
+  it('keeps replica counts within two across equally sized racks', async () => {
     const cases = fc
       .tuple(fc.integer({ min: 1, max: 4 }), fc.integer({ min: 1, max: 4 }))
       .chain(([rackCount, rackSize]) =>
@@ -70,7 +70,7 @@ describe('placeReplicas', () => {
           fc.integer({ min: 1, max: 60 }),
         ),
       )
-    fc.assert(
+    await fc.assert(
       fc.property(cases, ([rackCount, rackSize, replicas, partitionCount]) => {
         const nodes = nodesOf(Array.from({ length: rackCount * rackSize }, (_, index) => `rack${index % rackCount}`))
         expect(spread(placeReplicas(nodes, partitionCount, replicas, 0).flat(), nodes.length)).toBeLessThanOrEqual(2)

@@ -33,7 +33,7 @@ async function recover(cluster: Cluster): Promise<void> {
 
 describe('with at least as many racks as replicas', () => {
   it('never assigns two replicas to one rack, and finishes every drain', async () => {
-    const property = fc.asyncProperty(racksOf('abcd', 0), steps, async (more, history) => {
+    const property = fc.property(racksOf('abcd', 0), steps, async (more, history) => {
       const cluster = new Cluster(`abc${more}`)
       for (const step of history) {
         await perform(cluster, step)
@@ -99,7 +99,7 @@ describe('with at least as many racks as replicas', () => {
 
 describe('replicas that share a rack', () => {
   it('are spread when more racks register', async () => {
-    const property = fc.asyncProperty(racksOf('ab', 1), steps, racksOf('abcd', 1), async (first, history, later) => {
+    const property = fc.property(racksOf('ab', 1), steps, racksOf('abcd', 1), async (first, history, later) => {
       const cluster = new Cluster(first)
       for (const step of history) await perform(cluster, step)
       for (const rack of later) {
@@ -113,7 +113,7 @@ describe('replicas that share a rack', () => {
   })
 
   it('are spread once a rolling restart has set the rack of every node, also across a controller failover', async () => {
-    const property = fc.asyncProperty(racksOf('abcd', 4), async (racks) => {
+    const property = fc.property(racksOf('abcd', 4), async (racks) => {
       const cluster = new Cluster(' '.repeat(racks.length))
       cluster.create(60, 3)
       await cluster.settle()

@@ -287,8 +287,8 @@ class World {
 }
 
 describe('a cluster under random events', () => {
-  it('never elects a replica that lacks committed records, and completes every reassignment once all nodes are back', () => {
-    fc.assert(
+  it('never elects a replica that lacks committed records, and completes every reassignment once all nodes are back', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 5 }),
         fc.constantFrom('fsync', 'replicated'),

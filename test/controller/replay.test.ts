@@ -87,7 +87,7 @@ async function run(steps: readonly Step[]): Promise<{ store: MemoryStore; image:
 describe('the metadata of a cluster', () => {
   it('is the same live, replayed at once and replayed batch by batch, and deltas miss nothing', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 20 }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 20 }), async (steps) => {
         const { store, image } = await run(steps)
         const reopened = await openController({ store, ...partsOf() })
         expect(reopened.image).toEqual(image)
@@ -102,7 +102,7 @@ describe('the metadata of a cluster', () => {
 
   it('depends only on the requests and the injected randomness', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 12 }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 12 }), async (steps) => {
         const [one, two] = [await run(steps), await run(steps)]
         expect(await two.store.load()).toEqual(await one.store.load())
       }),

@@ -6,8 +6,8 @@ const key = fc.oneof(fc.constantFrom('a', 'b', 'c'), fc.string())
 const change = fc.record({ removed: fc.array(key, { maxLength: 3 }), set: fc.array(fc.tuple(key, fc.nat()), { maxLength: 5 }) })
 
 describe('SharedMap', () => {
-  it('behaves like a Map after every change, and leaves earlier versions unchanged', () => {
-    fc.assert(
+  it('behaves like a Map after every change, and leaves earlier versions unchanged', async () => {
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 10 }), fc.array(key), (changes, probes) => {
         let map = SharedMap.empty<number>()
         const model = new Map<string, number>()

@@ -63,7 +63,7 @@ function torn(bytes: Buffer, from: number, n: number, chance: Chance): Buffer {
   if (n === 1) return bytes
   const image = Buffer.from(bytes.subarray(0, from + Math.ceil(chance() * (bytes.length - from))))
   if (n % 2 === 0) return image
-  for (let at = from; at < image.length; ) {
+  for (let at = from; at < image.length;) {
     const end = Math.min(image.length, (Math.floor(at / SECTOR_BYTES) + 1) * SECTOR_BYTES)
     if (chance() < 0.5) image.fill(0, at, end)
     at = end

@@ -53,7 +53,7 @@ export class Operator {
   /** Advances virtual time until `isTrue` holds, and applies remedies meanwhile. Returns false after `timeoutMs`. */
   async until(isTrue: () => boolean, timeoutMs: number): Promise<boolean> {
     const cluster = this.#cluster
-    for (const untilMs = cluster.time.nowMs + timeoutMs; !isTrue(); ) {
+    for (const untilMs = cluster.time.nowMs + timeoutMs; !isTrue();) {
       if (cluster.time.nowMs >= untilMs) return false
       await cluster.advance(50)
       for (const { nodeId, life } of cluster.nodes) {

@@ -33,7 +33,7 @@ export function repairSnapshot(input: Buffer): Buffer {
 /** Recomputes the checksum of each batch of a segment, and stops at the first batch with an invalid length. */
 export function repairSegment(input: Buffer): Buffer {
   const out = Buffer.from(input)
-  for (let at = 0; at + BATCH_HEADER_BYTES <= out.length; ) {
+  for (let at = 0; at + BATCH_HEADER_BYTES <= out.length;) {
     const size = readBatchSize(out, at)
     if (size < BATCH_HEADER_BYTES || at + size > out.length) break
     updateChecksum(out, at)

@@ -238,7 +238,9 @@ function judge(target: Target, input: Buffer, at: number | undefined, result: Ta
       result.accepted++
       return undefined
     }
-    return outcome.then(() => void result.accepted++, failed)
+    return outcome.then(() => {
+      result.accepted++
+    }, failed)
   } catch (error) {
     failed(error)
     return undefined

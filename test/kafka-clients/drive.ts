@@ -152,7 +152,7 @@ export class Drive {
       },
       { concurrency: PARTITIONS, signal: stop.signal },
     )
-    for (let count = -1; count < own.length + member.lines.length && own.length + member.lines.length < log.length; ) {
+    for (let count = -1; count < own.length + member.lines.length && own.length + member.lines.length < log.length;) {
       count = own.length + member.lines.length
       handled = Promise.withResolvers()
       await Promise.race([handled.promise, member.printed(member.lines.length + 1), work])

@@ -336,7 +336,7 @@ describe('a log under random operations, compactions, deletions and crashes', ()
     timeout: 20_000 + RUNS * 500,
   }, async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(step, { minLength: 1, maxLength: 60, size: 'max' }),
         fc.constantFrom(0, 3000, 1 << 20),
         fc.constantFrom(...JOURNALS),

@@ -64,7 +64,7 @@ export async function batchesOf(
   endOffset: number = log.writtenOffset,
 ): Promise<Buffer[]> {
   const batches: Buffer[] = []
-  for (let next = offset; next < endOffset; ) {
+  for (let next = offset; next < endOffset;) {
     const chunks = (await log.read(next, 400, endOffset)).flatMap(splitBatches)
     if (chunks.length === 0) throw new Error(`nothing at ${next}, the end is ${endOffset}`)
     for (const batch of chunks) {

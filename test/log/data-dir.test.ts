@@ -287,7 +287,7 @@ describe('the logs of a data directory', () => {
     await Promise.all(logs.map((log) => put(log, 'a')))
     const dueAfter = async (ms: number): Promise<number> => {
       world.time.advance(ms)
-      for (let turn = 0; turn < 30; turn++) await new Promise(setImmediate)
+      for (let turn = 0; turn < 30; turn++) await new Promise((resolve) => setImmediate(resolve))
       return logs.filter((log) => log.isCheckpointDue).length
     }
     expect([await dueAfter(60_000), await dueAfter(10_000), await dueAfter(30_000)]).toEqual([49, 39, 9])
@@ -304,7 +304,7 @@ describe('the logs of a data directory', () => {
     expect(await world.files.list(`${DATA}/topics`)).toEqual([expect.stringMatching(/^orders-0\..+\.deleted$/)])
     expect((await openOrders(dir)).logEndOffset).toBe(0)
     world.time.advance(60_000)
-    await new Promise(setImmediate)
+    await new Promise((resolve) => setImmediate(resolve))
     expect(await world.files.list(`${DATA}/topics`)).toEqual(['orders-0'])
     await put(await dir.openLog({ topic: 'other', topicId: TOPIC_ID, partition: 0, config: configOf() }), 'a')
     await dir.deleteLog('other', 0)
@@ -351,7 +351,9 @@ describe('the logs of a data directory', () => {
   })
 
   it('roll at the same time with no more open files than there are logs', async () => {
-    const dir = await openDir(createWorld(new MemoryFiles({ pause: () => new Promise(setImmediate) })), { openFilesMax: 2 })
+    const dir = await openDir(createWorld(new MemoryFiles({ pause: () => new Promise((resolve) => setImmediate(resolve)) })), {
+      openFilesMax: 2,
+    })
     const open = (partition: number): ReturnType<DataDir['openLog']> =>
       dir.openLog({ topic: 'orders', topicId: TOPIC_ID, partition, config: configOf({ segmentBytes: 1000 }) })
     const logs = await Promise.all([0, 1].map(open))
@@ -361,13 +363,15 @@ describe('the logs of a data directory', () => {
   })
 
   it('are all written under constant load, also when there are more of them than open files', async () => {
-    const dir = await openDir(createWorld(new MemoryFiles({ pause: () => new Promise(setImmediate) })), { openFilesMax: 2 })
+    const dir = await openDir(createWorld(new MemoryFiles({ pause: () => new Promise((resolve) => setImmediate(resolve)) })), {
+      openFilesMax: 2,
+    })
     const open = (partition: number): ReturnType<DataDir['openLog']> =>
       dir.openLog({ topic: 'orders', topicId: TOPIC_ID, partition, config: configOf({ segmentBytes: 1e8 }) })
     const logs = await Promise.all([0, 1, 2].map(open))
     for (let round = 0; round < 500; round++) {
       for (const log of logs) log.append(batchOf(['x']), { leaderEpoch: 0 })
-      await new Promise(setImmediate)
+      await new Promise((resolve) => setImmediate(resolve))
     }
     for (const log of logs) expect(log.flushedOffset).toBeGreaterThan(0)
   })

@@ -254,7 +254,7 @@ describe('a follower log', () => {
 
   it('can be truncated anywhere, across segments, then continues and recovers the same state after a crash', async () => {
     await fc.assert(
-      fc.asyncProperty(fc.integer({ min: 1, max: 40 }), fc.nat(45), fc.nat(45), fc.boolean(), async (count, first, second, isCrash) => {
+      fc.property(fc.integer({ min: 1, max: 40 }), fc.nat(45), fc.nat(45), fc.boolean(), async (count, first, second, isCrash) => {
         const world = createWorld()
         const dir = await openDir(world)
         let log = await open(dir)

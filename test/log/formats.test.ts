@@ -31,12 +31,12 @@ describe('the offset index', () => {
     expect(OffsetIndex.parse(Buffer.from('00000005000000010000000600000064', 'hex'), 100)?.entryCount).toBe(1)
   })
 
-  it('points at or before the batch that holds an offset, and no further back than it must', () => {
+  it('points at or before the batch that holds an offset, and no further back than it must', async () => {
     const batches = fc.array(
       fc.record({ count: fc.integer({ min: 1, max: 5 }), bytes: fc.integer({ min: 61, max: 500 }), isIndexed: fc.boolean() }),
       { minLength: 1, maxLength: 60 },
     )
-    fc.assert(
+    await fc.assert(
       fc.property(batches, fc.nat(400), (list, target) => {
         const index = new OffsetIndex()
         let offset = 0

@@ -31,8 +31,8 @@ describe('the hash of a key', () => {
     ).toBe(expected)
   })
 
-  it('depends on its bytes and not on their position in the buffer', () => {
-    fc.assert(
+  it('depends on its bytes and not on their position in the buffer', async () => {
+    await fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 40 }),
         fc.uint8Array({ maxLength: 9 }),
@@ -49,8 +49,8 @@ describe('the hash of a key', () => {
 describe('the latest offsets of keys', () => {
   const key = (n: number): Buffer => Buffer.from(`key ${n}`)
 
-  it('match those of a Map, up to the capacity', () => {
-    fc.assert(
+  it('match those of a Map, up to the capacity', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.nat(60), { maxLength: 200 }), fc.integer({ min: 0, max: 70 }), (keys, room) => {
         const noted = new KeyOffsets(1000, room * 20, random)
         const model = new Map<number, number>()

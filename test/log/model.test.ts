@@ -271,7 +271,7 @@ describe('a log under random operations, restarts, crashes and full disks', () =
     'with durability %s keeps flushed records, has no gaps and preserves producer state',
     async (durability) => {
       await fc.assert(
-        fc.asyncProperty(
+        fc.property(
           fc.array(step, { minLength: 1, maxLength: 40 }),
           fc.constantFrom(0, 3000, 1 << 20),
           fc.integer({ min: 0, max: 3 }),

@@ -8,7 +8,7 @@ import { batchOf, coin, configOf, contentOf, createWorld, openDir, put, TOPIC_ID
 const DURABILITIES = ['fsync', 'replicated', 'none'] as const
 
 async function crowd(count: number, openFilesMax: number, config: (partition: number) => Partial<TopicConfig>) {
-  const world = createWorld(new MemoryFiles({ pause: () => new Promise(setImmediate) }))
+  const world = createWorld(new MemoryFiles({ pause: () => new Promise((resolve) => setImmediate(resolve)) }))
   const dir = await openDir(world, { openFilesMax })
   const open = (partition: number): Promise<PartitionLog> =>
     dir.openLog({ topic: 'orders', topicId: TOPIC_ID, partition, config: configOf(config(partition)) })
@@ -17,7 +17,7 @@ async function crowd(count: number, openFilesMax: number, config: (partition: nu
 
 /** Runs event loop turns until every log is done. The limit is far above what is needed, so a log that is not done by then is stuck. */
 async function untilStill(logs: readonly PartitionLog[], isDone: (log: PartitionLog) => boolean): Promise<void> {
-  for (let turn = 0; turn < 20_000 && !logs.every(isDone); turn++) await new Promise(setImmediate)
+  for (let turn = 0; turn < 20_000 && !logs.every(isDone); turn++) await new Promise((resolve) => setImmediate(resolve))
 }
 
 describe('more logs than open files', () => {
@@ -25,7 +25,7 @@ describe('more logs than open files', () => {
     const { logs } = await crowd(20, 4, () => ({ durability }))
     for (let round = 0; round < 20; round++) {
       for (const log of logs) log.append(batchOf(['x']), { leaderEpoch: 0 })
-      await new Promise(setImmediate)
+      await new Promise((resolve) => setImmediate(resolve))
     }
     const isWritten = (log: PartitionLog) => log.writtenOffset === log.logEndOffset
     await untilStill(logs, isWritten)
@@ -54,7 +54,7 @@ describe('more logs than open files', () => {
       else if (action === 32) work.push(log.read(0, 1000, log.writtenOffset))
       else if (action === 33) log.configure({ ...log.config, durability: DURABILITIES[upTo(3)] as TopicConfig['durability'] })
       else if (action === 34) world.time.advance(upTo(1000))
-      else await new Promise(setImmediate)
+      else await new Promise((resolve) => setImmediate(resolve))
     }
     const isWritten = (log: PartitionLog) => log.writtenOffset === log.logEndOffset
     await untilStill(logs, isWritten)
@@ -73,7 +73,7 @@ describe('more logs than open files', () => {
     const { dir, logs } = await crowd(80, 4, () => ({ durability: 'none' }))
     for (let round = 0; round < 3; round++) {
       for (const log of logs) log.append(batchOf(['x']), { leaderEpoch: 0 })
-      await new Promise(setImmediate)
+      await new Promise((resolve) => setImmediate(resolve))
     }
     await dir.close()
     expect(logs.map((log) => log.flushedOffset)).toEqual(logs.map(() => 3))

@@ -140,7 +140,7 @@ export async function contentOf(
   endOffset: number = log.logEndOffset,
 ): Promise<[number, string][]> {
   const records: [number, string][] = []
-  for (let next = offset; next < endOffset; ) {
+  for (let next = offset; next < endOffset;) {
     const chunks = await log.read(next, 1000, endOffset)
     if (chunks.length === 0) throw new Error(`nothing at ${next}, the end is ${endOffset}`)
     for (const batch of chunks.flatMap(splitBatches)) {

@@ -22,7 +22,7 @@ import { batchFrom, committedRecords, kafkaCommittedRecords, type ReadRecord, st
 const PRODUCERS = [0, 1, 2, 3]
 const TOMBSTONES_MS = 2000
 
-const turn = (): Promise<void> => new Promise(setImmediate)
+const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 function ignore(code: string): (error: unknown) => void {
   return (error) => {

@@ -108,7 +108,7 @@ type Fetch = (offset: number, maxBytes: number, endOffset: number) => Promise<{ 
 async function readAll(log: PartitionLog, options: ReadOptions, fetch: Fetch): Promise<ReadRecord[]> {
   const { from = log.logStartOffset, endOffset = stableOffsetOf(log), maxBytes = 1 << 20 } = options
   const records: ReadRecord[] = []
-  for (let next = from; next < endOffset; ) {
+  for (let next = from; next < endOffset;) {
     const { batches, delivered } = await fetch(next, maxBytes, endOffset)
     for (const batch of delivered)
       for (const { offset, key, value } of await readRecords(batch))

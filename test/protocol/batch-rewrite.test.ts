@@ -44,8 +44,8 @@ function placesOf(batch: Buffer): { start: number; end: number; key: string }[] 
 }
 
 describe('a record cursor', () => {
-  it('finds the parts of every record', () => {
-    fc.assert(
+  it('finds the parts of every record', async () => {
+    await fc.assert(
       fc.property(
         fc.array(
           fc.record({
@@ -87,9 +87,9 @@ describe('a record cursor', () => {
     )
   })
 
-  it('terminates quickly on arbitrary bytes, and fails only with a tidemark error', () => {
+  it('terminates quickly on arbitrary bytes, and fails only with a tidemark error', async () => {
     const sound = fourRecords()
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.integer({ min: AT.lastOffsetDelta, max: sound.length - 1 }), fc.nat(255)), { minLength: 1, maxLength: 4 }),
         (changes) => {

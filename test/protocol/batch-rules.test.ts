@@ -77,13 +77,13 @@ describe('the bytes of a batch', () => {
     expect(builder.buildSync('none', { id: 258, epoch: 3, baseSequence: 5 }).toString('hex')).toBe(header + producer + first + second)
   })
 
-  it('do not exceed the size that the builder reported', () => {
+  it('do not exceed the size that the builder reported', async () => {
     const field = fc.option(
       fc.uint8Array({ maxLength: 300 }).map((bytes) => Buffer.from(bytes)),
       { nil: null },
     )
     const headers = fc.array(fc.tuple(fc.string({ unit: 'binary', maxLength: 20 }), field), { maxLength: 4 })
-    fc.assert(
+    await fc.assert(
       fc.property(field, field, headers, fc.nat(2 ** 50), (key, value, entries, timestampMs) => {
         const builder = new BatchBuilder()
         builder.append(null, null, T)
@@ -202,7 +202,7 @@ describe('a produced batch is refused', () => {
     const sound = builder.buildSync()
     const place = fc.integer({ min: AT.attributes, max: sound.length - 1 })
     await fc.assert(
-      fc.asyncProperty(fc.array(fc.tuple(place, fc.nat(255)), { minLength: 1, maxLength: 3 }), async (changes) => {
+      fc.property(fc.array(fc.tuple(place, fc.nat(255)), { minLength: 1, maxLength: 3 }), async (changes) => {
         const batch = Buffer.from(sound)
         for (const [position, byte] of changes) batch[position] = byte
         renewChecksum(batch)
@@ -262,8 +262,8 @@ describe('a reader', () => {
     }
   })
 
-  it('refuses garbage of any length as batches', () => {
-    fc.assert(
+  it('refuses garbage of any length as batches', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 150 }), (bytes) => {
         expect(['none', 'CORRUPT_BATCH']).toContain(codeOf(() => splitBatches(Buffer.from(bytes))))
       }),

@@ -27,8 +27,8 @@ describe('CRC-32C', () => {
     expect(crc32c(Buffer.from('123456789'))).toBe(0xe3069283)
   })
 
-  it('agrees with a bit-by-bit computation, whole or in pieces', () => {
-    fc.assert(
+  it('agrees with a bit-by-bit computation, whole or in pieces', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(100), (bytes, cut) => {
         const at = Math.min(cut, bytes.length)
         expect(crc32c(bytes)).toBe(slowCrc32c(bytes))
@@ -48,13 +48,13 @@ function slowCrc32c(bytes: Uint8Array): number {
 }
 
 describe('variable-length integers', () => {
-  it('survive a round trip, with the predicted size', () => {
+  it('survive a round trip, with the predicted size', async () => {
     const value = fc.oneof(
       fc.integer(),
       fc.maxSafeInteger().map((n) => Math.trunc(n / 4) || 0),
       fc.constantFrom(0, -1, 63, 64, -64, -65, 0x1fffffff, 0x20000000, -0x20000000, -0x20000001),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(value, (n) => {
         const buffer = Buffer.alloc(16)
         const end = writeVarint(buffer, n, 0)
@@ -94,7 +94,7 @@ describe('a record batch', () => {
     const record = fc.record({ key: bytes, value: bytes, timestampMs: fc.nat(2 ** 45), headers })
     const codec = fc.constantFrom('none', 'gzip', 'zstd', 'snappy', 'lz4')
     await fc.assert(
-      fc.asyncProperty(fc.array(record, { minLength: 1, maxLength: 30 }), codec, async (records, compression) => {
+      fc.property(fc.array(record, { minLength: 1, maxLength: 30 }), codec, async (records, compression) => {
         const builder = new BatchBuilder()
         for (const { key, value, timestampMs, headers: entries } of records)
           builder.append(key, value, timestampMs, entries as readonly HeaderEntry[])
@@ -187,7 +187,7 @@ describe('a record batch', () => {
     for (let n = 0; n < 5; n++) builder.append(Buffer.from(`k${n}`), Buffer.alloc(20, n), 1000 + n, [['h', Buffer.from('x')]])
     const sound = Buffer.from(builder.buildSync())
     await fc.assert(
-      fc.asyncProperty(fc.array(fc.tuple(fc.nat(sound.length - 1), fc.nat(255)), { minLength: 1, maxLength: 6 }), async (changes) => {
+      fc.property(fc.array(fc.tuple(fc.nat(sound.length - 1), fc.nat(255)), { minLength: 1, maxLength: 6 }), async (changes) => {
         const batch = Buffer.from(sound)
         for (const [position, byte] of changes) batch[position] = byte
         const error: unknown = await readRecords(batch, { checkCrc: false }).then(

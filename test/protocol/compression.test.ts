@@ -101,13 +101,13 @@ describe('streams for other programs', () => {
 })
 
 describe.each(NAMES)('%s', (name) => {
-  it('round-trips its input', () => {
+  it('round-trips its input', async () => {
     const words = fc.array(fc.constantFrom('tide', 'mark', 'a', 'zzzzzzzzzzzzzzzzzzzz', '\0\0\0\0\0'), { maxLength: 200 })
     const plain = fc.oneof(
       words.map((some) => Buffer.from(some.join(''))),
       fc.uint8Array({ maxLength: 500 }).map((bytes) => Buffer.from(bytes)),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(plain, (bytes) => {
         expect(codec(name).decompress(codec(name).compress(bytes), MIB).equals(bytes)).toBe(true)
       }),
@@ -147,11 +147,11 @@ describe.each(NAMES)('%s', (name) => {
     await expect(decompressAsync(name, packed.subarray(0, -9), MIB)).rejects.toMatchObject({ code: 'CORRUPT_BATCH' })
   })
 
-  it('fails immediately with a tidemark error on corruption and truncation', () => {
+  it('fails immediately with a tidemark error on corruption and truncation', async () => {
     const sound = codec(name).compress(Buffer.from(PLAIN.repeat(20)))
     const change = fc.record({ at: fc.nat(sound.length - 1), byte: fc.nat(255) })
     const changes = fc.array(change, { maxLength: 4 })
-    fc.assert(
+    await fc.assert(
       fc.property(changes, fc.nat(sound.length), fc.uint8Array({ maxLength: 8 }), (some, length, tail) => {
         const packed = Buffer.concat([sound.subarray(0, length), tail])
         for (const { at, byte } of some) if (at < packed.length) packed[at] = byte

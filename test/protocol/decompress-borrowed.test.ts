@@ -72,7 +72,7 @@ describe.each(NAMES)('%s', (name) => {
     const streams = [100, 5000, 20_000, 70_000].map((bytes) => codec.compress(TEXT.subarray(0, bytes)))
     const params = { [constants.ZSTD_c_contentSizeFlag]: 0 }
     if (name === 'zstd') streams.push(zstdCompressSync(TEXT.subarray(0, 20_000), { params }))
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...streams), damages, (stream, damage) => void compare(name, damaged(stream, damage))),
       SEEDED,
     )
@@ -143,22 +143,25 @@ it.each([
   ['lz4', 'independent', lz4Block, (block: Buffer) => lz4Frame(block, false)],
   ['snappy', 'framed', snappyBlock, snappyFrame],
   ['snappy', 'unframed', snappyBlock, (block: Buffer) => block],
-] as const)('%s gives the same result for generated %s blocks, and decodes the valid ones in WebAssembly', (name, _kind, encode, frame) => {
-  let validCount = 0
-  fc.assert(
-    fc.property(sequences, damages, (parts, damage) => {
-      for (const block of [encode(parts), damaged(encode(parts), damage)]) {
-        const output = compare(name, frame(block))
-        if (typeof output === 'string' || block.length < 3) continue
-        validCount++
-        expect(output.byteOffset).toBe(OUTPUT_AT)
-        compare(name, frame(block), output.length - 1)
-      }
-    }),
-    SEEDED,
-  )
-  expect(validCount).toBeGreaterThan(SEEDED.numRuns / 5)
-})
+] as const)(
+  '%s gives the same result for generated %s blocks, and decodes the valid ones in WebAssembly',
+  async (name, _kind, encode, frame) => {
+    let validCount = 0
+    await fc.assert(
+      fc.property(sequences, damages, (parts, damage) => {
+        for (const block of [encode(parts), damaged(encode(parts), damage)]) {
+          const output = compare(name, frame(block))
+          if (typeof output === 'string' || block.length < 3) continue
+          validCount++
+          expect(output.byteOffset).toBe(OUTPUT_AT)
+          compare(name, frame(block), output.length - 1)
+        }
+      }),
+      SEEDED,
+    )
+    expect(validCount).toBeGreaterThan(SEEDED.numRuns / 5)
+  },
+)
 
 it.each([
   ['snappy', 'a literal length that wraps to zero', hex('01 fc ffffffff 00 61')],

@@ -5,13 +5,13 @@ import { formatJobId, newToken, parseJobId } from '../../protocol/jobs/job-ids.t
 import { nodeRandom } from '../../runtime/node.ts'
 import { fc } from '../support/properties.ts'
 
-it('an id is URL-safe, and gives back any group, partition and offset', () => {
+it('an id is URL-safe, and gives back any group, partition and offset', async () => {
   const fields = {
     group: fc.string({ unit: 'grapheme', minLength: 1, maxLength: 20 }),
     partition: fc.nat(999_999),
     offset: fc.maxSafeNat(),
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.record(fields), (given) => {
       const ref = { ...given, topic: '-a.b_c', token: newToken(nodeRandom, 'immediate', 0) }
       const id = formatJobId(ref)

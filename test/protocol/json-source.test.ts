@@ -54,8 +54,8 @@ function parseSources(text: string): unknown {
   return JSON.parse(text, (_, value: unknown, context?: { source: string }) => (typeof value === 'number' ? context?.source : value))
 }
 
-it('measures, compacts and quotes the numbers of any document', () => {
-  fc.assert(
+it('measures, compacts and quotes the numbers of any document', async () => {
+  await fc.assert(
     fc.property(json.value, space, ({ text, compact, values, depth }, gap) => {
       const padded = gap + text + gap
       expect(measureJson(padded)).toEqual({ values, depth })
@@ -66,8 +66,8 @@ it('measures, compacts and quotes the numbers of any document', () => {
   )
 })
 
-it('finds the same members and elements as JSON.parse', () => {
-  fc.assert(
+it('finds the same members and elements as JSON.parse', async () => {
+  await fc.assert(
     fc.property(json.object, json.array, space, (object, array, gap) => {
       const members = [...memberSources(gap + object.text + gap)].map(([name, source]) => [name, parseSources(source)])
       expect(JSON.stringify(Object.fromEntries(members))).toBe(JSON.stringify(parseSources(object.text)))

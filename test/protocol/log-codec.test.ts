@@ -76,8 +76,8 @@ function framed(message: Buffer): Buffer {
 }
 
 describe('the codec for hot-path messages', () => {
-  it('writes produce requests that the generated code reads, and the other way round', () => {
-    fc.assert(
+  it('writes produce requests that the generated code reads, and the other way round', async () => {
+    await fc.assert(
       fc.property(produceRequest, (message) => {
         const ours = framed(encodeProduceRequest(message))
         expect(ProduceRequest.decode(ours)).toEqual(message)
@@ -87,16 +87,16 @@ describe('the codec for hot-path messages', () => {
     )
   })
 
-  it('writes fetch requests that the generated code reads', () => {
-    fc.assert(
+  it('writes fetch requests that the generated code reads', async () => {
+    await fc.assert(
       fc.property(fetchRequest, (message) => {
         expect(FetchRequest.decode(encodeFetchRequest(message))).toEqual(message)
       }),
     )
   })
 
-  it('writes fetch responses that the generated code reads, and the other way round', () => {
-    fc.assert(
+  it('writes fetch responses that the generated code reads, and the other way round', async () => {
+    await fc.assert(
       fc.property(fetchResponse, (message) => {
         const joined = { ...message, partitions: message.partitions.map((one) => ({ ...one, batches: Buffer.concat(one.batches) })) }
         expect(FetchResponse.decode(framed(encodeFetchResponse(message)))).toEqual(joined)
@@ -119,8 +119,8 @@ describe('the codec for hot-path messages', () => {
     expect(decodeProduceRequest(message).partitions[0]?.batch.buffer).toBe(message.buffer)
   })
 
-  it('rejects invalid input with a tidemark error', () => {
-    fc.assert(
+  it('rejects invalid input with a tidemark error', async () => {
+    await fc.assert(
       fc.property(bytes, (garbage) => {
         for (const decode of [decodeProduceRequest, decodeFetchResponse])
           expect(['none', 'INVALID_REQUEST']).toContain(codeOf(() => decode(garbage)))
@@ -164,9 +164,9 @@ describe('a corrupt message', () => {
     [response, decodeFetchResponse],
   ] as const
 
-  it('is decoded or rejected with a tidemark error, whatever changed', () => {
+  it('is decoded or rejected with a tidemark error, whatever changed', async () => {
     const change = fc.tuple(fc.nat(1000), fc.nat(255))
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...decoders), fc.array(change, { maxLength: 4 }), fc.nat(1000), ([sound, decode], changes, length) => {
         const bytes = Buffer.from(sound.subarray(0, length))
         for (const [position, byte] of changes) if (position < bytes.length) bytes[position] = byte

@@ -34,10 +34,10 @@ function land(reader: MessageReader, bytes: Buffer): void {
 }
 
 describe('a message reader', () => {
-  it('returns every message intact, however the stream is chunked and even if the read buffer is reused', () => {
+  it('returns every message intact, however the stream is chunked and even if the read buffer is reused', async () => {
     const lengths = fc.array(fc.oneof(fc.nat(300), fc.constantFrom(0, 65_536, 65_537, 200_000)), { minLength: 1, maxLength: 6 })
     const cuts = fc.array(fc.oneof(fc.integer({ min: 1, max: 12 }), fc.integer({ min: 1, max: 150_000 })), { minLength: 1, maxLength: 8 })
-    fc.assert(
+    await fc.assert(
       fc.property(lengths, cuts, (messageLengths, cutLengths) => {
         const { reader, read, failures } = readerOf()
         const sent = messageLengths.map((length, seed) => contentOf(length, seed))

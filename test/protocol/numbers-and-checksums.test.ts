@@ -23,7 +23,7 @@ describe('variable-length integers', () => {
     expect(readVarint({ buffer, position: 0, end })).toBe(value)
   })
 
-  it('of any safe size survive a round trip, with the predicted size', () => {
+  it('of any safe size survive a round trip, with the predicted size', async () => {
     const near = fc
       .tuple(
         fc.constantFrom(2 ** 6, 2 ** 13, 2 ** 20, 2 ** 27, 2 ** 30, 2 ** 34, 2 ** 41, 2 ** 48),
@@ -31,7 +31,7 @@ describe('variable-length integers', () => {
         fc.boolean(),
       )
       .map(([power, offset, isNegative]) => (isNegative ? -(power + offset) : power + offset))
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.maxSafeInteger(), near), (value) => {
         const buffer = Buffer.alloc(10)
         const end = writeVarint(buffer, value, 0)

@@ -23,16 +23,16 @@ describe('the partition of a key', () => {
     expect(murmur2(Buffer.from(text)) | 0).toBe(hash)
   })
 
-  it('is that of MurmurHash3 for any bytes', () => {
-    fc.assert(
+  it('is that of MurmurHash3 for any bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => murmur3(Buffer.from(bytes)) >>> 0 === referenceMurmur3(bytes)),
       { numRuns: 150_000 },
     )
   })
 
-  it('is within the partition count, even for a long key', () => {
+  it('is within the partition count, even for a long key', async () => {
     const key = fc.uint8Array({ maxLength: 40 }).map((bytes) => Buffer.from(bytes))
-    fc.assert(
+    await fc.assert(
       fc.property(key, fc.integer({ min: 1, max: 10_000 }), fc.constantFrom('murmur3' as const, 'murmur2' as const), (one, count, name) => {
         const partition = partitionForKey(name, one, count)
         return Number.isInteger(partition) && partition >= 0 && partition < count

@@ -70,7 +70,7 @@ describe.each(COMPRESSIONS)('%s', (compression) => {
 
   it('copies a small record out of its buffer', async () => {
     const [record] = await scanAll(await mixed().build(compression), { copies: true }, (offset) => offset === 4)
-    expect(record?.value?.buffer.byteLength).toBeLessThanOrEqual(Buffer.poolSize)
+    expect(record?.value?.buffer.byteLength).toBeLessThanOrEqual(Buffer.allocUnsafe(1).buffer.byteLength)
   })
 })
 

@@ -70,8 +70,8 @@ const request = fc.record({
   forgotten: fc.array(fc.record({ topicId, partition: fc.integer() })),
 })
 
-it('writes replica fetch requests that the generated code reads, and the other way round', () => {
-  fc.assert(
+it('writes replica fetch requests that the generated code reads, and the other way round', async () => {
+  await fc.assert(
     fc.property(request, (message) => {
       expect(ReplicaFetchRequest.decode(encodeReplicaFetchRequest(message))).toEqual(message)
       expect(decodeReplicaFetchRequest(Buffer.from(ReplicaFetchRequest.encode(message).finish()))).toEqual(message)
@@ -93,8 +93,8 @@ function framed(message: Buffer): Buffer {
   return output
 }
 
-it('writes replica fetch responses that the generated code reads, and the other way round', () => {
-  fc.assert(
+it('writes replica fetch responses that the generated code reads, and the other way round', async () => {
+  await fc.assert(
     fc.property(response, (message) => {
       const joined = { ...message, partitions: message.partitions.map((one) => ({ ...one, batches: Buffer.concat(one.batches) })) }
       expect(ReplicaFetchResponse.decode(framed(encodeReplicaFetchResponse(message)))).toEqual(joined)

@@ -172,8 +172,8 @@ describe('errors', () => {
     })
   })
 
-  it('from other sources are never decoded as a detail, whatever the bytes', () => {
-    fc.assert(
+  it('from other sources are never decoded as a detail, whatever the bytes', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
         const error = decodeErrorDetail(Buffer.from(bytes))
         expect(error === undefined || TidemarkError.is(error)).toBe(true)

@@ -2,9 +2,9 @@ import { expect, it } from 'vitest'
 import { MinHeap } from '../../runtime/min-heap.ts'
 import { fc } from '../support/properties.ts'
 
-it('agrees with a sorted array after any sequence of operations', () => {
+it('agrees with a sorted array after any sequence of operations', async () => {
   const operation = fc.oneof({ weight: 3, arbitrary: fc.nat(50) }, fc.constantFrom('remove', 'remove', 'remove', 'retain'))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(operation, { maxLength: 300, size: 'max' }), (operations) => {
       const heap = new MinHeap<{ order: number }>()
       let sorted: number[] = []

@@ -318,7 +318,7 @@ export class Faults {
     const { cluster } = this
     const { process, tm } = this.#operatorNow()
     if (isAlive(node)) node.kill()
-    for (let isOut = false; !isOut; ) {
+    for (let isOut = false; !isOut;) {
       try {
         await tm.admin.cluster.removeController(node.nodeId)
         isOut = true

@@ -162,7 +162,9 @@ export class JobAccounting {
   /** Sends a request after `afterMs`, and counts it as pending until it ends. Errors are ignored, because faults may cause them. */
   #attempt(afterMs: number, request: () => Promise<unknown>): void {
     this.#sendingCount++
-    const over = (): void => void this.#sendingCount--
+    const over = (): void => {
+      this.#sendingCount--
+    }
     this.#client.process.timers.after(afterMs, () => void request().then(over, over))
   }
 

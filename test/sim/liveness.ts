@@ -20,7 +20,7 @@ export async function checkLiveness(cluster: SimCluster): Promise<void> {
   cluster.killClients()
   // Nodes always send heartbeats and long polls to each other, so later requests do not count.
   const cutoffMs = time.nowMs + POLL_MS
-  for (let lastWriteMs = time.nowMs, writers: string[] = []; ; ) {
+  for (let lastWriteMs = time.nowMs, writers: string[] = []; ;) {
     const before = writeCounts(cluster)
     await cluster.advance(POLL_MS * pace)
     const changed = [...writeCounts(cluster)].filter(([name, count]) => before.get(name) !== count).map(([name]) => name)

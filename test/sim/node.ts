@@ -265,7 +265,9 @@ export class SimNode {
             protocols: { grpc: 0, http: 0, kafka: 0, amqp: 0, stomp: 0 },
           },
           stop,
-          drain: async (graceMs) => void (await Promise.all([server.drain(graceMs), kafka.drain(graceMs)])),
+          drain: async (graceMs) => {
+            await Promise.all([server.drain(graceMs), kafka.drain(graceMs)])
+          },
           destroy: stop,
         }
       },

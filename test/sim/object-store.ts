@@ -170,7 +170,7 @@ class SimStore implements ObjectStore {
           const { content, modifiedMs } = bucket.objects.get(key) as { content: Buffer; modifiedMs: number }
           return { key, sizeBytes: content.length, modifiedMs }
         })
-    for (let last: string | undefined = ''; last !== undefined; ) {
+    for (let last: string | undefined = ''; last !== undefined;) {
       const page: ObjectInfo[] = await this.#request('list', folder, signal, pageAfter.bind(undefined, last))
       yield* page
       last = page[LIST_PAGE_KEYS - 1]?.key

@@ -354,7 +354,7 @@ export class QueueWorkload {
       const partition = leader && this.#cluster.partitionOf(leader, dead, number)
       if (partition === undefined) throw new Error(`nobody leads ${dead}-${number}`)
       const { log, highWatermark } = partition
-      for (let next = log.logStartOffset; next < highWatermark; )
+      for (let next = log.logStartOffset; next < highWatermark;)
         for (const batch of (await log.read(next, 1 << 20, highWatermark)).flatMap(splitBatches))
           for (const { offset, headers, value } of await readRecords(batch)) {
             next = offset + 1

@@ -106,7 +106,7 @@ export async function checkSameBytes(cluster: SimCluster, topic: string): Promis
 /** Reads all batches of a log below `endOffset`. Retention and compaction may run meanwhile. */
 export async function batchesOf(log: Pick<PartitionLog, 'logStartOffset' | 'read'>, endOffset: number): Promise<Buffer[]> {
   const batches: Buffer[] = []
-  for (let next = 0; Math.max(next, log.logStartOffset) < endOffset; ) {
+  for (let next = 0; Math.max(next, log.logStartOffset) < endOffset;) {
     const read = (await log.read(Math.max(next, log.logStartOffset), 1 << 20, endOffset)).flatMap(splitBatches)
     batches.push(...read)
     next = read.length === 0 ? endOffset : readLastOffset(read.at(-1) as Buffer) + 1

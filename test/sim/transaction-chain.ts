@@ -56,7 +56,9 @@ export class TransactionChain {
     for (const stage of STAGES) this.#add(stage)
     const { tm, process } = this.#cluster.openClient('source')
     const producer = tm.producer()
-    const settled = (): void => void this.#sendingCount--
+    const settled = (): void => {
+      this.#sendingCount--
+    }
     const send = (count: number): void => {
       if (this.#isStopped) return
       this.#sendingCount++

@@ -1,23 +1,21 @@
 /** Re-exports fast-check for property tests, configured to record the number of cases that were run. */
 import { relative } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect } from 'vitest'
 import { noteFigures } from './figures.ts'
 
 /** The number of cases and properties that were run. Keyed by test file, because several files share one process and this module. */
 const triedBy = new Map<string, { cases: number; properties: number }>()
 
-fc.configureGlobal({
-  reporter(details) {
+fc.installGlobalPlugin(() => ({
+  onAllRunsComplete({ numRuns }: { readonly numRuns: number }) {
     const { testPath = '' } = expect.getState()
     const tried = triedBy.get(testPath) ?? { cases: 0, properties: 0 }
-    tried.cases += details.numRuns
+    tried.cases += numRuns
     tried.properties++
     triedBy.set(testPath, tried)
     noteFigures('properties', tried, relative(`${import.meta.dirname}/..`, testPath).replaceAll('/', '-'))
-    // A custom reporter has to throw on failure, as the default one does.
-    if (details.failed) throw new Error(fc.defaultReportMessage(details), { cause: details.errorInstance })
   },
-})
+}))
 
 export { fc }

@@ -37,7 +37,7 @@ export async function writeManifests(
   }
   await Promise.all(nodeIds.map((nodeId) => run(nodeId, { step: 'write' })))
   for (const { startOffset: _, ...cut } of pending.values()) if (cut.endOffset === 0) accept(cut)
-  for (let idleCount = 0; pending.size > 0; ) {
+  for (let idleCount = 0; pending.size > 0;) {
     if (idleCount === IDLE_ROUNDS_MAX) throw new TidemarkError('UNAVAILABLE', `the new leaders of ${pending.size} partitions are not ready`)
     if (idleCount > 0) await sleep(idleCount * ROUND_BACKOFF_MS, runtime.timers, stores.signal)
     await catchUp.requireSync()

@@ -16,7 +16,7 @@ export function* slicesOf(parts: readonly Buffer[], isPaced?: IsPaced): Generato
   let slice: Buffer[] = []
   let freeBytes = sliceBytes()
   for (const part of parts)
-    for (let position = 0; position < part.length; ) {
+    for (let position = 0; position < part.length;) {
       const piece = part.subarray(position, position + freeBytes)
       slice.push(piece)
       position += piece.length

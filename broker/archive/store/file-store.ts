@@ -83,7 +83,7 @@ export class FileStore implements ObjectStore {
         if (start + length > sizeBytes) throw truncatedObject(`${this.url}/${key}`, { start, length }, sizeBytes)
         checkSize(`${this.url}/${key}`, length)
         const content = Buffer.allocUnsafeSlow(length)
-        for (let done = 0; done < length; ) {
+        for (let done = 0; done < length;) {
           const count = await handle.read(content, done, Math.min(length - done, READ_BYTES_MAX), start + done)
           if (count === 0) throw truncatedObject(`${this.url}/${key}`, { start, length }, start + done)
           done += count

@@ -92,7 +92,10 @@ export class Deletion {
     // The upload blocks publishers, so it must not start for a queue that will be kept.
     if (ifUnused && consumersOf(view.image, value.resource).length > 0) throw this.#refusal('in use')
     const request = { names: [value.resource], asOfVersion: view.image.version }
-    if (value.node !== undefined || config.archive.url === '' || config.archive.keptMs === 0) return void (await commit(request))
+    if (value.node !== undefined || config.archive.url === '' || config.archive.keptMs === 0) {
+      await commit(request)
+      return
+    }
     const context = nodeContext(this.#broker, 'AMQP queue deletions')
     await router
       .retry(context, UPLOAD_MAX_MS, () => this.#broker.deleteArchivedTopics(context, request, commit))

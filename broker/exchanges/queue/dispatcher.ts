@@ -88,7 +88,7 @@ export class Dispatcher {
 
   async #run(): Promise<void> {
     const { timers, random } = this.#queue.broker.runtime
-    for (let failures = 0; this.credit > 0; ) {
+    for (let failures = 0; this.credit > 0;) {
       const waiting = this.#waiting.splice(0)
       this.#isPolling = waiting.length === 0
       try {

@@ -118,7 +118,7 @@ export class DurableStore implements HomeStore {
   async recover(isGone: (worker: string) => boolean): Promise<void> {
     // A round in progress may still lease messages to a failed node. This request changes nothing, but waits for that round.
     if (!this.isDrained) await this.work({ ...NO_WORK, worker: '_amqp-recovery', retires: true })
-    for (let fromOffset = 0; ; ) {
+    for (let fromOffset = 0; ;) {
       const page = { ...this.#name, partition: 0, maxJobs: WORK_MESSAGES_MAX, state: 'leased', fromOffset }
       const jobs = await peekJobs(this.#context, this.#broker, page)
       if (jobs.length === 0) return

@@ -174,7 +174,7 @@ export class MemoryStore implements HomeStore {
 
   #pop(max: number): LeasedMessage[] {
     const entries: LeasedMessage[] = []
-    for (let bytes = 0; entries.length < max && bytes < WORK_BYTES_MAX && this.#ready.first !== undefined; ) {
+    for (let bytes = 0; entries.length < max && bytes < WORK_BYTES_MAX && this.#ready.first !== undefined;) {
       const { entry } = this.#ready.first
       this.#ready.removeFirst()
       bytes += memoryOf(entry.message)

@@ -13,6 +13,8 @@ export function remoteStore(broker: ExchangeDeps, callHome: (call: HomeCall, ret
       return messages.map((_, at) => (at < count ? 'stored' : 'full'))
     },
     work: async (value) => (await callHome({ $case: 'work', value }, 0)).leased as LeasedMessage[],
-    purge: async () => void (await callHome({ $case: 'purge', value: true }, 0)),
+    purge: async () => {
+      await callHome({ $case: 'purge', value: true }, 0)
+    },
   }
 }

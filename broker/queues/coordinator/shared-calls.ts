@@ -81,8 +81,10 @@ async function verifyPermits(broker: SharedCallDeps, id: SharedId, { member, par
   if (member !== undefined && named(broker, member) === undefined) {
     await catchUp.sync()
     // The leases of a deleted topic are gone.
-    if (named(broker, member) === undefined)
-      return void (await changePermits(broker, id, { member, partition, token, nextToken: 0, limit: 0, leasedCount: 0, wantedCount: 0 }))
+    if (named(broker, member) === undefined) {
+      await changePermits(broker, id, { member, partition, token, nextToken: 0, limit: 0, leasedCount: 0, wantedCount: 0 })
+      return
+    }
   }
   const queueId = queueIdOf(member ?? id, partition)
   const pool = linkTo(id, member)

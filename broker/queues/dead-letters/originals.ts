@@ -132,7 +132,7 @@ export class Originals {
         const keys = await this.#read(partition, originOffsets, Number.POSITIVE_INFINITY, ({ key }) => key && Buffer.from(key))
         const deadlineMs = this.#deadline()
         while (!index.isCurrent) if (!(await index.catchUp(deadlineMs))) throw keysChanged(request)
-        for (let next = index.nextOffset; next < partition.log.logEndOffset; ) {
+        for (let next = index.nextOffset; next < partition.log.logEndOffset;) {
           if (this.#broker.runtime.clock.monotonic() > deadlineMs) throw keysChanged(request)
           next = await this.#checkUnindexed(partition, next, keys)
         }

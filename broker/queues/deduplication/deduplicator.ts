@@ -155,7 +155,7 @@ export class Deduplicator {
   }
 
   async #remove(topic: string, queueId: QueueId, select: (table: ClaimTable) => readonly ClaimRecord[]): Promise<void> {
-    for (let count = PAGES_MAX; count === PAGES_MAX; )
+    for (let count = PAGES_MAX; count === PAGES_MAX;)
       count = await this.#broker.queues.coordinator.change(topic, queueId, ({ options }) => {
         const records = select(options.claims).slice(0, PAGES_MAX)
         return { records: records.map((record) => ({ ...queueId, ...record })), respond: () => records.length }

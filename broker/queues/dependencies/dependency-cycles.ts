@@ -23,7 +23,7 @@ export async function leadsTo(
   job: QueuePlace & { readonly offset: number },
 ): Promise<boolean> {
   const visited = new Set([id])
-  for (const open = [id]; open.length > 0 && visited.size < VISITED_MAX; )
+  for (const open = [id]; open.length > 0 && visited.size < VISITED_MAX;)
     for (const ids of Map.groupBy(open.splice(0, DESCRIBED_JOBS_MAX), partitionOfId).values()) {
       const queue = parseJobId(ids[0])
       const waiting = (await resolver.describeIds(ids, 0, NEVER_ABORTED)).filter(({ state }) => state === 'waiting')

@@ -44,7 +44,7 @@ export class BatchReader {
     const { stableOffset } = this.#partition
     const offsets: number[] = []
     let upTo = from
-    for (let readBytes = 0; offsets.length < count && upTo < stableOffset && readBytes < AHEAD_BYTES; ) {
+    for (let readBytes = 0; offsets.length < count && upTo < stableOffset && readBytes < AHEAD_BYTES;) {
       const batches = await readPartition(this.#partition, upTo, stableOffset)
       // All remaining committed records were deleted.
       if (batches.length === 0) upTo = stableOffset

@@ -49,7 +49,7 @@ async function freeClaims(
     if (offsets.length > 0) await queues.deduplicator.sendFree({ ...requestFor(place), offsets, fromSlot, toSlot: listed.nextSlot })
     return listed.nextSlot
   }
-  for (let slot: number | undefined = 0; slot !== undefined; )
+  for (let slot: number | undefined = 0; slot !== undefined;)
     slot = await router.retry(THIS_NODE, router.failoverMs, step.bind(undefined, slot))
 }
 

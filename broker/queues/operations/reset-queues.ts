@@ -126,11 +126,11 @@ export async function setQueueFilter(context: RequestContext, broker: ResetQueue
 /** Makes the leaders of all partitions drop the queue's cached filter. */
 async function refreshAll(broker: ResetQueuesDeps, { group, topic, topicId }: FoundQueue): Promise<void> {
   const partitions = [...Array(partitionCountOf(broker, topic)).keys()]
-  await inBatches(partitions, async (partition) => void (await refresh(broker, topic, { group, topicId, partition }))).catch(
-    (error: unknown) => {
-      throw withOutcome(TidemarkError.from(error), 'indeterminate')
-    },
-  )
+  await inBatches(partitions, async (partition) => {
+    await refresh(broker, topic, { group, topicId, partition })
+  }).catch((error: unknown) => {
+    throw withOutcome(TidemarkError.from(error), 'indeterminate')
+  })
 }
 
 export async function deleteQueue(context: RequestContext, broker: ResetQueuesDeps, name: QueueName): Promise<void> {

@@ -208,7 +208,7 @@ export class JobRetries {
     const { coordinator } = this.#broker.queues
     const offsets = jobs.map(({ offset }) => offset)
     const versionOf = (state: QueueState): string => offsets.map((offset) => versionOfJob(state, offset)).join()
-    for (let isDecided = false; !isDecided; ) {
+    for (let isDecided = false; !isDecided;) {
       const version = await coordinator.inspect(place.queueId, ({ state }) => versionOf(state))
       const statuses = new Map((await this.#parts.jobs.stored(place, offsets)).map((status) => [status.offset, status]))
       isDecided = await coordinator.change(place.source.name, place.queueId, (state, nowMs) => {

@@ -124,7 +124,7 @@ export class TokenSearch {
     wanted: Set<string>,
     found: Map<string, Whereabouts>,
   ): Promise<void> {
-    for (let next = from; next < upTo && wanted.size > 0; ) {
+    for (let next = from; next < upTo && wanted.size > 0;) {
       const batches = await readBatches(this.#broker, targetOf(place), next, isolation)
       for (const batch of batches)
         for await (const records of decodablePortions(this.#broker.readMemory, batch, { from: next, upTo }))

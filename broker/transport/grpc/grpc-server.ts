@@ -128,7 +128,7 @@ function admitCalls(server: grpc.Server, slices: TimeSlices): void {
   for (const http2Server of http2ServersOf<http2.Http2Server>(server)) {
     const listeners = http2Server.listeners('stream') as StreamListener[]
     http2Server.removeAllListeners('stream')
-    http2Server.on('stream', (stream, headers, ...rest) => {
+    http2Server.on('stream', (stream: http2.ServerHttp2Stream, headers, ...rest) => {
       stream.on('error', () => {})
       slices.call(() => {
         if (stream.destroyed || stream.closed) return

@@ -48,7 +48,9 @@ export function remoteNode(
     return (isStreamable ? (await streams.load()).call(address, method, request, hop) : undefined) ?? send(method, request)
   }
   return {
-    commitRoutePositions: async (request) => void (await call('RouteCoordinator', 'commitRoutePositions', request)),
+    commitRoutePositions: async (request) => {
+      await call('RouteCoordinator', 'commitRoutePositions', request)
+    },
     clearRoutePositions: (name) => call('RouteCoordinator', 'clearRoutePositions', { name }),
     reportRoutes: (request) => call('RouteCoordinator', 'reportRoutes', request),
     reportMirror: (request) => call('MirrorNodes', 'reportMirror', request),
@@ -139,8 +141,12 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
       const { decodeListing } = await import('./services/queue-coordinator-codec.ts')
       return decodeListing(await call('QueueCoordinator', 'list', { group, topicId, topicIds: [...topicIds] }))
     },
-    resetQueue: async (topic, queueId, offset) => void (await call('QueueCoordinator', 'reset', { ...queueId, topic, offset })),
-    reportRetention: async (queueId, report) => void (await call('QueueCoordinator', 'reportRetention', { ...queueId, ...report })),
+    resetQueue: async (topic, queueId, offset) => {
+      await call('QueueCoordinator', 'reset', { ...queueId, topic, offset })
+    },
+    reportRetention: async (queueId, report) => {
+      await call('QueueCoordinator', 'reportRetention', { ...queueId, ...report })
+    },
     async refreshQueue(topic, queueId, keepsPosition, needsReport) {
       return (await call('QueueCoordinator', 'refresh', { ...queueId, topic, keepsPosition, needsReport })).waitingCount
     },
@@ -149,7 +155,9 @@ function queueCalls(call: NodeCall): RemoteQueues & RemoteJobOptions {
       const { starts, permits, pauseMs } = request
       return call('QueueCoordinator', 'changeShared', { group, topic, topicId, initialFilter, filter, starts, permits, pauseMs })
     },
-    verifyPermits: async (queueId, token, pool) => void (await call('QueueCoordinator', 'verifyPermits', { ...queueId, token, pool })),
+    verifyPermits: async (queueId, token, pool) => {
+      await call('QueueCoordinator', 'verifyPermits', { ...queueId, token, pool })
+    },
     claimIds: (request) => call('QueueCoordinator', 'claimIds', request),
     freeIds: (request) => call('QueueCoordinator', 'freeIds', request),
     holdResults: (request) => call('QueueCoordinator', 'holdResults', request),
@@ -193,9 +201,15 @@ function deadLetterCalls(call: NodeCall): RemoteDeadLetters & RemoteOriginals & 
   return {
     retryLetters: async (request) => (await call('Redrive', 'retryLetters', request)).refusals,
     reviveJobs: async (request) => (await call('QueueCoordinator', 'reviveJobs', request)).refusals,
-    linkCopies: async (request) => void (await call('QueueCoordinator', 'linkCopies', request)),
-    pinRecords: async (request) => void (await call('QueueCoordinator', 'pinRecords', request)),
-    endBackoff: async (request) => void (await call('QueueCoordinator', 'endBackoff', request)),
+    linkCopies: async (request) => {
+      await call('QueueCoordinator', 'linkCopies', request)
+    },
+    pinRecords: async (request) => {
+      await call('QueueCoordinator', 'pinRecords', request)
+    },
+    endBackoff: async (request) => {
+      await call('QueueCoordinator', 'endBackoff', request)
+    },
     updateMoveTasks: (request) => call('Redrive', 'updateMoveTasks', request),
     moveMessages: (request) => call('Redrive', 'moveMessages', request),
     async deadLetterPage(request) {

@@ -8,7 +8,9 @@ import type { NodeCall } from './service-table.ts'
 export function remoteTransactions(call: NodeCall): RemoteTransactions {
   return {
     initTransactions: (request) => call('Transactions', 'initTransactions', request),
-    heartbeatTransaction: async (client) => void (await call('Transactions', 'heartbeatTransaction', client)),
+    heartbeatTransaction: async (client) => {
+      await call('Transactions', 'heartbeatTransaction', client)
+    },
     endTransaction: (request) =>
       call('Transactions', 'endTransaction', { ...request, participants: toParticipantSets(request.participants) }),
     async registerParticipants({ id, participants, ...request }) {

@@ -123,7 +123,7 @@ function* stringPieces(content: Buffer | null, encoding: 'utf8' | 'base64'): Gen
 
 /** Decodes `bytes` in pieces, without splitting a character. `bytes` must be valid UTF-8. */
 function* textPieces(bytes: Buffer): Generator<string> {
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const end = characterStart(bytes, at + PIECE_BYTES)
     yield bytes.toString('utf8', at, end)
     at = end

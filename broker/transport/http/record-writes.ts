@@ -257,7 +257,7 @@ function isBlank(line: Buffer): boolean {
 
 function splitLines(text: Buffer): Buffer[] {
   const lines: Buffer[] = []
-  for (let at = 0; at <= text.length; ) {
+  for (let at = 0; at <= text.length;) {
     const end = text.indexOf(0x0a, at)
     const line = text.subarray(at, end < 0 ? text.length : end)
     lines.push(line.at(-1) === 0x0d ? line.subarray(0, -1) : line)

@@ -189,7 +189,7 @@ export class RequestBody {
       request.on('readable', done).on('close', done)
       return () => request.off('readable', done).off('close', done)
     }
-    for (let bytes = 0; ; ) {
+    for (let bytes = 0; ;) {
       if (this.#failure !== undefined) throw this.#failure
       if (request.complete && request.readableLength === 0) break
       if (request.destroyed) throw connectionLost()

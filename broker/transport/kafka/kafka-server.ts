@@ -35,7 +35,12 @@ export class KafkaServer {
     this.#connections.add(socket)
     // When a proxy restarts, thousands of connections end at once. Node.js would close them all in one turn.
     socket.allowHalfOpen = true
-    socket.once('end', () => this.#closings.call(() => void (socket.writableLength > 0 ? socket.end() : socket.destroy())))
+    socket.once('end', () =>
+      this.#closings.call(() => {
+        if (socket.writableLength > 0) socket.end()
+        else socket.destroy()
+      }),
+    )
     new KafkaConnection({
       broker: this.#broker,
       log: this.#log,

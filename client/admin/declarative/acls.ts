@@ -125,7 +125,12 @@ function removalStages(planner: Planner, section: Field, removed: readonly Rule[
   }
   const ordered = removed.toSorted((a, b) => Number(a.denied) - Number(b.denied))
   return inRequests(ordered, Math.min(ACLS_PER_REQUEST, Math.ceil(COMPARISONS_PER_REQUEST / storedCount))).map((rules) => [
-    { changes: rules.map(removalOf), run: async () => void (await new RuleAdmin(planner.client).remove(rules, planner.call)) },
+    {
+      changes: rules.map(removalOf),
+      run: async () => {
+        await new RuleAdmin(planner.client).remove(rules, planner.call)
+      },
+    },
   ])
 }
 

@@ -97,6 +97,8 @@ function stepOf({ client, call }: Planner, resource: Required<AmqpResource>, act
     .map(([field, value]) => ({ field, to: typeof value === 'string' ? value : JSON.stringify(value) }))
   return {
     changes: [{ action, kind: resource.kind, name: nameOf(resource), fields, warnings }],
-    run: async () => void (await new AmqpAdmin(client)[action === 'create' ? 'declare' : action](resource, call)),
+    run: async () => {
+      await new AmqpAdmin(client)[action === 'create' ? 'declare' : action](resource, call)
+    },
   }
 }

@@ -100,7 +100,9 @@ function inboundDropped(): Fault {
       return {
         async advertise(port, nodeId) {
           const relay = await startRelay(port)
-          cleanup.defer(async () => void (await relay.close()))
+          cleanup.defer(async () => {
+            await relay.close()
+          })
           relays.set(port, { nodeId, relay })
           return relay.port
         },

@@ -31,7 +31,13 @@ function countdown(count: number): { readonly all: Promise<void>; done(): void; 
   const check = (): void => {
     if (left < 0) throw new Error(`${-left} duplicates have run`)
   }
-  return { all: promise, done: () => void (--left === 0 && resolve()), check }
+  return {
+    all: promise,
+    done: () => {
+      if (--left === 0) resolve()
+    },
+    check,
+  }
 }
 
 function times<T>(count: number, make: (at: number) => T): T[] {

@@ -72,7 +72,7 @@ export async function openLibrary(port: number): Promise<Library> {
       batched(recordCount, 1, IN_FLIGHT, () => client.xAdd(topic, '*', { value })),
     async consume(topic, count) {
       let last = '0'
-      for (let seen = 0; seen < count; ) {
+      for (let seen = 0; seen < count;) {
         const [stream] = (await binary.xRead({ key: topic, id: last }, { COUNT: READ_COUNT })) as unknown as {
           messages: { id: Buffer }[]
         }[]

@@ -89,9 +89,9 @@ const question: fc.Arbitrary<AuthorizationRequest> = fc.record({
 })
 
 describe('S24 ACLs that are added and removed', () => {
-  it('give the same decisions as a scan of the remaining ACLs, even after a snapshot', () => {
+  it('give the same decisions as a scan of the remaining ACLs, even after a snapshot', async () => {
     const step = fc.record({ acl, removed: fc.nat(2).map((n) => n === 0), isReloaded: fc.nat(9).map((n) => n === 0) })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), fc.array(question, { minLength: 5, maxLength: 20 }), (steps, questions) => {
         const index = new AclIndex()
         let image: MetadataImage = EMPTY_IMAGE

@@ -50,12 +50,12 @@ it.each([...INTERNAL_TOPICS.keys()])('reading %s requires its exact name, and de
 })
 
 describe('a deny rule on a topic', () => {
-  it.each(COMPANION_KINDS)('covers the .%s topic of any group, also with dots, replaced characters or a truncated name', (kind) => {
+  it.each(COMPANION_KINDS)('covers the .%s topic of any group, also with dots, replaced characters or a truncated name', async (kind) => {
     const text = (...units: string[]) =>
       fc
         .tuple(fc.constantFrom(0, 225, 232), fc.string({ unit: fc.constantFrom(...units), minLength: 1, maxLength: 17 }))
         .map(([length, end]) => `${'x'.repeat(length)}${end}`)
-    fc.assert(
+    await fc.assert(
       fc.property(text('a', '.', '-'), text('b', '.', 'ü', ' '), fc.boolean(), (topic, group, prefixed) => {
         for (const name of companionTopics(topic, group, kind)) {
           const index = indexOf({}, { resourceName: name }, { resourceName: topic, prefixed, denied: true })

@@ -108,7 +108,7 @@ describe('S04, S09 an exchange fails', () => {
     expect(() => one.finish(LAST)).toThrow('unexpected client-final message')
   })
 
-  it('with a clear error for arbitrary input', () => {
+  it('with a clear error for arbitrary input', async () => {
     const refused = (run: () => unknown): void => {
       try {
         run()
@@ -116,7 +116,7 @@ describe('S04, S09 an exchange fails', () => {
         expect(error).toMatchObject({ code: 'UNAUTHENTICATED' })
       }
     }
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit: 'binary' }), fc.string({ unit: 'binary' }), (first, last) => {
         const one = exchange()
         refused(() => one.begin(first))

@@ -82,8 +82,8 @@ function leastSquares(subscribers: readonly Subscriber[], partitionCounts: Reado
 }
 
 describe('each assignor', () => {
-  it.each(['uniform', 'range'] as const)('%s assigns every subscribed partition to exactly one of its subscribers', (assignor) => {
-    fc.assert(
+  it.each(['uniform', 'range'] as const)('%s assigns every subscribed partition to exactly one of its subscribers', async (assignor) => {
+    await fc.assert(
       fc.property(groups, ({ partitionCounts, subscribers }) => {
         checkComplete(subscribers, partitionCounts, assign(assignor, subscribers, partitionCounts))
       }),
@@ -91,8 +91,8 @@ describe('each assignor', () => {
     )
   })
 
-  it.each(['uniform', 'range'] as const)('%s does not depend on the order of the members', (assignor) => {
-    fc.assert(
+  it.each(['uniform', 'range'] as const)('%s does not depend on the order of the members', async (assignor) => {
+    await fc.assert(
       fc.property(groups, ({ partitionCounts, subscribers }) => {
         const there = assign(assignor, subscribers, partitionCounts)
         const back = assign(assignor, [...subscribers].reverse(), partitionCounts)
@@ -117,8 +117,8 @@ describe('uniform', () => {
     expect(assignment.get('b')).toEqual(new Set(keysOf(T[0], 6, 10)))
   })
 
-  it('moves nothing when nothing has changed', () => {
-    fc.assert(
+  it('moves nothing when nothing has changed', async () => {
+    await fc.assert(
       fc.property(groups, ({ partitionCounts, subscribers }) => {
         const first = assign('uniform', subscribers, partitionCounts)
         const again = subscribers.map((subscriber) => ({
@@ -131,11 +131,11 @@ describe('uniform', () => {
     )
   })
 
-  it('is as balanced as the subscriptions allow', () => {
+  it('is as balanced as the subscriptions allow', async () => {
     const small = groups.filter(
       ({ partitionCounts, subscribers }) => subscribers.length <= 4 && [...partitionCounts.values()].reduce((a, b) => a + b) <= 12,
     )
-    fc.assert(
+    await fc.assert(
       fc.property(small, ({ partitionCounts, subscribers }) => {
         const loads = sizes(assign('uniform', subscribers, partitionCounts))
         expect(loads.reduce((sum, load) => sum + load ** 2, 0)).toBe(leastSquares(subscribers, partitionCounts))
@@ -144,12 +144,12 @@ describe('uniform', () => {
     )
   })
 
-  it('differs by at most one among members with the same topics, with minimal movement', () => {
+  it('differs by at most one among members with the same topics, with minimal movement', async () => {
     const alike = groups.map(({ partitionCounts, subscribers }) => {
       const topicIds = new Set(partitionCounts.keys())
       return { partitionCounts, subscribers: subscribers.map((subscriber) => ({ ...subscriber, topicIds })) }
     })
-    fc.assert(
+    await fc.assert(
       fc.property(alike, ({ partitionCounts, subscribers }) => {
         const total = [...partitionCounts.values()].reduce((a, b) => a + b)
         const after = assign('uniform', subscribers, partitionCounts)

@@ -87,8 +87,8 @@ const records: fc.Arbitrary<GroupRecord> = fc.oneof(
 )
 
 describe('a group record', () => {
-  it('survives a round trip', () => {
-    fc.assert(
+  it('survives a round trip', async () => {
+    await fc.assert(
       fc.property(records, (record) => {
         const { key, value } = encodeRecord(record)
         expect(decodeRecord(key, value)).toEqual(record)
@@ -97,8 +97,8 @@ describe('a group record', () => {
     )
   })
 
-  it('is keyed by its subject regardless of its value, so that compaction keeps the latest', () => {
-    fc.assert(
+  it('is keyed by its subject regardless of its value, so that compaction keeps the latest', async () => {
+    await fc.assert(
       fc.property(records, (record) => {
         expect(encodeRecord({ ...record, value: null }).key).toEqual(encodeRecord(record).key)
       }),
@@ -110,8 +110,8 @@ describe('a group record', () => {
     expect(key({ kind: 'offset', group: 'g', topicId: 'A', partition: 3, value: null })).toBe('0a016722050a01411003')
   })
 
-  it('that is corrupt is distinguished from an internal error', () => {
-    fc.assert(
+  it('that is corrupt is distinguished from an internal error', async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), fc.uint8Array({ maxLength: 60 }), (key, value) => {
         try {
           decodeRecord(Buffer.from(key), Buffer.from(value))

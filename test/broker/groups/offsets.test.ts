@@ -364,8 +364,8 @@ describe('deleting', () => {
 })
 
 describe('commits in any order', () => {
-  it('leave the largest offset, however often each arrives', () => {
-    fc.assert(
+  it('leave the largest offset, however often each arrives', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.record({ partition: fc.nat(3), offset: fc.nat(50) }), { maxLength: 40 }), (commits) => {
         const made = group()
         made.beat({ memberId: 'a' })

@@ -58,13 +58,13 @@ class VirtualTime implements Clock, Timers {
 }
 
 describe('deadlines', () => {
-  it('expire in order of time, never early, and not when removed', () => {
+  it('expire in order of time, never early, and not when removed', async () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('add' as const), inMs: fc.nat(100) }),
       fc.record({ kind: fc.constant('remove' as const), which: fc.nat() }),
       fc.record({ kind: fc.constant('advance' as const), byMs: fc.nat(30) }),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
         const time = new VirtualTime()
         const deadlines = new Deadlines(time, time)

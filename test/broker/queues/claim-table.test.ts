@@ -6,9 +6,9 @@ import { fc } from '../../support/properties.ts'
 
 const RULES = { windowMs: 100, hasRoom: () => true, isLost: () => false }
 
-it('the index keeps its entries through collisions, deletions and resizes', () => {
+it('the index keeps its entries through collisions, deletions and resizes', async () => {
   const entry = fc.tuple(fc.nat(40), fc.nat(3), fc.double({ noNaN: true }))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(entry, { maxLength: 200, size: 'max' }), (entries) => {
       const index = new ClaimIndex()
       for (const [hash, slot] of entries) index.add(hash * 7, slot)
@@ -25,10 +25,10 @@ it('the index keeps its entries through collisions, deletions and resizes', () =
   )
 })
 
-it('finds exactly the duplicates within the window, also when a request is repeated after a compacted replay', () => {
+it('finds exactly the duplicates within the window, also when a request is repeated after a compacted replay', async () => {
   const record = fc.record({ id: fc.nat(150), timestampMs: fc.nat(400) })
   const call = fc.record({ partition: fc.nat(2), records: fc.array(record, { maxLength: 100, size: 'max' }) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(call), (calls) => {
       const [table, log] = [new ClaimTable(), new Map<number, ClaimRecord>()]
       const firsts: { id: number; timestampMs: number }[] = []

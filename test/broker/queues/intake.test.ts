@@ -110,9 +110,9 @@ const step = fc.oneof(
   fc.record({ kind: fc.constantFrom('reload' as const, 'wait' as const, 'wait' as const, 'purge' as const) }),
 )
 
-it('every job is counted exactly once, and the jobs of a key are acknowledged in order', () => {
+it('every job is counted exactly once, and the jobs of a key are acknowledged in order', async () => {
   const keyOf = (offset: number): number => (offset % 5 === 4 ? 2 + (offset % 3) : 1)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
       const played = new Played(120, keyOf)
       played.scanCount = 25

@@ -337,8 +337,8 @@ const run = fc.record({
 })
 
 describe('with any workers and timing', () => {
-  it.each([0, 1, 3])('every record is counted once, and the policy holds (perKey %s, or else latest)', (perKey) => {
-    fc.assert(
+  it.each([0, 1, 3])('every record is counted once, and the policy holds (perKey %s, or else latest)', async (perKey) => {
+    await fc.assert(
       fc.property(run, ({ keys, steps, unfinishedMax, scanCount }) => {
         // The keys a and c have the same hash, and x does not match the filter.
         const played = latestQueue(keys, (key) => (key === 'c' ? distinct('a') : distinct(key)))

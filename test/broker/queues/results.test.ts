@@ -54,7 +54,7 @@ class Tasks extends Played {
 }
 
 describe('an index page', () => {
-  it('maps each offset to its latest position', () => {
+  it('maps each offset to its latest position', async () => {
     const entries = fc.array(
       fc.tuple(
         fc.nat(40),
@@ -65,7 +65,7 @@ describe('an index page', () => {
       ),
       { minLength: 1 },
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(entries, { minLength: 1 }), (steps) => {
         const base = 7 * PAGE_OFFSETS
         const shifted = steps.map((step) => step.map(([index, position]) => [base + index, position] as const))
@@ -83,7 +83,7 @@ describe('an index page', () => {
   })
 })
 
-it('every job ends with its own result or as cancelled, through backlogs, compaction, archiving and failovers', () => {
+it('every job ends with its own result or as cancelled, through backlogs, compaction, archiving and failovers', async () => {
   const COUNT = 60
   const offsets = Array.from({ length: COUNT }, (_, offset) => offset)
   const step = fc.oneof(
@@ -91,7 +91,7 @@ it('every job ends with its own result or as cancelled, through backlogs, compac
     fc.tuple(fc.constantFrom('cancel', 'compact'), fc.nat(COUNT - 1)),
     fc.tuple(fc.constantFrom('hold', 'archive', 'reload', 'expire'), fc.constant(1)),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: 'max' }), fc.constantFrom(0, 1, 3), (steps, keyCount) => {
       const queue = new Tasks(COUNT, (offset) => (keyCount === 0 ? 0 : 1 + (offset % keyCount)))
       Object.assign(queue.limits, { unfinishedMax: 16 })

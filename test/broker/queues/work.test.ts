@@ -252,8 +252,8 @@ describe('jobs', () => {
   it.each([
     ['without order', () => 0],
     ['in the order of their keys', (offset: number) => 1 + (offset % 3)],
-  ])('%s are leased to one worker at a time, completed once, and all completed in the end', (_, keyOf) => {
-    fc.assert(
+  ])('%s are leased to one worker at a time, completed once, and all completed in the end', async (_, keyOf) => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const played = new Played(150, keyOf)
         const held = new Map<number, { worker: string; attempt: number; untilMs: number }>()

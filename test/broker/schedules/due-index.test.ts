@@ -8,9 +8,9 @@ function indexOf(entries: readonly IndexEntry[]): DueIndex {
   return index
 }
 
-it('behaves like a list sorted by due time and offset, across chunk splits and merges', () => {
+it('behaves like a list sorted by due time and offset, across chunk splits and merges', async () => {
   const times = fc.array(fc.nat(50), { maxLength: 2000, size: 'max' })
-  fc.assert(
+  await fc.assert(
     fc.property(times, fc.integer({ min: 1, max: 20 }), fc.nat(50), (dueTimes, keepEvery, fromMs) => {
       const entries = dueTimes.map((dueMs, offset) => ({ dueMs, offset, tag: offset % 3 }))
       const index = indexOf(entries)

@@ -53,9 +53,9 @@ it('keeps topics apart when one takes over the slot of another', () => {
   expect(pending.has({ dueMs: 10, offset: 2 }, 'a')).toBe(false)
 })
 
-it('merged pages return every record once and in order, wherever the pages of the shards end', () => {
+it('merged pages return every record once and in order, wherever the pages of the shards end', async () => {
   const shards = fc.array(fc.record({ times: fc.array(fc.nat(5), { maxLength: 20 }), pageSize: fc.integer({ min: 1, max: 5 }) }))
-  fc.assert(
+  await fc.assert(
     fc.property(shards, fc.integer({ min: 1, max: 8 }), (given, limit) => {
       const stored = given.map(({ times }, shard) => times.map((dueMs, offset) => ({ dueMs, shard, offset })).sort(comparePositions))
       const listed: string[] = []
@@ -85,7 +85,7 @@ describe('the records of a key', () => {
   const add = (pending: PendingRecords, offset: number, dueMs: number, key: string, topicId = 'a'): void =>
     pending.add(pending.register({ topicId, key: Buffer.from(key), delayStartMs: undefined }, dueMs, offset))
 
-  it('are found in due order within a range, whether they are waiting or due, until they are removed', () => {
+  it('are found in due order within a range, whether they are waiting or due, until they are removed', async () => {
     const record = fc.record({
       dueMs: fc.nat(20),
       key: fc.constantFrom('', 'x', 'y'),
@@ -93,7 +93,7 @@ describe('the records of a key', () => {
       isRemoved: fc.boolean(),
     })
     const range = fc.record({ after: fc.record({ dueMs: fc.nat(10), offset: fc.nat(50) }), beforeMs: fc.nat(25) })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(record, { maxLength: 80, size: 'max' }), range, fc.nat(20), fc.nat(10), (records, within, nowMs, countMax) => {
         const pending = new PendingRecords()
         const all = records.map((one, offset) => ({ ...one, offset }))

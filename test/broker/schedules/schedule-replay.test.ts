@@ -42,7 +42,7 @@ it('a key that no version has written is refused', () => {
   expect(() => decodeKey(null)).toThrow(/cannot be read/)
 })
 
-it('the summary of a stored record has its topic, key and delay start, and a truncated record is refused', () => {
+it('the summary of a stored record has its topic, key and delay start, and a truncated record is refused', async () => {
   const bytes = fc.option(fc.uint8Array({ maxLength: 300, size: 'max' }).map((array) => Buffer.from(array)))
   const optional = (numbers: fc.Arbitrary<number>) => fc.option(numbers, { nil: undefined })
   const fields = {
@@ -52,7 +52,7 @@ it('the summary of a stored record has its topic, key and delay start, and a tru
     delayStartMs: optional(fc.maxSafeNat()),
     timestampMs: fc.maxSafeNat(),
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.record(fields), (given) => {
       const value = encodeWaiting(0, 1, { ...RECORD, ...given, headers: [['h', given.value]] }).value as Buffer
       expect(summarizeWaiting(value)).toEqual({ topicId: RECORD.topicId, key: given.key, delayStartMs: given.delayStartMs })

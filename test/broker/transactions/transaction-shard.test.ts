@@ -8,7 +8,7 @@ import { TransactionShard } from '../../../broker/transactions/transaction-shard
 import { nodeRuntime } from '../../../runtime/node.ts'
 
 const client = { id: 'app', producerId: 5, epoch: 0 }
-const turn = (): Promise<void> => new Promise(setImmediate)
+const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** A shard whose records are committed only when the test says so, with one open transaction. */
 async function setUp() {

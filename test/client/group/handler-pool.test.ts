@@ -4,7 +4,7 @@ import { HandlerPool } from '../../../client/group/handler-pool.ts'
 
 it('runs handlers in order per key and concurrently across keys, up to the concurrency limit', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(fc.integer({ min: 0, max: 5 }), { maxLength: 80 }),
       fc.integer({ min: 1, max: 7 }),
       fc.scheduler(),

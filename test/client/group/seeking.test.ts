@@ -24,7 +24,9 @@ it('an explicitly committed lower offset stays committed until more records are 
   await send(w, 20)
   const { member } = join(w, 'member')
   let count = 0
-  const run = member.run(() => void count++)
+  const run = member.run(() => {
+    count++
+  })
   await w.cluster.until(() => count === 20, 5000)
   await w.cluster.advance(1000)
   await w.cluster.run(member.commit([{ topic: 'orders', partition: 0, offset: 10n }]))
@@ -65,7 +67,9 @@ it.each([
   await send(w, 20)
   const { client, member } = join(w, 'member', { commit: { interval: '10m' }, sessionTimeout: '5m' })
   let count = 0
-  void member.run(() => void count++)
+  void member.run(() => {
+    count++
+  })
   await w.cluster.until(() => count === 20, 5000)
   const commit = (offset: bigint): Promise<void> => w.cluster.run(member.commit([{ topic: 'orders', partition: 0, offset }]))
   for (const offset of before) await commit(offset)

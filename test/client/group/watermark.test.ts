@@ -4,8 +4,8 @@ import { type WorkRange, Watermark } from '../../../client/group/watermark.ts'
 
 const piece = (nextOffset: number): WorkRange => ({ nextOffset, leaderEpoch: nextOffset, isFinished: false, state: 'planned' })
 
-it('the watermark stays below the first unfinished range, in any completion order', () => {
-  fc.assert(
+it('the watermark stays below the first unfinished range, in any completion order', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 1000 }), { maxLength: 60 }), fc.integer({ min: 0, max: 100 }), (choices, start) => {
       const watermark = new Watermark(start)
       const pieces: WorkRange[] = []

@@ -34,7 +34,7 @@ function stateOf(contents: Contents): unknown {
   return { size: contents.size, values: new Map(Array.from(contents.ids(), (id) => [id, contents.get(id)])) }
 }
 
-it('has the same contents for any interleaving of the partitions, before and after compaction and tombstone removal', () => {
+it('has the same contents for any interleaving of the partitions, before and after compaction and tombstone removal', async () => {
   const property = fc.property(records, (log) => {
     const compacted = log.filter(
       (record) => log.findLast(({ id, partition }) => id === record.id && partition === record.partition) === record,
@@ -44,7 +44,7 @@ it('has the same contents for any interleaving of the partitions, before and aft
     expect(stateOf(load(compacted))).toEqual(expected)
     expect(stateOf(load(compacted.filter(({ value }) => value !== null)))).toEqual(expected)
   })
-  fc.assert(property, { seed: 1, numRuns: 300 })
+  await fc.assert(property, { seed: 1, numRuns: 300 })
 })
 
 it('prefers the higher timestamp across partitions, then the higher partition, and the later offset within a partition', () => {
@@ -53,7 +53,7 @@ it('prefers the higher timestamp across partitions, then the higher partition, a
   expect([winner([0, 9], [1, 5]), winner([1, 5], [0, 5]), winner([0, 9], [0, 5])]).toEqual([0, 0, 1])
 })
 
-it('reports every change of a value, and releases the memory of deleted keys', () => {
+it('reports every change of a value, and releases the memory of deleted keys', async () => {
   const property = fc.property(records, (log) => {
     const contents = load([])
     for (const record of log) {
@@ -65,10 +65,10 @@ it('reports every change of a value, and releases the memory of deleted keys', (
     // At most four empty slots remain.
     expect(contents.bytes - load([]).bytes).toBeOneOf([0, 36, 72, 108, 144])
   })
-  fc.assert(property, { seed: 1, numRuns: 200 })
+  await fc.assert(property, { seed: 1, numRuns: 200 })
 })
 
-it('the key index behaves like a map while it grows and keys are removed', () => {
+it('the key index behaves like a map while it grows and keys are removed', async () => {
   const steps = fc.array(fc.tuple(fc.nat(150), fc.nat(2)), { maxLength: 600, size: 'max' })
   const property = fc.property(fc.integer(), steps, (seed, operations) => {
     const index = new KeyIndex(seed)
@@ -82,5 +82,5 @@ it('the key index behaves like a map while it grows and keys are removed', () =>
     expect(keys.map((key) => index.find(key))).toEqual(keys.map((key) => model.get(key) ?? -1))
     expect([new Set(index.keys()), index.size, new Set(model.values()).size]).toEqual([new Set(model.keys()), model.size, model.size])
   })
-  fc.assert(property, { seed: 1, numRuns: 100 })
+  await fc.assert(property, { seed: 1, numRuns: 100 })
 })

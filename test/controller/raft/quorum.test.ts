@@ -4,8 +4,8 @@ import { describe, it } from 'vitest'
 import { committedIndex, voteResult } from '../../../controller/raft/quorum.ts'
 
 describe('a majority', () => {
-  it('has reached the largest index that more than half have reached', () => {
-    fc.assert(
+  it('has reached the largest index that more than half have reached', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.nat(20), { minLength: 1, maxLength: 9 }), (matches) => {
         const isReached = (index: number): boolean => matches.filter((match) => match >= index).length * 2 > matches.length
         const naive = Array.from({ length: 21 }, (_, index) => index).findLast(isReached)
@@ -15,9 +15,9 @@ describe('a majority', () => {
     )
   })
 
-  it('wins when more than half grant their vote, and loses when that becomes impossible', () => {
+  it('wins when more than half grant their vote, and loses when that becomes impossible', async () => {
     const vote = fc.constantFrom(true, false, undefined)
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(vote, { minLength: 1, maxLength: 9 }), (votes) => {
         const granted = votes.filter((is) => is === true).length
         const open = votes.filter((is) => is === undefined).length

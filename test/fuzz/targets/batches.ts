@@ -1,5 +1,5 @@
 /** Fuzz targets for record batches, as they are produced, consumed and rewritten by compaction. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { abortedForKafka, withoutAborted } from '../../../log/transactions/committed-reads.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import {
@@ -162,7 +162,7 @@ export const compressionTargets: readonly Target[] = COMPRESSIONS.filter((name) 
       loaded = await codec
     },
     async seeds(seed) {
-      const plain = fc.sample(fc.uint8Array({ maxLength: 300 }), { seed, numRuns: 40 }).map((array) => Buffer.from(array))
+      const plain = (await fc.sample(fc.uint8Array({ maxLength: 300 }), { seed, numRuns: 40 })).map((array) => Buffer.from(array))
       const runs = [Buffer.alloc(5000, 'a'), Buffer.alloc(70_000), Buffer.from('abcabcabcabc'.repeat(50))]
       const { compress } = await codec
       return [...plain, ...runs].map((one) => Buffer.from(compress(one)))

@@ -12,13 +12,14 @@ import { must, type Target } from '../target.ts'
 const LENGTH_BYTES = 4
 
 /** A valid request for each version, without the length prefix. */
-function seeds(seed: number): Buffer[] {
-  return APIS.flatMap(({ schema, versions: [first, last] }) =>
-    Array.from({ length: last - first + 1 }, (_, at) => {
-      const [message] = fc.sample(anyMessage(schema.request, first + at), { seed, numRuns: 1 })
+function seeds(seed: number): Promise<Buffer[]> {
+  const requests = APIS.flatMap(({ schema, versions: [first, last] }) =>
+    Array.from({ length: last - first + 1 }, async (_, at) => {
+      const [message] = await fc.sample(anyMessage(schema.request, first + at), { seed, numRuns: 1 })
       return requestFrame(schema, first + at, at, message as Draft<Fields>).subarray(LENGTH_BYTES)
     }),
   )
+  return Promise.all(requests)
 }
 
 function decode({ schema }: Api, version: number, reader: WireReader): Message<Fields> {

@@ -37,7 +37,7 @@ async function batchSeeds(seed: number): Promise<Buffer[]> {
 
 function repairChecksums(input: Buffer): Buffer {
   const out = Buffer.from(input)
-  for (let rest = out; rest.length > AT.magic; ) {
+  for (let rest = out; rest.length > AT.magic;) {
     const size = readBatchSize(rest)
     if (size <= AT.magic || size > rest.length) break
     if (rest[AT.magic] !== 2) rest.writeUInt32BE(crc32(rest.subarray(AT.magic, size)), AT.magic - 4)
@@ -96,12 +96,12 @@ function responseFrame(key: number, version: number, response: object): Buffer {
   return frame
 }
 
-function responseSeeds(seed: number): Buffer[] {
-  return CALLS.flatMap(([key, version], index) =>
-    fc
-      .sample(anyMessage(schemaOf(key).response, version), { seed, numRuns: 8 })
-      .map((response) => Buffer.concat([Buffer.of(index), responseFrame(key, version, { ...(response as object), errorCode: 0 })])),
-  )
+async function responseSeeds(seed: number): Promise<Buffer[]> {
+  const seeds: Buffer[] = []
+  for (const [index, [key, version]] of CALLS.entries())
+    for (const response of await fc.sample(anyMessage(schemaOf(key).response, version), { seed, numRuns: 8 }))
+      seeds.push(Buffer.concat([Buffer.of(index), responseFrame(key, version, { ...(response as object), errorCode: 0 })]))
+  return seeds
 }
 
 function repairLength(input: Buffer): Buffer {

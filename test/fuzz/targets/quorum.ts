@@ -82,7 +82,12 @@ class Voter {
       directoryId: idOf(2000 + SELF),
       clusterId: () => CLUSTER_ID,
       store: new MemoryRaftStore(STATE),
-      openTransport: () => ({ send: () => void sent.count++, close: async () => {} }),
+      openTransport: () => ({
+        send: () => {
+          sent.count++
+        },
+        close: async () => {},
+      }),
       firstVoters: VOTERS,
       electionTimeoutMs: ELECTION_MS,
       heartbeatIntervalMs: HEARTBEAT_MS,
@@ -208,7 +213,7 @@ function endsInOrder(error: unknown): boolean {
 /** Splits an input into length-prefixed messages. */
 function piecesOf(input: Buffer): Buffer[] {
   const pieces: Buffer[] = []
-  for (let at = 0; at + 2 <= input.length; ) {
+  for (let at = 0; at + 2 <= input.length;) {
     const end = at + 2 + input.readUInt16BE(at)
     pieces.push(input.subarray(at + 2, end))
     at = end

@@ -2,7 +2,7 @@
  * Fuzz target for the recovery of a partition after its node was killed. One file is either corrupt, or has wrong contents and a valid
  * checksum.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
 import { CHECKPOINT_FILE, LEADER_EPOCHS_FILE, LOG_SUFFIX, PARTITION_FILE, SNAPSHOT_SUFFIX } from '../../../log/file-names.ts'
 import { verifyPartition } from '../../../log/tools/verify.ts'
@@ -135,7 +135,7 @@ export const recoveryTargets: readonly Target[] = [
     open: () => killed.open(),
     seeds: async (seed) => [
       ...(await killed.seeds()),
-      ...fc.sample(fc.uint8Array({ maxLength: 64 }), { seed, numRuns: 10 }).map((array) => Buffer.from(array)),
+      ...(await fc.sample(fc.uint8Array({ maxLength: 64 }), { seed, numRuns: 10 })).map((array) => Buffer.from(array)),
     ],
     repair: (input) => killed.repair(input),
     fresh: (chance) => killed.fresh(chance),

@@ -253,7 +253,9 @@ export const responseTargets: readonly Target[] = [
     seeds: (seed) => samples(CLIENT_CALLS, 'output', seed, 40, ANSWERS),
     fresh: (chance) => sample(CLIENT_CALLS, 'output', chance, ANSWERS),
     // Preload the codecs, because a lazy import takes real time, during which the client's virtual timeouts would expire.
-    open: async () => void (await Promise.all(COMPRESSIONS.map(loadCodec))),
+    open: async () => {
+      await Promise.all(COMPRESSIONS.map(loadCodec))
+    },
     run: (input) => client.run(input),
     isTyped: isClientError,
     figures: () => client.figures(),

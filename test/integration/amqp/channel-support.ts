@@ -22,7 +22,13 @@ export function send(
 /** Returns a list that grows with each delivery. */
 export async function collect(channel: Channel, queue: string, options: Options.Consume = {}): Promise<Message[]> {
   const messages: Message[] = []
-  await channel.consume(queue, (message) => void (message && messages.push(message)), options)
+  await channel.consume(
+    queue,
+    (message) => {
+      if (message) messages.push(message)
+    },
+    options,
+  )
   return messages
 }
 

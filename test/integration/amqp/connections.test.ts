@@ -206,7 +206,9 @@ it.each(['connectionsMax', 'connectionsPerAddressMax'])('refuses connections bey
   await expect(connect()).rejects.toThrow(/Socket closed|ECONNRESET|EPIPE/)
   await first.createChannel()
   await second.close()
-  await eventually(async () => void (await connect()))
+  await eventually(async () => {
+    await connect()
+  })
 })
 
 it('disconnects a stalled publisher whose memory another one needs', async () => {

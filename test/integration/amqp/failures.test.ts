@@ -31,7 +31,9 @@ it('a failover keeps the messages that other nodes hold, and requeues those of t
   holder.ack(held[0] as Message)
   await holder.close()
   await expect.poll(() => bodiesOf(received).slice(501)).toEqual(['requeued*'])
-  await eventually(async () => void (await (await through(first)).assertQueue('private', { exclusive: true })))
+  await eventually(async () => {
+    await (await through(first)).assertQueue('private', { exclusive: true })
+  })
 })
 
 it('confirms a binding only when a node with older metadata has it', async () => {

@@ -66,7 +66,12 @@ it('advances the rate limit of a queue', async () => {
   const { node, producer, queue } = await start()
   let count = 0
   await producer.send('t', Array(10).fill({ value: 'a' }))
-  void queue.work(() => void count++, { limits: { rate: '1/h' } })
+  void queue.work(
+    () => {
+      count++
+    },
+    { limits: { rate: '1/h' } },
+  )
   await expect.poll(() => count).toBe(1)
   await node.advanceTime('3.5h', { handlerWait: '30s' })
   expect(count).toBe(4)

@@ -27,7 +27,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const message = expect.stringMatching(
       /^the archive of orders-0 has records that have been waiting since 2.*Z: the test has stopped the store/,
     )
-    await expect.poll(health, FAST).toMatchObject({ status: 'healthy', warnings: [{ code: 'ARCHIVE_BEHIND', message }] })
+    await expect.poll(() => health(), FAST).toMatchObject({ status: 'healthy', warnings: [{ code: 'ARCHIVE_BEHIND', message }] })
     expect(await metrics()).toMatchObject({
       lag_seconds: positive,
       pending_bytes: positive,

@@ -93,7 +93,12 @@ async function followWithKafka(cluster: Deployment, topics: string[]) {
   })
   const stream = await other.consume({ topics, mode: 'earliest', autocommit: false, maxWaitTime: 100 })
   stream.on('data', (message) => second.push(`${message.topic} ${message.value}`))
-  return { lists: [first, second], [Symbol.asyncDispose]: async () => void (await Promise.all([consumer.disconnect(), other.close(true)])) }
+  return {
+    lists: [first, second],
+    [Symbol.asyncDispose]: async () => {
+      await Promise.all([consumer.disconnect(), other.close(true)])
+    },
+  }
 }
 
 describe.each(TOPOLOGIES)('$name', (topology) => {

@@ -40,7 +40,9 @@ async function takeSnapshot(cluster: Deployment): Promise<() => Promise<void>> {
       })
     }
   })
-  return async () => void (await Promise.all(reverts.map((revert) => revert())))
+  return async () => {
+    await Promise.all(reverts.map((revert) => revert()))
+  }
 }
 
 /** Archives `OLD` before a snapshot, and `LATER` after it. */

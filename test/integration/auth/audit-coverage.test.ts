@@ -317,7 +317,7 @@ it('records reassignments, leader elections and changes of the quorum', async ()
   // The controller also elects preferred leaders by itself. If it does so first, the election request changes nothing, and the test repeats
   // it.
   const wasNeeded = (response: string): boolean => !/ELECTION_NOT_NEEDED|"errorCode":84/.test(response)
-  for (let election = elections.shift(); election !== undefined; ) {
+  for (let election = elections.shift(); election !== undefined;) {
     const { leader, replicas: before = [] } = (await partition()) ?? {}
     const replicas = [...before.filter((nodeId) => nodeId !== leader), leader]
     await run.play(['Cluster/Reassign', { partitions: [{ topic: 'begin', replicas }] }, 'reassign topic begin'])

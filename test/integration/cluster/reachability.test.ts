@@ -27,7 +27,9 @@ it('is live but not ready until the other brokers can connect to it, and can be 
   const proxy = await startProxy(node)
   node.settings = { ...node.settings, roles: ['broker'], advertise: [{ host: 'localhost', port: proxy.port }] }
   const events: string[] = []
-  const record = (event: string): void => void (event.startsWith('address.') && events.push(event))
+  const record = (event: string): void => {
+    if (event.startsWith('address.')) events.push(event)
+  }
   node.log = { debug() {}, info: record, warn: record, error: record }
   const statuses = () => Promise.all(['livez', 'readyz'].map(async (path) => (await fetch(`http://${node.address}/${path}`)).status))
 

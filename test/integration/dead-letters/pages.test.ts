@@ -64,7 +64,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('drops only dead letters that were passed to onLetter, and none if it throws', async () => {
     const queue = await failed('archived', 2)
     await expect(letters.drop(queue, { onLetter: () => Promise.reject(new Error('archive is full')) })).rejects.toThrow('archive is full')
-    const onLetter = async (): Promise<void> => void (await tm.producer().send('archived.g.dead', forgedLetter(queue)))
+    const onLetter = async (): Promise<void> => {
+      await tm.producer().send('archived.g.dead', forgedLetter(queue))
+    }
     expect(await letters.drop(queue, { onLetter })).toMatchObject({ count: 2 })
     expect((await lettersOf(tm, queue)).map(({ value }) => String(value))).toEqual(['forged', 'forged'])
   })

@@ -179,7 +179,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const { admin } = cluster.tm
     const wanted = { topics: { raced: { partitions: 2 } }, quotas: [{ user: 'raced', produce: 1000 }] }
     const { changes } = await failureOf(
-      admin.apply(wanted, { confirm: async () => void (await admin.createTopic('raced', { partitions: 1 })) }),
+      admin.apply(wanted, {
+        confirm: async () => {
+          await admin.createTopic('raced', { partitions: 1 })
+        },
+      }),
     )
     expect(changes.map(({ status }) => status)).toEqual(['failed', 'skipped'])
     expect(await admin.apply(wanted)).toHaveLength(2)

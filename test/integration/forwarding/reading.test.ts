@@ -45,7 +45,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await (await Events.open(cluster, path, { 'last-event-id': '0:0,1:0' })).until(all)
     await (await Events.open(cluster, `${path}?partition=all&from=0:0,1:0`)).until(all)
     const read: string[] = []
-    for (let next = whole; read.length < all.length; ) {
+    for (let next = whole; read.length < all.length;) {
       const { body } = await getPage(cluster, next)
       read.push(...valuesOf(body.records))
       next = body.next

@@ -30,7 +30,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await tm.admin.growTopic('grown', 2)
     await tm.producer().send('grown', { value: 'early', partition: 1 })
     await using member = tm.consumer('grown', { group: 'grown', start: 'latest' })
-    member.on('assigned', async () => void (await tm.producer().send('grown', { value: 'late', partition: 1 })))
+    member.on('assigned', async () => {
+      await tm.producer().send('grown', { value: 'late', partition: 1 })
+    })
     const values: string[] = []
     void member.run(({ value }) => void values.push(String(value)))
     await expect.poll(() => values).toContain('late')
@@ -43,7 +45,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await cluster.createTopic('tenant.b', { partitions: 1 })
     await tm.producer().send('tenant.b', { value: 'early' })
     await using member = tm.consumer(/^tenant/, { group: 'tenants', start: 'latest' })
-    member.on('assigned', async () => void (await tm.producer().send('tenant.b', { value: 'late' })))
+    member.on('assigned', async () => {
+      await tm.producer().send('tenant.b', { value: 'late' })
+    })
     const values: string[] = []
     void member.run(({ value }) => void values.push(String(value)))
     await expect.poll(() => values).toContain('late')

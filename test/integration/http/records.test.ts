@@ -170,7 +170,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       const response = await cluster.fetch('/topics/chat/records', { headers, signal: cut.signal })
       expect(response.status).toBe(200)
       let [text, last, left] = ['', id ?? '', count]
-      for await (const chunk of (response.body as ReadableStream<Uint8Array>).pipeThrough(new TextDecoderStream())) {
+      for await (const chunk of (response.body as ReadableStream<Uint8Array<ArrayBuffer>>).pipeThrough(new TextDecoderStream())) {
         const events = `${text}${chunk}`.split('\n\n')
         text = events.pop() ?? ''
         for (const event of events) {

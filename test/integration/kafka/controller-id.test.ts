@@ -30,7 +30,14 @@ it('a single node whose session has expired responds once it is unfenced', async
   // The session expires between any two heartbeats, as it does when the process stalls.
   const [node] = (await clusterOf(1, { sessionTimeoutMs: 1000, heartbeatIntervalMs: 2000 })) as [TestNode]
   let onFenced = (): void => {}
-  node.log = { debug() {}, info() {}, warn: (event) => void (event === 'nodes.fenced' && onFenced()), error() {} }
+  node.log = {
+    debug() {},
+    info() {},
+    warn: (event) => {
+      if (event === 'nodes.fenced') onFenced()
+    },
+    error() {},
+  }
   await node.start()
   const client = await rawClient(node)
   await client.ask(METADATA, 12, { topics: [] })

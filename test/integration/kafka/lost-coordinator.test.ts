@@ -16,7 +16,9 @@ it('finds the new coordinator, while other clients see only live brokers', async
   const options = { clientId: 'test', bootstrapBrokers: [entry.address], tls, sasl, retries: 100, retryDelay: 200 }
   const consumers = Array.from({ length: 8 }, (_, at) => new Consumer({ ...options, groupId: `group-${at}` }))
   const admin = new Admin(options)
-  onTestFinished(async () => void (await Promise.all([admin, ...consumers].map((client) => client.close()))))
+  onTestFinished(async () => {
+    await Promise.all([admin, ...consumers].map((client) => client.close()))
+  })
   const coordinators = await Promise.all(consumers.map((consumer) => consumer.findGroupCoordinator()))
   const lost = nodes.find((node) => node !== entry && coordinators.includes(node.nodeId)) as typeof entry
   const { groupId } = consumers[coordinators.indexOf(lost.nodeId)] as Consumer

@@ -30,7 +30,7 @@ it('concurrent Kafka clients fetch cached and uncached records intact', async ()
   }
   const readAll = async (partitionMaxBytes: number): Promise<void> => {
     using client = await RawClient.connect(node.port)
-    for (let offset = 0; offset < BATCHES; ) {
+    for (let offset = 0; offset < BATCHES;) {
       const { responses } = await client.ask(FETCH, 12, {
         ...{ maxWaitMs: 1000, minBytes: 1, maxBytes: 1e6, isolationLevel: 0, sessionId: 0, rackId: '', forgottenTopicsData: [] },
         topics: [{ topic: 't', topicId: NO_ID, partitions: [{ partition: 0, fetchOffset: offset, partitionMaxBytes }] }],

@@ -98,9 +98,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await cluster.tm.admin.queues.describe(queue)).toMatchObject([{ ready: timestamps.length, error: undefined }])
     const stop = new AbortController()
     const worked: number[] = []
-    await cluster.tm
-      .queue('times', { group: 'g' })
-      .work(({ timestamp }) => void (worked.push(timestamp) === timestamps.length && stop.abort()), { signal: stop.signal })
+    await cluster.tm.queue('times', { group: 'g' }).work(
+      ({ timestamp }) => {
+        if (worked.push(timestamp) === timestamps.length) stop.abort()
+      },
+      { signal: stop.signal },
+    )
     expect(worked.sort((a, b) => a - b)).toEqual(timestamps)
   })
 

@@ -93,7 +93,9 @@ export const GROWTHS: Readonly<Record<string, Growth>> = {
         mapConcurrently(
           times(count, (at) => `${step}-${at}`),
           2000,
-          async (dedupe) => void (await queue.add(Buffer.from('v'), { dedupe })),
+          async (dedupe) => {
+            await queue.add(Buffer.from('v'), { dedupe })
+          },
         )
       const warning = await untilWaiting(target, 'mails', add)
       stop.abort()

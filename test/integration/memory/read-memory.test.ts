@@ -49,7 +49,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it('serves concurrent pages and streams completely', async () => {
     const readPages = async (): Promise<string[]> => {
       const found: string[] = []
-      for (let next = '/topics/pages/records?limit=1000'; found.length < values.length; ) {
+      for (let next = '/topics/pages/records?limit=1000'; found.length < values.length;) {
         const response = await cluster.fetch(next)
         const page = (await response.json()) as { records: Item[]; next: string }
         if (response.status === 429) continue
@@ -89,7 +89,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const stalled = await cluster.fetch('/topics/huge/records?from=earliest', { headers: AS_EVENTS })
     await expect.poll(() => metric('bytes', [cluster.entry])).toBeGreaterThan(2 * MIB)
     expect((await cluster.fetch('/topics/pages/records?limit=1')).status).toBe(200)
-    for (let isServed = false; !isServed; ) {
+    for (let isServed = false; !isServed;) {
       const response = await cluster.fetch('/topics/huge/records?preview=1')
       isServed = response.ok
       const result = [response.status, response.headers.has('retry-after'), await response.json()]
@@ -122,7 +122,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await subscribe({ cluster, topic: 'pages', name: 'hook' }, receiver.url, {}, { fromStart: true })
     const drain = async (group: string, settlement: string): Promise<string[]> => {
       const found: string[] = []
-      for (let count = 0; count < values.length; ) {
+      for (let count = 0; count < values.length;) {
         const { status, body } = await post(cluster, '/queues/pages/receive', { group, max: 1000, wait: '1s' })
         const { jobs } = status === 429 ? { jobs: [] } : (body as { jobs: Item[] })
         for (const { offset, value } of jobs) found[offset] = value

@@ -94,7 +94,9 @@ it.for(TOPOLOGIES)('each record is applied once when members are killed and stal
     const { offsets } = database
     const successor = tm.consumer('events', { group, start: 'earliest', delivery: 'effectively-once', offsets })
     const assigned = new Promise((resolve) => successor.on('assigned', resolve))
-    const running = successor.run(async (message) => void (await database.apply(message)))
+    const running = successor.run(async (message) => {
+      await database.apply(message)
+    })
     onTestFinished(() => successor.close())
     // Wait for the takeover, because a new coordinator would extend the zombie's session by a grace period.
     await Promise.race([assigned, running])

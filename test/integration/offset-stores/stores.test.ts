@@ -81,7 +81,9 @@ function consumer(options: Options = {}, topics = [name]): GroupConsumer<Buffer,
   return member
 }
 
-const apply: GroupHandler<Buffer, Buffer> = async (message) => void (await database.apply(message))
+const apply: GroupHandler<Buffer, Buffer> = async (message) => {
+  await database.apply(message)
+}
 
 /** Runs a member in the background. `stop` rejects if it has failed. */
 function start(member = consumer(), handler = apply, options: RunOptions = {}) {
@@ -179,7 +181,9 @@ describe.each(['SQLite', 'PostgreSQL'])('%s', (kind) => {
     await send('a')
     const members = Array.from({ length: 5 }, (_, n) => {
       const own = open({ table })
-      return start(consumer({ group: `${name}-${n}`, offsets: own.offsets }), async (message) => void (await own.apply(message)))
+      return start(consumer({ group: `${name}-${n}`, offsets: own.offsets }), async (message) => {
+        await own.apply(message)
+      })
     })
     await untilApplied('aaaaa')
     await Promise.all(members.map(({ stop }) => stop()))
@@ -201,10 +205,11 @@ describe.each(['SQLite', 'PostgreSQL'])('%s', (kind) => {
 
   it('stores its progress over dead-lettered records', async () => {
     await send('ab')
-    const handler: typeof apply = async (message) =>
-      void (await database.apply(message, () => {
+    const handler: typeof apply = async (message) => {
+      await database.apply(message, () => {
         if (message.offset === 1n) throw new Error('out of stock')
-      }))
+      })
+    }
     const { stop } = start(consumer(), handler, { onFailure: 'dead-letter' })
     await expect.poll(() => tm.admin.groups.offsets(name)).toMatchObject([{ offset: 2n }])
     await stop()
@@ -325,17 +330,29 @@ describe.each(['SQLite', 'PostgreSQL'])('%s', (kind) => {
   it('rejects a second transaction, a late one, another store and a copied message', async () => {
     await send('abcd')
     const fails = (text: string, handler: typeof apply) => expect(consumer().run(handler)).rejects.toMatchObject(usage(text))
-    await fails('twice', async (message) => void [await database.apply(message), await database.apply(message)])
-    await fails("not the consumer's", async (message) => void (await open().apply(message)))
-    await fails('requires a message', async ({ offset }) => void (await database.apply({ offset } as never)))
+    await fails('twice', async (message) => {
+      await database.apply(message)
+      await database.apply(message)
+    })
+    await fails("not the consumer's", async (message) => {
+      await open().apply(message)
+    })
+    await fails('requires a message', async ({ offset }) => {
+      await database.apply({ offset } as never)
+    })
     expect([await applied(), await storedOffsets()]).toEqual(['a', [1]])
-    await fails('already committed', async (message) => void [await message.commit(), await database.apply(message)])
+    await fails('already committed', async (message) => {
+      await message.commit()
+      await database.apply(message)
+    })
   })
 
   it('fails instead of dead-lettering records when its table is dropped', async () => {
     await send('a')
-    const handler: typeof apply = async (message) =>
-      void [await database.query('DROP TABLE tidemark_offsets'), await database.apply(message)]
+    const handler: typeof apply = async (message) => {
+      await database.query('DROP TABLE tidemark_offsets')
+      await database.apply(message)
+    }
     await expect(consumer().run(handler, { onFailure: 'dead-letter' })).rejects.toMatchObject(usage(`the ${kind} offset store failed`))
   })
 })
@@ -359,7 +376,10 @@ describe('SQLite only', () => {
           offsets.transaction(message, work as () => void)
         }),
       ).rejects.toMatchObject(usage(text))
-    await fails('must be synchronous', async () => void [await Promise.resolve(), insert()])
+    await fails('must be synchronous', async () => {
+      await Promise.resolve()
+      insert()
+    })
     await fails('must be synchronous', () => Promise.reject(new Error(String(insert()))))
     await fails('must not end the transaction', () => db.exec('ROLLBACK'))
     await fails('had an open transaction', insert, 'BEGIN')
@@ -407,11 +427,12 @@ describe('PostgreSQL only', () => {
     /** A handler that applies the record and then calls `then` in the same transaction. */
     const handlerOf =
       (then: (client: PostgresClient, value: string) => unknown = () => {}): typeof apply =>
-      async (message) =>
-        void (await offsets.transaction(message, async (client) => {
+      async (message) => {
+        await offsets.transaction(message, async (client) => {
           await client.query('INSERT INTO applied VALUES ($1)', [String(message.value)])
           await then(client, String(message.value))
-        }))
+        })
+      }
     return { pool, offsets, handlerOf }
   }
 

@@ -54,7 +54,12 @@ function consume(offsets: DatabaseOffsetStore, handler: (message: GroupMessage<B
   const member = tm.consumer(name, { group: name, start: 'earliest', delivery: 'effectively-once', offsets, stallTimeout })
   member.on('lost', ({ error }) => void reports.push(error.message))
   onTestFinished(() => member.close())
-  const running = member.run(async (message) => void (await handler(message)), { onFailure: 'dead-letter' })
+  const running = member.run(
+    async (message) => {
+      await handler(message)
+    },
+    { onFailure: 'dead-letter' },
+  )
   running.catch(() => {})
   return running
 }

@@ -29,7 +29,9 @@ async function setUp(feature: Feature, situation: string, configs: Record<string
     { operation: 'read', topic: scene.source },
     { operation: 'write', topic: scene.target },
   ])
-  onTestFinished(async () => void (await Promise.allSettled([feature.admin(cluster.tm).delete(name)])))
+  onTestFinished(async () => {
+    await Promise.allSettled([feature.admin(cluster.tm).delete(name)])
+  })
   return { ...scene, owner: await cluster.connect({ auth: { token } }) }
 }
 

@@ -67,7 +67,7 @@ async function work(
     if (worker !== undefined) workers.delete(worker)
     worker = undefined
   }
-  for (let at = 0, answers = 0; !isOver(); ) {
+  for (let at = 0, answers = 0; !isOver();) {
     if (worker === undefined) {
       worker = new StreamWorker(targets[at % targets.length] as GrpcTarget, name)
       workers.add(worker)

@@ -33,7 +33,7 @@ it('the target equals the filtered source, in order per key, after nodes are kil
   place.after(() => stop.abort())
   const producing = (async () => {
     const producer = tm.producer()
-    for (let n = 0; !stop.signal.aborted; ) {
+    for (let n = 0; !stop.signal.aborted;) {
       const log = () => ({ key: `k${n % 23}`, value: JSON.stringify({ level: n % 3 === 0 ? 'info' : 'error', n: n++ }) })
       await producer.send('logs', Array.from({ length: 30 }, log))
     }

@@ -181,7 +181,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const [Input, Output] = [await items('input'), await items('output', { autoRegister: false })]
     const queue = client.queue(Input, { group: 'output', results: 'string' })
     const id = await queue.add({ n: 1 })
-    const send = async () => void (await client.producer().send(Output, { value: { n: 2 } }))
+    const send = async () => {
+      await client.producer().send(Output, { value: { n: 2 } })
+    }
     const plain = client.consumer(Input, { group: 'plain', start: 'earliest' })
     const atomic = client.consumer(Input, { group: 'atomic', start: 'earliest', delivery: 'effectively-once' })
     const runs = [plain, atomic].map((consumer) => consumer.run(send, { onFailure: 'dead-letter' }))

@@ -204,7 +204,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await routes.resume('skipped-route')
     for (const group of ['workers', 'skipped-hook']) {
       await groups.pause(group)
-      await eventually(async () => void (await queues.reset({ topic, group }, 'latest')))
+      await eventually(async () => {
+        await queues.reset({ topic, group }, 'latest')
+      })
       await groups.resume(group)
     }
     await eventually(async () => expect(await fromNodes(cluster, '/healthz')).not.toMatch(/_BLOCKED|TASK_FAILING/))

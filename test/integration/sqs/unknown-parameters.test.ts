@@ -12,7 +12,9 @@ it('ignores unknown parameters at every level, and logs a bounded number of name
     debug: ignore,
     info: ignore,
     error: ignore,
-    warn: (event, fields) => void (event === 'sqs.unknown-parameter' && logged.push(fields?.['parameter'])),
+    warn: (event, fields) => {
+      if (event === 'sqs.unknown-parameter') logged.push(fields?.['parameter'])
+    },
   }
   await node.start()
   const queue = await TestQueue.create(sqsAt(`http://${node.address}`), 'tasks')

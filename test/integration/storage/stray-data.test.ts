@@ -39,7 +39,9 @@ it('stray logs are left unchanged and logged at every start, and survive creatio
     debug: silent,
     info: silent,
     error: silent,
-    warn: (event, fields) => void (event === 'partition.stray' && strays.push(fields)),
+    warn: (event, fields) => {
+      if (event === 'partition.stray') strays.push(fields)
+    },
   }
   for (let start = 1; start <= 2; start++) {
     node = await startTidemark({ storage: { path }, log })

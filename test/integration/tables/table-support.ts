@@ -45,7 +45,9 @@ export async function openTransaction(
   const before = await end()
   const decision = Promise.withResolvers<void>()
   const ended = tm.transaction(
-    async (tx) => void (await Promise.all([tx.send(to, { key, value: 'tx', partition: 0 }), decision.promise])),
+    async (tx) => {
+      await Promise.all([tx.send(to, { key, value: 'tx', partition: 0 }), decision.promise])
+    },
     {
       bufferBytes: 1,
     },

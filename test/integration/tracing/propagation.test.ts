@@ -95,7 +95,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const kafka = new kafkajs.Kafka({ brokers: [entry.address], logLevel: kafkajs.logLevel.NOTHING, retry: { retries: 20 }, ...security })
     const producer = kafka.producer({ createPartitioner: kafkajs.Partitioners.DefaultPartitioner })
     const consumer = kafka.consumer({ groupId: 'kafkajs', maxWaitTimeInMs: 50 })
-    onTestFinished(async () => void (await Promise.all([producer.disconnect(), consumer.disconnect()])))
+    onTestFinished(async () => {
+      await Promise.all([producer.disconnect(), consumer.disconnect()])
+    })
     await Promise.all([producer.connect(), consumer.connect()])
     await producer.send({ topic: 'from-kafka', messages: [{ value: 'x', headers: TRACE }] })
     const spans = new Spans()

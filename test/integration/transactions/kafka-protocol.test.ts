@@ -254,7 +254,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await list({ stateFilters: ['Open'] })).toMatchObject({ unknownStateFilters: ['Open'], transactionStates: [] })
     expect(await list({ transactionalIdPattern: '(' })).toMatchObject({ errorCode: CODE.invalidPattern })
     await producer.end('commit')
-    await expect.poll(described).toMatchObject({ transactionState: 'CompleteCommit', producerEpoch: 1, topics: [] })
+    await expect.poll(() => described()).toMatchObject({ transactionState: 'CompleteCommit', producerEpoch: 1, topics: [] })
     expect((await producers())?.[0]?.activeProducers).toMatchObject([{ currentTxnStartOffset: -1 }])
     const missing = await new RawProducer(cluster, 'missing').ask(DESCRIBE_TRANSACTIONS, 0, { transactionalIds: ['missing'] })
     expect(missing.transactionStates).toMatchObject([{ errorCode: CODE.idNotFound }])
@@ -285,8 +285,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 it('asks a producer to retry while there is no coordinator, and logs why it refuses one beyond the limit', async () => {
   const cluster = await OPEN_NODE.deploy({ limits: { transactionsMax: 1 } })
   const reasons: unknown[] = []
-  const info = (event: string, fields?: { reason?: unknown }) =>
-    void (event === 'kafka.transaction-refused' && reasons.push(fields?.reason))
+  const info = (event: string, fields?: { reason?: unknown }) => {
+    if (event === 'kafka.transaction-refused') reasons.push(fields?.reason)
+  }
   await cluster.restart(() => (cluster.entry.log = { ...silentLog, info }))
   await cluster.createTopic('t', { partitions: 1 })
   const early = Object.assign(new RawProducer(cluster, 'early'), { producerId: 1, epoch: 0 })

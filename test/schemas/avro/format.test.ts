@@ -91,11 +91,11 @@ describe('Avro payloads', () => {
     expect(encode('long', LONG_MAX)).toEqual(hex('feffffffffffffffff01'))
   })
 
-  it('writes the same bytes as unmodified avsc, and reads them back', () => {
+  it('writes the same bytes as unmodified avsc, and reads them back', async () => {
     const schema = array(record('R', field('s', ['null', 'string']), field('m', map('double')), field('n', 'long')))
     const items = fc.record({ s: fc.option(fc.string({ unit: 'binary' })), m: fc.dictionary(fc.string(), fc.double()), n: fc.integer() })
     for (const length of [63, 64, 100_000]) {
-      const value = [{ s: 'a'.repeat(length), m: {}, n: 0 }, ...fc.sample(items, { seed: length, numRuns: 50 })]
+      const value = [{ s: 'a'.repeat(length), m: {}, n: 0 }, ...(await fc.sample(items, { seed: length, numRuns: 50 }))]
       expect(encode(schema, value).equals(avsc.Type.forSchema(schema as avsc.Schema).toBuffer(value))).toBe(true)
       expect(read(schema, schema, value)).toEqual(value)
     }

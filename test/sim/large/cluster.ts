@@ -75,7 +75,7 @@ export class LargeCluster {
   async run<Result>(work: Promise<Result>): Promise<Result> {
     const state = { isSettled: false }
     void Promise.allSettled([work]).then(() => (state.isSettled = true))
-    for (const untilMs = this.time.nowMs + TIMEOUT_MS; !state.isSettled; ) {
+    for (const untilMs = this.time.nowMs + TIMEOUT_MS; !state.isSettled;) {
       if (this.time.nowMs > untilMs) throw new Error(`not done within ${TIMEOUT_MS} ms`)
       await this.aroundTurn(() => this.time.step(Number.POSITIVE_INFINITY))
     }

@@ -94,7 +94,7 @@ async function takePoint(cluster: LargeCluster): Promise<number> {
   const before = cluster.image
   const creating = cluster.time.every(NEW_TOPIC_EVERY_MS, () => void cluster.createTopic(1))
   let attempts = 0
-  for (let isTaken = false; !isTaken; ) {
+  for (let isTaken = false; !isTaken;) {
     attempts++
     isTaken = await cluster.run(sleep(2 * NEW_TOPIC_EVERY_MS, cluster.time).then(() => cluster.taker.take(true))).then(
       () => true,

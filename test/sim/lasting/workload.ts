@@ -92,7 +92,7 @@ export class Workload {
   async drain(timeoutMs: number): Promise<void> {
     const { cluster } = this.#parts
     this.isPaused = true
-    for (const untilMs = cluster.time.nowMs + timeoutMs; !this.progress.isIdle && cluster.time.nowMs < untilMs; ) await cluster.advance(500)
+    for (const untilMs = cluster.time.nowMs + timeoutMs; !this.progress.isIdle && cluster.time.nowMs < untilMs;) await cluster.advance(500)
   }
 
   #produce(tm: Tidemark): void {

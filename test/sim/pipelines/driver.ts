@@ -274,7 +274,10 @@ export class Driver {
   async #retry(request: () => Promise<unknown>): Promise<void> {
     for (let attempt = 1; ; attempt++) {
       try {
-        return void (await request())
+        {
+          await request()
+          return
+        }
       } catch (error) {
         if (attempt === ADMIN_ATTEMPTS || !TidemarkError.from(error).retriable) throw error
       }

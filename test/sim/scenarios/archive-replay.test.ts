@@ -98,7 +98,7 @@ it('a consumer gets records from every fetch while the cache is full of chunks t
   playReplay(1, async (s) => {
     for (let first = 0; first < 100; first += 10) await consumerOf(s, PARTITIONS.slice(first, first + 10))()
     const fetch = consumerOf(s, PARTITIONS.slice(100))
-    for (let remaining = 50 * CHUNKS; remaining > 0; ) {
+    for (let remaining = 50 * CHUNKS; remaining > 0;) {
       const count = await fetch()
       expect(count).toBeGreaterThan(0)
       remaining -= count

@@ -33,7 +33,9 @@ it.each([2, 3, 16])('%i nodes that join at once all become voters', async (count
 it.each(['Controller/RegisterNode', 'Cluster/AlterQuorum'])('a node that cannot join logs why, if %s gets no response', async (call) => {
   const cluster = await clusterOfOne(1)
   const reasons: unknown[] = []
-  cluster.onEvent = (_, event, { error }) => void (event === 'cluster.join-delayed' && reasons.push(error))
+  cluster.onEvent = (_, event, { error }) => {
+    if (event === 'cluster.join-delayed') reasons.push(error)
+  }
   const hold = cluster.network.hold(({ path }) => path === `/tidemark.v1.${call}`)
   const node = join(cluster, 2, [1])
   await cluster.until(() => reasons.length > 0, 30_000)

@@ -14,7 +14,9 @@ describe.each(['stays slow', 'is killed'])('a job that is leased by a coordinato
       const [leader, coordinator, controller] = s.nodesByController as [number, number, number]
       await s.place(leader, coordinator, controller)
       const started: number[] = []
-      jobs.work(TOPIC, async ({ value, attempt }) => void (value === 'job' && started.push(attempt)))
+      jobs.work(TOPIC, async ({ value, attempt }) => {
+        if (value === 'job') started.push(attempt)
+      })
       await jobs.result(await jobs.add('warm-up', { partition: 0, expires: '1h' }))
       await jobs.place(STATE, 0, [coordinator, controller, leader])
       await jobs.result(await jobs.add('warm-up', { partition: 0, expires: '1h' }))

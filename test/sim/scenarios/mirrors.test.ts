@@ -166,7 +166,9 @@ it('warns about a long pause, and logs the gap that is skipped after it', async 
   const { target, admin, source, health } = await mirrorOf100Records()
   const causes: unknown[] = []
   target.oracles.expectsError = (_nodeId, event) => event === 'mirror.blocked'
-  target.onEvent = (_nodeId, event, { cause }) => void (event === 'mirror.skipped' && causes.push(cause))
+  target.onEvent = (_nodeId, event, { cause }) => {
+    if (event === 'mirror.skipped') causes.push(cause)
+  }
   await target.advance(2000)
   await target.run(admin.mirrors.pause(MIRROR))
   expect(health()).toEqual([])

@@ -60,7 +60,9 @@ it('a worker keeps a partition whose leader learns late that the coordinator has
       updateLeader(topic, partition, error)
     }
     let doneCount = 0
-    void tm.queue(TOPIC, { group: 'g' }).work(() => void doneCount++)
+    void tm.queue(TOPIC, { group: 'g' }).work(() => {
+      doneCount++
+    })
     await s.advance(1000)
     const held = s.holdMetadata(leader)
     await jobs.place(STATE, 0, [controller, coordinator, leader])
@@ -77,7 +79,12 @@ describe('after two outages, a worker runs its jobs concurrently', () => {
     let runningCount = 0
     const run = (_: unknown, { signal }: { readonly signal: AbortSignal }): Promise<void> => {
       runningCount++
-      return new Promise((resolve) => signal.addEventListener('abort', () => resolve(void runningCount--)))
+      return new Promise((resolve) =>
+        signal.addEventListener('abort', () => {
+          runningCount--
+          resolve()
+        }),
+      )
     }
     const { tm } = s.cluster.openClient('w', 1, 2000)
     void tm.queue(TOPIC, { group: 'g' }).work(run, { concurrency: 4, lease: '2s', onError() {} })

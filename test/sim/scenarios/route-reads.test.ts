@@ -137,7 +137,9 @@ it('routes that wait for a stalled object store do not delay an unrelated queue'
     await cluster.run(admin.archive.createPoint())
     await s.until('the records are only in the archive', () => s.replicaOn(s.leader).log.logStartOffset > 0)
     let startedCount = 0
-    void tm.queue('jobs', { group: 'workers' }).work(() => void startedCount++)
+    void tm.queue('jobs', { group: 'workers' }).work(() => {
+      startedCount++
+    })
     const producer = tm.producer()
     await cluster.run(producer.send('jobs', { value: 'first' }))
     await s.until('the worker runs', () => startedCount === 1)

@@ -74,7 +74,9 @@ describe.each(['frozen', 'unreachable'] as const)('when the leader that also ser
       const nodeIds = await placeLeader(s)
       keepWriting(s, jobs, nodeIds[1])
       let count = 0
-      void start(s.cluster.openClient('c', nodeIds[0]), () => void count++)
+      void start(s.cluster.openClient('c', nodeIds[0]), () => {
+        count++
+      })
       await s.until('the client has started', () => count > 0)
       if (coordinator !== undefined) await jobs.place(coordinator, 0, nodeIds)
       await s.advance(1500)

@@ -305,7 +305,7 @@ describe('the in-sync replicas', () => {
 })
 
 describe('under random replica and controller behaviour', () => {
-  it('a record is committed only if every member of the maximal ISR has reported it in this epoch', () => {
+  it('a record is committed only if every member of the maximal ISR has reported it in this epoch', async () => {
     const step = fc.oneof(
       {
         weight: 5,
@@ -322,7 +322,7 @@ describe('under random replica and controller behaviour', () => {
         arbitrary: fc.record({ kind: fc.constantFrom('propose' as const, 'refuse' as const, 'accept' as const, 'fence' as const) }),
       },
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
         const rig = new Rig(metadataOf())
         const flushed = new Map<number, number>()

@@ -30,7 +30,7 @@ async function produce(cluster: ReplicaCluster, node: Node, count: number): Prom
 
 async function bytesOf({ log }: Partition): Promise<string> {
   const chunks: Buffer[] = []
-  for (let next = log.logStartOffset; next < log.logEndOffset; ) {
+  for (let next = log.logStartOffset; next < log.logEndOffset;) {
     const read = await log.read(next, 1 << 20, log.logEndOffset)
     chunks.push(...read)
     next = (await contentOf(log, next)).at(-1)?.[0] ?? next

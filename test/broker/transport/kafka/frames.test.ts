@@ -17,9 +17,9 @@ function readAll(reader: FrameReader): Buffer[] {
 }
 
 describe('frames', () => {
-  it('are decoded intact from a reused buffer, however they were chunked', () => {
+  it('are decoded intact from a reused buffer, however they were chunked', async () => {
     const bodies = fc.array(fc.uint8Array({ minLength: 10, maxLength: 300 }), { minLength: 1, maxLength: 10 })
-    fc.assert(
+    await fc.assert(
       fc.property(bodies, fc.array(fc.integer({ min: 1, max: 200 }), { minLength: 1 }), (sent, cuts) => {
         const bytes = Buffer.concat(sent.map(framed))
         const reader = new FrameReader(

@@ -31,11 +31,11 @@ function asRead(fields: Field, message: unknown): unknown {
 }
 
 describe.each(SCHEMAS)('%s', (_, schema) => {
-  it.each(['request', 'response'] as const)('reads the %s that it writes, in every version', (side) => {
+  it.each(['request', 'response'] as const)('reads the %s that it writes, in every version', async (side) => {
     const fields = schema[side]
     for (let version = 0; version <= VERSION_MAX; version++) {
       const isFlexible = version >= schema.flexible
-      fc.assert(
+      await fc.assert(
         fc.property(anyMessage(fields, version), (message) => {
           const reader = new WireReader(written(fields, version, isFlexible, message as Draft<Fields>))
           expect(codecOf(fields, version, isFlexible).read(reader)).toMatchObject(asRead(fields, message) as object)
@@ -46,9 +46,9 @@ describe.each(SCHEMAS)('%s', (_, schema) => {
     }
   })
 
-  it('never reads past the end of a truncated message, or decodes more than its bytes allow', () => {
+  it('never reads past the end of a truncated message, or decodes more than its bytes allow', async () => {
     const version = VERSION_MAX
-    fc.assert(
+    await fc.assert(
       fc.property(anyMessage(schema.request, version), fc.nat(), fc.uint8Array({ maxLength: 4 }), (message, cut, noise) => {
         const whole = written(schema.request, version, true, message as Draft<Fields>)
         const at = cut % (whole.length + 1)

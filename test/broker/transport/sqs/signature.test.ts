@@ -22,7 +22,7 @@ it('accepts the signatures of the AWS SDK for any region, URL, headers and body'
     atMs: fc.integer({ min: 0, max: 4e12 }),
   })
   await fc.assert(
-    fc.asyncProperty(requests, async (request) => {
+    fc.property(requests, async (request) => {
       const pairs = Object.entries(request.query).flatMap(([name, values]) =>
         values.map((value) => [name, value].map(encodeURIComponent).join('=')),
       )

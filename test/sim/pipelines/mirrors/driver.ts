@@ -239,7 +239,7 @@ export class MirrorDriver {
   /** Without `only`, the faults affect both clusters and the link. */
   async #injectFaults(durationMs: number, only?: Faults): Promise<void> {
     const { target, link } = this.#clusters
-    for (const endMs = target.time.nowMs + durationMs; target.time.nowMs < endMs; ) {
+    for (const endMs = target.time.nowMs + durationMs; target.time.nowMs < endMs;) {
       await target.advance(between(this.#chance, 0, 2 * this.#plan.faultIntervalMs))
       const victim = only ?? pick(this.#chance, [...this.#faults, link])
       victim.step(this.#chance)
