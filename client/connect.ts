@@ -5,7 +5,6 @@ import { type Duration, parseDuration } from '../protocol/units.ts'
 import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
 import { parseBootstrap } from './addresses.ts'
 import { Admin } from './admin/admin.ts'
-import { withArgumentChecks } from './admin/argument-checks.ts'
 import { argumentError } from './arguments.ts'
 import { ClusterClient } from './cluster-client.ts'
 import { Consumer } from './consumer/consumer.ts'
@@ -62,7 +61,7 @@ export class Tidemark implements AsyncDisposable {
     this.#client = client
     // For `tidemark/schemas`, which can be another copy of the library.
     Object.defineProperty(this, Symbol.for('tidemark.client'), { value: client })
-    this.admin = withArgumentChecks(new Admin(client), client.warnings)
+    this.admin = new Admin(client)
   }
 
   /**

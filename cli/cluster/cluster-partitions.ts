@@ -75,10 +75,9 @@ function listLeaders(options: GlobalOptions): Promise<void> {
 async function elect({ topic = [], unclean }: ElectFlags, options: GlobalOptions): Promise<void> {
   if (unclean === true) await confirm('Elect out-of-sync replicas as leaders, which can permanently lose acknowledged records', options)
   await withClient(options, async ({ admin }) => {
-    const results = await admin.cluster.electLeaders(
-      topic.map((name) => ({ topic: name })),
-      { unclean: unclean === true },
-    )
+    const results = await admin.cluster.electLeaders(topic.length === 0 ? 'all' : topic.map((name) => ({ topic: name })), {
+      unclean: unclean === true,
+    })
     const rows = results.map(({ error = '', ...result }) => ({ ...result, error: isElectionNotNeeded(error) ? '' : error }))
     await printRows(rows, options.output)
     if (rows.some(({ error }) => error !== '')) process.exitCode = EXIT.failed

@@ -1,6 +1,6 @@
 /** `tidemark group reset`: previews an offset reset, applies it, and prints the commands that undo it. */
 import type { Command } from 'commander'
-import type { ResetResult, ResetTarget, Tidemark, Time } from '../../client/index.ts'
+import type { ResetOptions, ResetResult, ResetTarget, Tidemark, Time } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { collect, quoted, wholeNumber } from '../terminal/arguments.ts'
 import { commandFor } from '../command-line.ts'
@@ -11,7 +11,7 @@ import { confirm } from '../terminal/prompt.ts'
 
 export interface Selection {
   readonly topic: string
-  readonly partitions: readonly number[]
+  readonly partitions?: readonly number[]
 }
 
 interface ResetFlags {
@@ -45,11 +45,11 @@ Prints the command that undoes the reset. Kafka consumers must leave the group f
 
 async function reset(name: string, flags: ResetFlags, options: GlobalOptions): Promise<void> {
   const target = parseTarget(flags.to, Date.now())
-  const topics = flags.topic.map(selectionOf)
+  const selected = flags.topic.length === 0 ? {} : { topics: flags.topic.map(selectionOf) }
   if (typeof target === 'object' && 'at' in target) note(`target time: ${new Date(target.at).toISOString()}`)
   await withClient(options, async (tm) => {
-    const resolved = typeof target === 'object' && 'all' in target ? await sameOffsetTarget(tm, name, target.all, topics) : target
-    const preview = await tm.admin.groups.resetOffsets(name, resolved, { topics, dryRun: true })
+    const resolved = typeof target === 'object' && 'all' in target ? await sameOffsetTarget(tm, name, target.all, selected) : target
+    const preview = await tm.admin.groups.resetOffsets(name, resolved, { ...selected, dryRun: true })
     if (preview.length === 0)
       throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${name} has no partitions to reset: select topics with --topic`)
     if (flags.dryRun) {
@@ -60,7 +60,7 @@ async function reset(name: string, flags: ResetFlags, options: GlobalOptions): P
     }
     if (!options.yes && process.stdin.isTTY) await print(preview, options)
     await confirm(`Reset the offsets of ${preview.length} partitions of group ${name}`, options)
-    const results = await tm.admin.groups.resetOffsets(name, resolved, { topics })
+    const results = await tm.admin.groups.resetOffsets(name, resolved, selected)
     await print(results, options)
     for (const line of undoOf(name, results)) note(`undo: ${commandFor(options.bootstrap)} group ${line} --yes`)
     throwFirst(results)
@@ -104,15 +104,17 @@ export function parseTarget(text: string, nowMs: number): ParsedTarget {
 
 /** Parses a `--topic` value: a topic with an optional partition list, such as `orders` or `orders:0,2`. */
 export function selectionOf(text: string): Selection {
-  const [topic = '', partitions = ''] = text.split(':')
-  return { topic, partitions: partitions === '' ? [] : partitions.split(',').map((one) => wholeNumber(one.trim(), '--topic')) }
+  const [topic = '', partitions] = text.split(':')
+  if (partitions === undefined) return { topic }
+  if (partitions === '') throw new TidemarkError('USAGE', `--topic ${text} lists no partitions; omit the colon to select all`)
+  return { topic, partitions: partitions.split(',').map((one) => wholeNumber(one.trim(), '--topic')) }
 }
 
 /**
  * Builds a reset target with the same offset for every selected partition. Uses a dry-run reset to find out which partitions are selected.
  */
-async function sameOffsetTarget({ admin }: Tidemark, name: string, offset: bigint, topics: readonly Selection[]): Promise<ResetTarget> {
-  const partitions = await admin.groups.resetOffsets(name, 'earliest', { topics, dryRun: true })
+async function sameOffsetTarget({ admin }: Tidemark, name: string, offset: bigint, selected: ResetOptions): Promise<ResetTarget> {
+  const partitions = await admin.groups.resetOffsets(name, 'earliest', { ...selected, dryRun: true })
   return { offsets: partitions.map(({ topic, partition }) => ({ topic, partition, offset })) }
 }
 

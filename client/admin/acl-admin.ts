@@ -4,7 +4,8 @@ import type { AccessRule, RuleFilter as WireFilter } from '../../protocol/gen/ti
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { checkKnown } from '../known-options.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
+import { argumentError, checkNames, checkObjects, isObject } from '../arguments.ts'
 
 export interface RuleCall {
   readonly signal?: AbortSignal
@@ -81,17 +82,23 @@ export class RuleAdmin {
 
   /** Lists ACLs, sorted by user and resource. */
   async list(filter: RuleFilter = {}, options: RuleCall = {}): Promise<Rule[]> {
+    checkCall(options, 'rules.list')
     const { rules } = await this.#client.call('listRules', { filter: wireFilter(filter) }, options)
     return rules.map(ruleOf)
   }
 
   /** Adds ACLs. Adding an existing ACL is not an error. */
   async add(rules: readonly Rule[], options: RuleCall = {}): Promise<void> {
+    checkCall(options, 'rules.add')
+    checkObjects(rules, '`rules`')
     await change(this.#client, 'addRules', { rules: rules.map(wireRule) }, { signal: options.signal, errorOf })
   }
 
-  /** Removes the ACLs that match any of the filters, and returns them. */
+  /** Removes the ACLs that match any of the filters, and returns them. Each filter must set at least one field. */
   async remove(filters: readonly RuleFilter[], options: RuleCall = {}): Promise<Rule[]> {
+    checkCall(options, 'rules.remove')
+    checkObjects(filters, '`filters`')
+    for (const filter of filters) checkRemovalFilter(filter)
     const { results } = await change(this.#client, 'removeRules', { filters: filters.map(wireFilter) }, { signal: options.signal, errorOf })
     const removed = results.flatMap((result) => result.removed.map(ruleOf))
     return [...new Map(removed.map((rule) => [JSON.stringify(rule), rule])).values()]
@@ -104,6 +111,9 @@ export class RuleAdmin {
     resource: RuleResource,
     options: RuleCall & { readonly host?: string } = {},
   ): Promise<Verdict> {
+    checkNames({ user, operation })
+    checkKnown(options, { host: true, signal: true }, 'rules.check')
+    if (!isObject(resource)) throw argumentError('`resource`', resource, 'an object such as { topic }')
     const { resourceType, resourceName } = wireName(resource)
     const request = {
       principal: principalOf(user),
@@ -117,6 +127,13 @@ export class RuleAdmin {
     const { allowed, rule, admin, explanation } = await this.#client.call('checkAccess', request, options)
     return { allowed, rule: rule && ruleOf(rule), admin, ...(explanation !== undefined && { explanation }) }
   }
+}
+
+function checkRemovalFilter(filter: RuleFilter): void {
+  if (Object.entries(filter).some(([name, value]) => name !== 'matching' && value !== undefined)) return
+  throw new TidemarkError('USAGE', 'a filter without fields would remove every ACL; to do that, pass the result of rules.list()', {
+    outcome: 'failed',
+  })
 }
 
 function errorOf({ results }: { readonly results: readonly { readonly error: ErrorDetail | undefined }[] }): ErrorDetail | undefined {

@@ -36,6 +36,8 @@ import { metadataRequest } from '../topic-metadata.ts'
 import { TransactionAdmin } from './transaction-admin.ts'
 import { UserAdmin } from './user-admin.ts'
 import { withJson } from '../json-form.ts'
+import { checkWholeNumbers } from '../arguments.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 
 export type { CreateTopicOptions } from './topic-changes.ts'
 
@@ -229,6 +231,7 @@ export class Admin {
 
   /** Returns the changes that `apply` would make, and changes nothing. Throws a `ConfigurationError` that lists all problems. */
   async diff(configuration: Configuration, options: DiffOptions = {}): Promise<ConfigurationPlan> {
+    checkKnown(options, { prune: true, signal: true }, 'diff')
     return (await import('./declarative/apply.ts')).diff(this.#client, configuration, options)
   }
 
@@ -246,12 +249,13 @@ export class Admin {
   }
 
   /** Creates a topic. Resolves once the topic accepts writes. Throws `TOPIC_ALREADY_EXISTS` if the name is in use. */
-  createTopic(topic: TopicName, options: CreateTopicOptions = {}): Promise<CreatedTopic> {
+  async createTopic(topic: TopicName, options: CreateTopicOptions = {}): Promise<CreatedTopic> {
     return createTopic(this.#client, nameOf(topic), options)
   }
 
   /** Permanently deletes a topic and its records. Throws `UNKNOWN_TOPIC`. */
-  deleteTopic(topic: TopicName, options: AdminCall = {}): Promise<void> {
+  async deleteTopic(topic: TopicName, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'deleteTopic')
     return deleteTopic(this.#client, nameOf(topic), options)
   }
 
@@ -259,18 +263,21 @@ export class Admin {
    * Increases the partition count to `partitions`. This changes the mapping from keys to partitions for new records. Throws
    * `INVALID_PARTITIONS` if the topic already has at least that many.
    */
-  growTopic(topic: TopicName, partitions: number, options: AdminCall & { readonly validateOnly?: boolean } = {}): Promise<void> {
+  async growTopic(topic: TopicName, partitions: number, options: AdminCall & { readonly validateOnly?: boolean } = {}): Promise<void> {
+    checkKnown(options, { validateOnly: true, signal: true }, 'growTopic')
     return growTopic(this.#client, nameOf(topic), partitions, options)
   }
 
   /** Describes all topics, sorted by name. */
   async listTopics(options: AdminCall = {}): Promise<TopicDescription[]> {
+    checkCall(options, 'listTopics')
     const { topics } = await this.#client.call('describeTopics', metadataRequest(), options)
     return topics.map(descriptionOf)
   }
 
   /** Describes one topic. Throws `UNKNOWN_TOPIC`. */
   async describeTopic(topic: TopicName, options: AdminCall = {}): Promise<TopicDescription> {
+    checkCall(options, 'describeTopic')
     const { topics } = await this.#client.call('describeTopics', metadataRequest([nameOf(topic)]), options)
     const [found] = topics
     throwIf(found?.error)
@@ -280,16 +287,19 @@ export class Admin {
 
   /** Returns the backlog of each partition, or an empty list if the topic has no `backlog.max.records`. */
   async backlog(topic: TopicName, options: AdminCall = {}): Promise<PartitionBacklog[]> {
+    checkCall(options, 'backlog')
     return (await this.#client.call('describeBacklog', { topic: nameOf(topic) }, options)).partitions
   }
 
   /** Lists every setting of a topic, defaults included. */
-  describeConfigs(topic: TopicName, options: AdminCall = {}): Promise<ConfigEntry[]> {
+  async describeConfigs(topic: TopicName, options: AdminCall = {}): Promise<ConfigEntry[]> {
+    checkCall(options, 'describeConfigs')
     return this.#configs(ConfigScope.TOPIC, nameOf(topic), options)
   }
 
   /** Lists every setting of the responding node. */
-  describeNodeConfigs(options: AdminCall = {}): Promise<ConfigEntry[]> {
+  async describeNodeConfigs(options: AdminCall = {}): Promise<ConfigEntry[]> {
+    checkCall(options, 'describeNodeConfigs')
     return this.#configs(ConfigScope.NODE, '', options)
   }
 
@@ -299,11 +309,14 @@ export class Admin {
     change: { readonly set?: Readonly<Record<string, string>>; readonly reset?: readonly string[] },
     options: AdminCall & { readonly validateOnly?: boolean } = {},
   ): Promise<void> {
+    checkKnown(options, { validateOnly: true, signal: true }, 'alterConfigs')
+    checkKnown(change, { set: true, reset: true }, 'a change of settings')
     await alterTopicConfigs(this.#client, nameOf(topic), change, options)
   }
 
   /** Lists the cluster-wide topic defaults and replication throttles. With `nodeId`, lists the throttles of that node. */
-  describeClusterConfigs(options: AdminCall & { readonly nodeId?: number } = {}): Promise<ConfigEntry[]> {
+  async describeClusterConfigs(options: AdminCall & { readonly nodeId?: number } = {}): Promise<ConfigEntry[]> {
+    checkKnown(options, { nodeId: true, signal: true }, 'describeClusterConfigs')
     return this.#configs(ConfigScope.CLUSTER, String(options.nodeId ?? ''), options)
   }
 
@@ -315,6 +328,8 @@ export class Admin {
     change: { readonly set?: Readonly<Record<string, string>>; readonly reset?: readonly string[] },
     options: AdminCall & { readonly nodeId?: number; readonly validateOnly?: boolean } = {},
   ): Promise<void> {
+    checkKnown(options, { nodeId: true, validateOnly: true, signal: true }, 'alterClusterConfigs')
+    checkKnown(change, { set: true, reset: true }, 'a change of settings')
     const resource = { scope: ConfigScope.CLUSTER, name: String(options.nodeId ?? '') }
     const alteration = { resource, set: { ...change.set }, reset: [...(change.reset ?? [])] }
     const attempts = new Attempts(options)
@@ -331,6 +346,7 @@ export class Admin {
    * results.
    */
   async offsets(topic: TopicName, options: PartitionsCall = {}): Promise<PartitionOffsets[]> {
+    checkKnown(options, { partitions: true, signal: true }, 'offsets')
     const { offsets, failed } = await this.knownOffsets(topic, options)
     if (failed[0] !== undefined) throw failed[0].error
     return offsets
@@ -344,6 +360,7 @@ export class Admin {
     topic: TopicName,
     options: PartitionsCall & { readonly timeoutMs?: number } = {},
   ): Promise<{ readonly offsets: PartitionOffsets[]; readonly failed: readonly FailedPartition[] }> {
+    checkKnown(options, { partitions: true, timeoutMs: true, signal: true }, 'knownOffsets')
     const { found, failed } = await describeLogs(this.#client, nameOf(topic), options)
     return { offsets: found.map(offsetsOf), failed: [...failed].map(([partition, error]) => ({ partition, error })) }
   }
@@ -354,6 +371,7 @@ export class Admin {
     time: Time,
     options: PartitionsCall = {},
   ): Promise<{ readonly partition: number; readonly offset: bigint | undefined }[]> {
+    checkKnown(options, { partitions: true, signal: true }, 'offsetsForTimestamp')
     const name = nameOf(topic)
     const info = await untilAborted(this.#client.refresh(name), options.signal)
     const numbers = options.partitions ?? info.partitions.keys()
@@ -373,6 +391,8 @@ export class Admin {
     before: bigint | number | `${number}` | 'all',
     options: AdminCall = {},
   ): Promise<bigint> {
+    checkCall(options, 'deleteRecords')
+    checkWholeNumbers({ partition })
     const topicPartition = { topic: nameOf(topic), partition }
     // Resolve `all` to an offset first, so that a delayed request cannot delete records written after this call.
     const uncommitted = { ...topicPartition, uncommitted: true }
@@ -386,6 +406,7 @@ export class Admin {
 
   /** Lists the nodes of the cluster. `timeoutMs` defaults to the client's `requestTimeout`. */
   async describeCluster(options: AdminCall & { readonly timeoutMs?: number } = {}): Promise<ClusterDescription> {
+    checkKnown(options, { timeoutMs: true, signal: true }, 'describeCluster')
     const { clusterId, controllerId, nodes, featureLevel } = await this.#client.describeCluster(options)
     return { clusterId, controllerId, nodes, featureLevel }
   }

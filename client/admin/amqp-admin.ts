@@ -1,11 +1,12 @@
 /** Administration of the exchanges, queues and bindings of AMQP clients. */
 import type { AmqpResource as WireResource } from '../../protocol/gen/tidemark/v1/amqp.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { checkKnown } from '../known-options.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 import { stringifyLossless } from '../lossless-json.ts'
 import type { AdminCall } from './admin-call.ts'
 import type { AmqpResource, AmqpTopology, DeleteAmqpOptions, ListAmqpOptions } from './amqp-types.ts'
 import { change } from './changes.ts'
+import { argumentError, isObject } from '../arguments.ts'
 
 const QUEUE = { vhost: '/', name: undefined, durable: true, autoDelete: false, arguments: {} }
 
@@ -25,15 +26,18 @@ export class AmqpAdmin {
   }
 
   /** Lists the resources that the caller may describe, except the built-in exchanges. */
-  async list({ vhost, counts = true, signal }: ListAmqpOptions = {}): Promise<AmqpTopology> {
+  async list(options: ListAmqpOptions = {}): Promise<AmqpTopology> {
+    checkKnown(options, { vhost: true, counts: true, signal: true }, 'amqp.list')
+    const { vhost, counts = true, signal } = options
     const { resources } = await this.#client.call('listAmqp', { vhost, counts }, { signal })
     const of = (kind: string): unknown => resources.filter((one) => one.kind === kind).map(descriptionOf)
     return { exchanges: of('exchange'), queues: of('queue'), bindings: of('binding') } as AmqpTopology
   }
 
   /** Creates a resource. `created` is false if an equivalent one exists. Throws `INVALID_REQUEST` if a different one has the name. */
-  async declare(resource: AmqpResource, { signal }: AdminCall = {}): Promise<{ readonly created: boolean }> {
-    const { created } = await change(this.#client, 'declareAmqp', { resource: wireResource(resource), validateOnly: false }, { signal })
+  async declare(resource: AmqpResource, options: AdminCall = {}): Promise<{ readonly created: boolean }> {
+    checkCall(options, 'amqp.declare')
+    const { created } = await change(this.#client, 'declareAmqp', { resource: wireResource(resource), validateOnly: false }, options)
     return { created }
   }
 
@@ -52,6 +56,7 @@ function descriptionOf(resource: WireResource): object {
 
 /** Accepts a listed resource too. Refuses unknown fields, because a misspelled `vhost` would select another queue. */
 export function wireResource(resource: AmqpResource): WireResource {
+  if (!isObject(resource)) throw argumentError('the resource', resource, 'an object such as { kind, name }')
   const {
     kind,
     topic: _t,

@@ -5,6 +5,9 @@ import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { parseSize, type Size } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { Attempts, changeWithVersionCheck, readCurrentVersion } from './changes.ts'
+import { wireSelection } from './topic-selection.ts'
+import { checkNames, checkSelection, checkWholeNumbers } from '../arguments.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 
 export interface ClusterCall {
   readonly signal?: AbortSignal
@@ -79,12 +82,15 @@ export class ClusterAdmin {
   }
 
   /** Describes the quorum of controllers. */
-  describeQuorum(options: ClusterCall = {}): Promise<QuorumDescription> {
+  async describeQuorum(options: ClusterCall = {}): Promise<QuorumDescription> {
+    checkCall(options, 'cluster.describeQuorum')
     return this.#client.call('describeQuorum', {}, options)
   }
 
   /** Removes a controller from the quorum. */
   async removeController(nodeId: number, options: ClusterCall = {}): Promise<void> {
+    checkCall(options, 'cluster.removeController')
+    checkWholeNumbers({ nodeId })
     const request = { action: QuorumAction.REMOVE, nodeId, directoryId: '', host: '', port: 0 }
     const attempts = new Attempts(options)
     const readQuorum = (): Promise<QuorumDescription> => this.describeQuorum(options)
@@ -96,14 +102,15 @@ export class ClusterAdmin {
 
   /**
    * Elects the preferred leader of each partition. With `unclean`, elects an out-of-sync replica for partitions that have no eligible
-   * leader, which can lose records. An empty list selects all partitions that need an election.
+   * leader, which can lose records. `'all'` selects all partitions that need an election.
    */
   async electLeaders(
-    topics: readonly { readonly topic: string; readonly partitions?: readonly number[] }[],
+    topics: readonly { readonly topic: string; readonly partitions?: readonly number[] }[] | 'all',
     options: ClusterCall & { readonly unclean?: boolean } = {},
   ): Promise<ElectionResult[]> {
+    checkKnown(options, { unclean: true, signal: true }, 'cluster.electLeaders')
     const type = options.unclean === true ? ElectionType.UNCLEAN : ElectionType.PREFERRED
-    let remaining = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
+    let remaining = topics === 'all' ? [] : wireSelection(topics, "pass 'all' to select every topic")
     const results = new Map<string, ElectLeaderResult>()
     const attempts = new Attempts(options)
     await this.#change(attempts, async (asOfVersion) => {
@@ -127,6 +134,10 @@ export class ClusterAdmin {
    * progress. Resolves when the reassignment has started.
    */
   async reassign(topic: string, partition: number, replicas: readonly number[] | undefined, options: MoveOptions = {}): Promise<void> {
+    checkNames({ topic })
+    checkKnown(options, { throttle: true, signal: true }, 'cluster.reassign')
+    checkWholeNumbers({ partition })
+    checkSelection(replicas, 'replicas', 'pass undefined to cancel a reassignment')
     const entry = { topic, partition, replicas: [...(replicas ?? [])], throttleBytesPerSecond: rateOf(options) }
     const attempts = new Attempts(options)
     const error = await this.#change(attempts, async (asOfVersion) => {
@@ -137,25 +148,30 @@ export class ClusterAdmin {
 
   /** Lists the reassignments in progress. */
   async reassignments(options: ClusterCall = {}): Promise<readonly ReassignmentInfo[]> {
+    checkCall(options, 'cluster.reassignments')
     return (await this.#client.call('listReassignments', {}, options)).partitions
   }
 
   /** Moves all replicas of a node to other nodes, and stops placing new replicas on it. Resolves when draining has started. */
-  drainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
+  async drainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
+    checkKnown(options, { throttle: true, signal: true }, 'cluster.drainNode')
     return this.#alterNode(nodeId, NodeAction.DRAIN, options)
   }
 
   /** Allows replicas to be placed on a drained node again. */
-  undrainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
+  async undrainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
+    checkKnown(options, { throttle: true, signal: true }, 'cluster.undrainNode')
     return this.#alterNode(nodeId, NodeAction.UNDRAIN, options)
   }
 
   /** Removes a node from the cluster. The node must be stopped and must not hold any replica. */
-  removeNode(nodeId: number, options: ClusterCall = {}): Promise<void> {
+  async removeNode(nodeId: number, options: ClusterCall = {}): Promise<void> {
+    checkCall(options, 'cluster.removeNode')
     return this.#alterNode(nodeId, NodeAction.REMOVE, options)
   }
 
   async #alterNode(nodeId: number, action: NodeAction, options: MoveOptions): Promise<void> {
+    checkWholeNumbers({ nodeId })
     const entry = { nodeId, action, throttleBytesPerSecond: rateOf(options) }
     const attempts = new Attempts(options)
     const error = await this.#change(attempts, async (asOfVersion) => {

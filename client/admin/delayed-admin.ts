@@ -9,7 +9,7 @@ import type { AdminCall } from './admin-call.ts'
 import { inRequests } from '../transport/transport.ts'
 import { Attempts } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { checkKnown } from '../known-options.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 import { encodeField } from '../serialization.ts'
 import { nameOf, refOf, type TopicName, type WrittenTopic } from '../topic.ts'
 
@@ -101,6 +101,7 @@ export class DelayedAdmin {
   /** Counts the delayed records of every topic that has any and that the caller may describe. Sorted by topic name. */
   count(topic?: undefined, options?: AdminCall): Promise<DelayedCount[]>
   async count(topic?: TopicName, options: AdminCall = {}): Promise<DelayedCount | DelayedCount[]> {
+    checkCall(options, 'delayed.count')
     const name = topic === undefined ? '' : nameOf(topic)
     if (topic !== undefined && name === '') throw usage('the topic name is empty: omit it to count the records of all topics')
     const { topics } = await this.#client.call('countDelayedRecords', { topic: name }, options)

@@ -31,12 +31,14 @@ import type {
   ResetResult,
   ResetTarget,
 } from './group-descriptions.ts'
+import { wireSelection } from './topic-selection.ts'
 import { GroupCalls } from '../group-calls.ts'
 import { withRetries } from '../../protocol/retry.ts'
 import { inRequests, type UnaryCalls } from '../transport/transport.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 import { withJson } from '../json-form.ts'
-import { argumentError, checkObjects, isObject, showNumber } from '../arguments.ts'
+import { argumentError, checkNames, checkObjects, isObject, showNumber } from '../arguments.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 
 export interface GroupCall {
   readonly signal?: AbortSignal
@@ -54,7 +56,9 @@ export class GroupAdmin {
   }
 
   /** Lists all groups of the cluster, sorted by id. */
-  async list({ signal }: GroupCall = {}): Promise<GroupSummary[]> {
+  async list(options: GroupCall = {}): Promise<GroupSummary[]> {
+    checkCall(options, 'groups.list')
+    const { signal } = options
     const client = this.#client
     const deadlineMs = client.runtime.clock.monotonic() + client.requestTimeoutMs
     const found = await withRetries(client.runtime, deadlineMs, signal, async () => {
@@ -83,19 +87,19 @@ export class GroupAdmin {
   }
 
   /** Describes a group: its members, their partitions, the committed offsets and the lag. Throws `GROUP_ID_NOT_FOUND`. */
-  async describe(group: string, { signal }: GroupCall = {}): Promise<GroupDescription> {
+  async describe(group: string, options: GroupCall = {}): Promise<GroupDescription> {
+    checkCall(options, 'groups.describe', { group })
     const request = { groups: [group], withoutLag: false }
-    const { groups } = await this.#calls(group).call('describeGroups', request, { signal }, (response) =>
-      throwIf(response.groups[0]?.error),
-    )
+    const { groups } = await this.#calls(group).call('describeGroups', request, options, (response) => throwIf(response.groups[0]?.error))
     const [found] = groups
     if (found === undefined) throw new TidemarkError('GROUP_ID_NOT_FOUND', `the DescribeGroups response has no entry for group ${group}`)
     return descriptionOf(found)
   }
 
   /** Lists the offsets that a group has committed. A group that does not exist has none. */
-  async offsets(group: string, { signal }: GroupCall = {}): Promise<CommittedOffset[]> {
-    const { partitions } = await this.#calls(group).call('fetchOffsets', { group, memberId: '', partitions: [] }, { signal })
+  async offsets(group: string, options: GroupCall = {}): Promise<CommittedOffset[]> {
+    checkCall(options, 'groups.offsets', { group })
+    const { partitions } = await this.#calls(group).call('fetchOffsets', { group, memberId: '', partitions: [] }, options)
     return partitions.flatMap(({ topic, partition, offset, metadata, commitTimeMs }) =>
       offset === undefined ? [] : [withJson({ topic, partition, offset: BigInt(offset), metadata, commitTimeMs })],
     )
@@ -107,17 +111,18 @@ export class GroupAdmin {
    * them.
    */
   async resetOffsets(group: string, target: ResetTarget, options: ResetOptions = {}): Promise<ResetResult[]> {
-    const { dryRun = false, topics = [], signal } = options
+    checkNames({ group })
+    checkKnown(options, { topics: true, dryRun: true, signal: true }, 'groups.resetOffsets')
+    const { dryRun = false, topics, signal } = options
     const isTarget = isObject(target)
       ? ['at', 'shift', 'group', 'offsets'].some((name) => name in target)
       : /^(earliest|latest)$/.test(target)
     if (!isTarget) throw argumentError('the target of a reset', target, "'earliest', 'latest', { at }, { shift }, { group } or { offsets }")
-    checkObjects(topics, '`topics`')
     if (typeof target === 'object' && 'shift' in target && !dryRun) return this.#shift(group, target, options)
     const request = {
       group,
       dryRun,
-      topics: topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] })),
+      topics: topics === undefined ? [] : wireSelection(topics),
       target: targetOf(target, this.#client.runtime.clock.now()),
     }
     const { partitions } = dryRun
@@ -130,20 +135,23 @@ export class GroupAdmin {
    * Pauses a consumer group or a group of queue workers. Members finish the records in flight and receive no more until `resume`. The group
    * does not have to exist yet. Kafka consumers (members with `isKafka`) cannot be paused, but Kafka share groups can.
    */
-  pause(group: string, options: GroupCall = {}): Promise<void> {
+  async pause(group: string, options: GroupCall = {}): Promise<void> {
+    checkCall(options, 'groups.pause', { group })
     return this.#setPaused(group, { set: { paused: 'true' }, reset: [] }, options)
   }
 
   /** Resumes a paused group. */
-  resume(group: string, options: GroupCall = {}): Promise<void> {
+  async resume(group: string, options: GroupCall = {}): Promise<void> {
+    checkCall(options, 'groups.resume', { group })
     return this.#setPaused(group, { set: {}, reset: ['paused'] }, options)
   }
 
   /**
    * Deletes a group with all its offsets. Throws `NON_EMPTY_GROUP` if the group has members, and `GROUP_ID_NOT_FOUND` if it does not exist.
    */
-  async delete(group: string, { signal }: GroupCall = {}): Promise<void> {
-    const attempts = new Attempts({ signal })
+  async delete(group: string, options: GroupCall = {}): Promise<void> {
+    checkCall(options, 'groups.delete', { group })
+    const attempts = new Attempts(options)
     const requestAt = (version: number | undefined): DeleteGroupsRequest => ({
       groups: [group],
       asOfVersions: version === undefined ? [] : [version],
@@ -161,11 +169,12 @@ export class GroupAdmin {
   async deleteOffsets(
     group: string,
     topics: readonly { readonly topic: string; readonly partitions?: readonly number[] }[],
-    { signal }: GroupCall = {},
+    options: GroupCall = {},
   ): Promise<TopicPartition[]> {
-    const selection = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
+    checkCall(options, 'groups.deleteOffsets', { group })
+    const selection = wireSelection(topics, 'to delete all offsets, delete the group')
     const requestAt = (asOfVersion: number | undefined): DeleteOffsetsRequest => ({ group, topics: selection, asOfVersion })
-    const attempts = new Attempts({ signal })
+    const attempts = new Attempts(options)
     const { partitions } = await this.#change(group, 'deleteOffsets', requestAt, attempts)
     attempts.throwIfAny(partitions)
     return partitions.map(({ topic, partition }) => ({ topic, partition }))

@@ -13,6 +13,8 @@ import type {
   UpdateMirrorOptions,
   VerifyMirrorOptions,
 } from './mirror-types.ts'
+import { checkNames } from '../arguments.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 
 const calls = () => import('./mirror-calls.ts')
 
@@ -30,36 +32,45 @@ export class MirrorAdmin {
 
   /** Checks the source, and creates the mirror and its read-only topics. Throws `MIRROR_ALREADY_EXISTS` if a different one has the name. */
   async create(name: string, options: CreateMirrorOptions): Promise<MirrorPlan> {
+    checkNames({ name })
     return (await calls()).createMirror(this.#client, name, options)
   }
 
   /** Changes settings, such as the credentials or the throttle, and makes the caller the owner. */
   async update(name: string, options: UpdateMirrorOptions): Promise<void> {
+    checkNames({ name })
     await (await calls()).updateMirror(this.#client, name, options)
   }
 
   /** Lists the mirrors, sorted by name. */
   async list(options: AdminCall = {}): Promise<MirrorDescription[]> {
+    checkCall(options, 'mirrors.list')
     return (await calls()).listMirrors(this.#client, '', options)
   }
 
   /** Returns the settings and progress of a mirror. Throws `UNKNOWN_MIRROR` if there is none. */
   async describe(name: string, options: AdminCall = {}): Promise<MirrorDescription> {
+    checkCall(options, 'mirrors.describe', { name })
     return (await calls()).describeMirror(this.#client, name, options)
   }
 
   /** Makes the nodes read the source again, and compare its records and group offsets with the copies. */
   async verify(name: string, options: VerifyMirrorOptions = {}): Promise<MirrorVerification> {
+    checkNames({ name })
     return (await calls()).verifyMirror(this.#client, name, options)
   }
 
   /** Stops copying until `resume` is called. The topics stay read-only. */
-  async pause(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await change(this.#client, 'pauseMirror', { name }, { signal })
+  async pause(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'mirrors.pause', { name })
+    await change(this.#client, 'pauseMirror', { name }, options)
   }
 
   /** Continues after a pause or an unfinished forced promotion. To copy a diverged topic again, delete the local topic instead. */
-  async resume(name: string, { skipMissing, signal }: ResumeMirrorOptions = {}): Promise<void> {
+  async resume(name: string, options: ResumeMirrorOptions = {}): Promise<void> {
+    checkNames({ name })
+    checkKnown(options, { skipMissing: true, signal: true }, 'mirrors.resume')
+    const { skipMissing, signal } = options
     await change(this.#client, 'resumeMirror', { name, skipMissing: skipMissing === true }, { signal })
   }
 
@@ -68,11 +79,13 @@ export class MirrorAdmin {
    * source is idle and has no open transaction, and its records and group offsets are all copied.
    */
   async promote(name: string, options: PromoteMirrorOptions = {}): Promise<PromotedPartition[]> {
+    checkNames({ name })
     return (await calls()).promoteMirror(this.#client, name, options)
   }
 
   /** Deletes a mirror and keeps its topics. Throws `MIRROR_NOT_READY` while it has a topic that is not promoted. */
-  async delete(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await change(this.#client, 'deleteMirror', { name }, { signal, notFound: 'UNKNOWN_MIRROR' })
+  async delete(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'mirrors.delete', { name })
+    await change(this.#client, 'deleteMirror', { name }, { ...options, notFound: 'UNKNOWN_MIRROR' })
   }
 }

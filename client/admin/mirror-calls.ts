@@ -25,6 +25,7 @@ import type {
   VerifyMirrorOptions,
 } from './mirror-types.ts'
 import { Attempts } from './changes.ts'
+import { checkSelection } from '../arguments.ts'
 
 const KNOWN: KnownOptions<UpdateMirrorOptions> = {
   from: true,
@@ -94,7 +95,6 @@ export async function verifyMirror(client: ClusterClient, name: string, options:
 }
 
 export async function promoteMirror(client: ClusterClient, name: string, options: PromoteMirrorOptions): Promise<PromotedPartition[]> {
-  checkTypes('object', { options })
   checkKnown(options, { topics: true, force: true, signal: true }, 'a promotion')
   const { topics, force = false, signal } = options
   checkTypes('boolean', { force })
@@ -105,10 +105,8 @@ export async function promoteMirror(client: ClusterClient, name: string, options
   })
 }
 
-/** An empty list is refused, because the node would read it as all topics. */
 function namesOf(topics: readonly TopicName[] | undefined): string[] {
-  if (topics !== undefined && !(Array.isArray(topics) && topics.length > 0))
-    throw new TidemarkError('USAGE', 'topics must be an array of at least one topic; omit it to select all')
+  checkSelection(topics, 'topics')
   return topics?.map((topic: TopicName) => nameOf(topic)) ?? []
 }
 

@@ -3,6 +3,7 @@ import { parseSize, type Size } from '../../protocol/units.ts'
 import type { AdminCall } from './admin-call.ts'
 import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
+import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
 
 /** The user, the client id, or the combination of both that a quota applies to. An empty name selects the default quota. */
 export interface QuotaSubject {
@@ -23,6 +24,8 @@ export interface QuotaDescription extends QuotaSubject {
   readonly consumeBytes: number | undefined
 }
 
+const SUBJECT_FIELDS: KnownOptions<QuotaDescription> = { user: true, clientId: true, produceBytes: true, consumeBytes: true }
+
 export const QUOTA_KEYS = { produce: 'producer_byte_rate', consume: 'consumer_byte_rate' } as const
 
 /** Administration of quotas: `tidemark.admin.quotas`. */
@@ -35,6 +38,7 @@ export class QuotaAdmin {
 
   /** Lists all quotas. */
   async list(options: AdminCall = {}): Promise<QuotaDescription[]> {
+    checkCall(options, 'quotas.list')
     const { quotas } = await this.#client.call('describeQuotas', {}, options)
     return quotas.map(({ user, clientId, limits }) => {
       return { user, clientId, produceBytes: limits[QUOTA_KEYS.produce], consumeBytes: limits[QUOTA_KEYS.consume] }
@@ -42,7 +46,9 @@ export class QuotaAdmin {
   }
 
   /** Sets the limits of a quota, creating the quota if necessary. */
-  set(subject: QuotaSubject, limits: QuotaLimits, options: AdminCall = {}): Promise<void> {
+  async set(subject: QuotaSubject, limits: QuotaLimits, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'quotas.set')
+    checkKnown(limits, { produce: true, consume: true }, 'a quota')
     const given = (['produce', 'consume'] as const).flatMap((name) => {
       const value = limits[name]
       return value === undefined ? [] : [{ key: QUOTA_KEYS[name], bytes: value === null ? undefined : parseSize(value, name) }]
@@ -53,11 +59,15 @@ export class QuotaAdmin {
   }
 
   /** Deletes a quota. Deleting a quota that does not exist is not an error. */
-  delete(subject: QuotaSubject, options: AdminCall = {}): Promise<void> {
+  async delete(subject: QuotaSubject, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'quotas.delete')
     return this.#alter(subject, {}, Object.values(QUOTA_KEYS), options)
   }
 
-  async #alter({ user, clientId }: QuotaSubject, set: Record<string, number>, reset: readonly string[], options: AdminCall): Promise<void> {
+  async #alter(subject: QuotaSubject, set: Record<string, number>, reset: readonly string[], options: AdminCall): Promise<void> {
+    // A listed quota is a subject too.
+    checkKnown<object>(subject, SUBJECT_FIELDS, 'the subject of a quota')
+    const { user, clientId } = subject
     const request = { quotas: [{ user, clientId, set, reset: [...reset] }], validateOnly: false }
     await change(this.#client, 'alterQuotas', request, { signal: options.signal, errorOf: ({ quotas }) => quotas[0]?.error })
   }

@@ -2,11 +2,12 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { RouteDescription as WireDescription } from '../../protocol/gen/tidemark/v1/routes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
+import { checkCall, checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
 import { change } from './changes.ts'
 import { withJson } from '../json-form.ts'
+import { checkNames } from '../arguments.ts'
 
 /** The options of `admin.routes.create`. */
 export interface CreateRouteOptions extends AdminCall {
@@ -80,6 +81,7 @@ export class RouteAdmin {
    * startup. Throws `ROUTE_ALREADY_EXISTS` if a different route has this name, or `ROUTE_LOOP` if records could return to the source.
    */
   async create(name: string, options: CreateRouteOptions): Promise<{ readonly created: boolean }> {
+    checkNames({ name })
     checkKnown(options, KNOWN_CREATE, 'a route')
     const { from, to, filter, start = 'latest', signal } = options
     checkChoice(start, ['latest', 'earliest'], 'start')
@@ -91,6 +93,7 @@ export class RouteAdmin {
 
   /** Changes the filter or the owner of a route. */
   async update(name: string, options: UpdateRouteOptions): Promise<void> {
+    checkNames({ name })
     checkKnown(options, KNOWN_UPDATE, 'a route update')
     const { takeOwnership = false, signal } = options
     const filter = options.filter === undefined ? undefined : { conditions: await conditionsOf(options.filter) }
@@ -98,32 +101,37 @@ export class RouteAdmin {
   }
 
   /** Lists the routes, sorted by name. */
-  async list({ signal }: AdminCall = {}): Promise<RouteDescription[]> {
-    const { routes } = await this.#client.call('listRoutes', { name: '' }, { signal })
+  async list(options: AdminCall = {}): Promise<RouteDescription[]> {
+    checkCall(options, 'routes.list')
+    const { routes } = await this.#client.call('listRoutes', { name: '' }, options)
     return routes.map(descriptionOf)
   }
 
   /** Returns the settings and progress of a route. */
-  async describe(name: string, { signal }: AdminCall = {}): Promise<RouteDescription> {
-    const { routes } = await this.#client.call('listRoutes', { name }, { signal })
+  async describe(name: string, options: AdminCall = {}): Promise<RouteDescription> {
+    checkCall(options, 'routes.describe', { name })
+    const { routes } = await this.#client.call('listRoutes', { name }, options)
     const found = routes.find((route) => route.name === name)
     if (found === undefined) throw new TidemarkError('UNKNOWN_ROUTE', `no route named ${JSON.stringify(name)}`)
     return descriptionOf(found)
   }
 
   /** Pauses a route until `resume` is called. It keeps its position. */
-  async pause(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await change(this.#client, 'pauseRoute', { name }, { signal })
+  async pause(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'routes.pause', { name })
+    await change(this.#client, 'pauseRoute', { name }, options)
   }
 
   /** Resumes a paused route. */
-  async resume(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await change(this.#client, 'resumeRoute', { name }, { signal })
+  async resume(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'routes.resume', { name })
+    await change(this.#client, 'resumeRoute', { name }, options)
   }
 
   /** Deletes a route and its position. The copied records remain in the target topic. */
-  async delete(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await change(this.#client, 'deleteRoute', { name }, { signal, notFound: 'UNKNOWN_ROUTE' })
+  async delete(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'routes.delete', { name })
+    await change(this.#client, 'deleteRoute', { name }, { ...options, notFound: 'UNKNOWN_ROUTE' })
   }
 }
 

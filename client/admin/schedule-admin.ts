@@ -8,7 +8,8 @@ import { encodeRecord } from '../producer/record-encoding.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
 import type { OutgoingRecord } from '../types.ts'
 import { checkRecords } from '../producer/record-checks.ts'
-import { argumentError } from '../arguments.ts'
+import { argumentError, checkNames } from '../arguments.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 
 /** The options of `ScheduleAdmin.create`: the record to write, and when to write it. */
 export interface ScheduleOptions<K, V> extends Pick<OutgoingRecord<K, V>, 'key' | 'value' | 'headers' | 'partition'>, AdminCall {
@@ -70,10 +71,16 @@ export class ScheduleAdmin {
     name: string,
     options: ScheduleOptions<NoInfer<K>, NoInfer<V>> & { readonly to: WrittenTopic<K, V> },
   ): Promise<ScheduleDescription> {
+    checkNames({ name })
+    checkKnown(
+      options,
+      { cron: true, zone: true, to: true, key: true, value: true, headers: true, partition: true, signal: true },
+      'schedules.create',
+    )
     if (typeof options?.cron !== 'string') throw argumentError(`\`cron\` of schedule ${name}`, options?.cron, 'a cron expression')
     const { to, cron, zone = '', signal, ...record } = options
     const topic = refOf(to)
-    checkRecords(this.#client.warnings, topic, { value: record.value, headers: record.headers })
+    checkRecords(topic, { value: record.value, headers: record.headers })
     const { key, value, headers, partition } = await encodeRecord(this.#client, topic, record, this.#client.runtime.clock.now())
     const stored = toRecordMessage({ timestampMs: 0, key, value, headers })
     const schedule = {
@@ -93,26 +100,31 @@ export class ScheduleAdmin {
 
   /** Lists the schedules, sorted by name. */
   async list(options: AdminCall = {}): Promise<ScheduleDescription[]> {
+    checkCall(options, 'schedules.list')
     return (await this.#client.call('listSchedules', {}, options)).schedules.map(descriptionOf)
   }
 
   /** Pauses a schedule: it writes no records until it is resumed. */
   async pause(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'schedules.pause', { name })
     await this.#change(name, ScheduleAction.PAUSE, options)
   }
 
   /** Resumes a schedule at its next run. Runs that were missed while it was paused are skipped. */
   async resume(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'schedules.resume', { name })
     await this.#change(name, ScheduleAction.RESUME, options)
   }
 
   /** Deletes a schedule. Like `pause`, `resume`, `runNow` and `adopt`, throws `UNKNOWN_SCHEDULE` if it does not exist. */
   async delete(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'schedules.delete', { name })
     await this.#change(name, ScheduleAction.DELETE, options)
   }
 
   /** Writes the schedule's record now, in addition to the scheduled runs. */
   async runNow(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'schedules.runNow', { name })
     await this.#change(name, ScheduleAction.RUN_NOW, options)
   }
 
@@ -121,6 +133,7 @@ export class ScheduleAdmin {
    * or token is revoked. Throws `UPGRADE_REQUIRED` if any node is too old to support schedule owners.
    */
   async adopt(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'schedules.adopt', { name })
     await this.#change(name, ScheduleAction.ADOPT, options)
   }
 

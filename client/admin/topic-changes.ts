@@ -207,6 +207,7 @@ function configsOf(options: CreateTopicOptions): Record<string, string> {
   if (options.durability !== undefined) configs['durability'] = options.durability
   if (options.partitioner !== undefined) configs['partitioner'] = options.partitioner
   const { retention } = options
+  if (typeof retention === 'object') checkKnown(retention, { age: true, bytes: true }, '`retention`')
   const { age, bytes } = typeof retention === 'object' ? retention : { age: retention, bytes: undefined }
   if (age !== undefined) configs['retention.ms'] = String(age)
   if (bytes !== undefined) configs['retention.bytes'] = String(bytes)

@@ -4,7 +4,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/transaction_admin.ts'
 import { type TransactionState, UNFINISHED_STATES } from '../../protocol/transaction-states.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { checkKnown } from '../known-options.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import type { AdminCall } from './admin-call.ts'
 import { change } from './changes.ts'
@@ -148,7 +148,9 @@ export class TransactionAdmin {
    * Describes one producer. `unavailable` lists the partitions that may be missing from `openPartitions`. Throws
    * `TRANSACTIONAL_ID_NOT_FOUND` if the producer does not exist or the caller may not describe it.
    */
-  async describe(ref: TransactionRef, { signal }: AdminCall = {}): Promise<TransactionDescription & Pick<TransactionList, 'unavailable'>> {
+  async describe(ref: TransactionRef, options: AdminCall = {}): Promise<TransactionDescription & Pick<TransactionList, 'unavailable'>> {
+    checkCall(options, 'transactions.describe')
+    const { signal } = options
     const producer = await this.#find(ref, signal)
     const { rows, unavailable } = await this.#open({ producerIds: [producer.producerId] }, signal)
     return { ...descriptionOf(producer.producerId, producer, rows), unavailable }

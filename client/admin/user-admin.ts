@@ -4,6 +4,8 @@ import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
 import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
+import { checkNames } from '../arguments.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 
 export interface UserCall {
   readonly signal?: AbortSignal
@@ -48,6 +50,7 @@ export class UserAdmin {
 
   /** Lists all users that have a password, a token or an ACL, sorted by name. */
   async list(options: UserCall = {}): Promise<UserInfo[]> {
+    checkCall(options, 'users.list')
     const { users } = await this.#client.call('describeUsers', { users: [] }, options)
     return users.map(({ user, passwords, tokens, ruleCount }) => ({
       user,
@@ -67,6 +70,7 @@ export class UserAdmin {
    * this call does not send the password. Sessions that use the old password end.
    */
   async setPassword(user: string, password: string, options: UserCall = {}): Promise<void> {
+    checkCall(options, 'users.setPassword', { user, password })
     if (password === '') throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', 'the password is empty')
     const { saltForAll } = await import('../auth/password-salting.ts')
     const set = await saltForAll(user, password, this.#client.runtime.random)
@@ -75,11 +79,14 @@ export class UserAdmin {
 
   /** Deletes a user with its passwords, tokens, ACLs and quotas. Throws `UNKNOWN_USER`. */
   async delete(user: string, options: UserCall = {}): Promise<void> {
+    checkCall(options, 'users.delete', { user })
     await change(this.#client, 'removeUsers', { users: [user] }, { signal: options.signal, errorOf, notFound: 'UNKNOWN_USER' })
   }
 
   /** Creates a token that authenticates as the user. The token cannot be retrieved again. Without `expires`, it does not expire. */
   async createToken(user: string, name: string, options: UserCall & { readonly expires?: Time } = {}): Promise<string> {
+    checkNames({ user, name })
+    checkKnown(options, { expires: true, signal: true }, 'users.createToken')
     const expiresMs = options.expires === undefined ? 0 : parseTime(options.expires, this.#client.runtime.clock.now())
     return (await change(this.#client, 'createToken', { user, name, expiresMs }, { signal: options.signal })).token
   }
@@ -89,6 +96,8 @@ export class UserAdmin {
    * not expire. The default `name` is random.
    */
   async createAccessKey(user: string, options: UserCall & { readonly name?: string; readonly expires?: Time } = {}): Promise<AccessKey> {
+    checkNames({ user })
+    checkKnown(options, { name: true, expires: true, signal: true }, 'users.createAccessKey')
     const { clock, random } = this.#client.runtime
     const { name = `sqs-${Buffer.from(random.bytes(6)).toString('hex')}`, expires, signal } = options
     const expiresMs = expires === undefined ? 0 : parseTime(expires, clock.now())
@@ -97,6 +106,7 @@ export class UserAdmin {
 
   /** Revokes a token or an access key. Clients that use it lose access. Throws `UNKNOWN_USER` if the user has no token with that name. */
   async deleteToken(user: string, name: string, options: UserCall = {}): Promise<void> {
+    checkCall(options, 'users.deleteToken', { user, name })
     await change(this.#client, 'removeToken', { user, name }, { signal: options.signal, notFound: 'UNKNOWN_USER' })
   }
 }

@@ -2,11 +2,11 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { PushDescription as WireDescription, PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
-import { showNumber } from '../arguments.ts'
+import { checkNames, showNumber } from '../arguments.ts'
 import type { AdminCall } from './admin-call.ts'
 import { change } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
+import { checkCall, checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 import { withJson } from '../json-form.ts'
 
@@ -129,6 +129,7 @@ export class PushAdmin {
    * `SUBSCRIPTION_ALREADY_EXISTS` if a different webhook has this name.
    */
   async create(name: string, options: CreatePushOptions): Promise<{ readonly secret: string | undefined }> {
+    checkNames({ name })
     checkKnown(options, KNOWN_CREATE, 'a webhook')
     const { topic, url, secret: givenSecret, start = 'latest', filter = [], headers = {}, signal } = options
     checkChoice(start, ['latest', 'earliest'], 'start')
@@ -147,6 +148,7 @@ export class PushAdmin {
 
   /** Changes the given settings of a webhook. */
   async update(name: string, options: UpdatePushOptions): Promise<void> {
+    checkNames({ name })
     checkKnown(options, KNOWN_UPDATE, 'a webhook update')
     const { url, filter, headers = {}, takeOwnership, signal } = options
     const conditions = filter && { conditions: [...filter] }
@@ -155,46 +157,53 @@ export class PushAdmin {
   }
 
   /** Replaces the signing secret and resolves with the new one. For 24 hours, requests are also signed with the previous secret. */
-  async rotateSecret(name: string, { signal }: AdminCall = {}): Promise<string> {
+  async rotateSecret(name: string, options: AdminCall = {}): Promise<string> {
+    checkCall(options, 'push.rotateSecret', { name })
     const newSecret = this.#newSecret()
-    await change(this.#client, 'updateSubscription', { name, filter: undefined, headers: {}, newSecret }, { signal })
+    await change(this.#client, 'updateSubscription', { name, filter: undefined, headers: {}, newSecret }, options)
     return newSecret
   }
 
   /** Lists the webhooks, sorted by name. */
-  async list({ signal }: AdminCall = {}): Promise<PushDescription[]> {
-    const { subscriptions } = await this.#client.call('listSubscriptions', { name: '' }, { signal })
+  async list(options: AdminCall = {}): Promise<PushDescription[]> {
+    checkCall(options, 'push.list')
+    const { subscriptions } = await this.#client.call('listSubscriptions', { name: '' }, options)
     return subscriptions.map(descriptionOf)
   }
 
   /** Returns the settings and delivery status of a webhook. */
-  async describe(name: string, { signal }: AdminCall = {}): Promise<PushDescription> {
-    const { subscriptions } = await this.#client.call('listSubscriptions', { name }, { signal })
+  async describe(name: string, options: AdminCall = {}): Promise<PushDescription> {
+    checkCall(options, 'push.describe', { name })
+    const { subscriptions } = await this.#client.call('listSubscriptions', { name }, options)
     const [found] = subscriptions
     if (found === undefined) throw new TidemarkError('UNKNOWN_SUBSCRIPTION')
     return descriptionOf(found)
   }
 
   /** Pauses delivery until `resume` is called. */
-  async pause(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await change(this.#client, 'pauseSubscription', { name }, { signal })
+  async pause(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'push.pause', { name })
+    await change(this.#client, 'pauseSubscription', { name }, options)
   }
 
   /** Resumes delivery. Also cancels all backoffs, so that failed records are retried immediately. */
-  async resume(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await change(this.#client, 'resumeSubscription', { name }, { signal })
+  async resume(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'push.resume', { name })
+    await change(this.#client, 'resumeSubscription', { name }, options)
   }
 
   /** Sends a test request without a record, and resolves with the result. */
-  async test(name: string, { signal }: AdminCall = {}): Promise<Pick<PushAttempt, 'status' | 'tookMs' | 'problem'>> {
-    const { attempt } = await this.#client.call('testSubscription', { name }, { signal })
+  async test(name: string, options: AdminCall = {}): Promise<Pick<PushAttempt, 'status' | 'tookMs' | 'problem'>> {
+    checkCall(options, 'push.test', { name })
+    const { attempt } = await this.#client.call('testSubscription', { name }, options)
     const { status = 0, tookMs = 0, problem = '' } = attempt ?? {}
     return { status: status || undefined, tookMs, problem: problem || undefined }
   }
 
   /** Deletes a webhook. Its delivery progress is kept, so a new webhook with the same name continues where this one stopped. */
-  async delete(name: string, { signal }: AdminCall = {}): Promise<void> {
-    await change(this.#client, 'deleteSubscription', { name }, { signal, notFound: 'UNKNOWN_SUBSCRIPTION' })
+  async delete(name: string, options: AdminCall = {}): Promise<void> {
+    checkCall(options, 'push.delete', { name })
+    await change(this.#client, 'deleteSubscription', { name }, { ...options, notFound: 'UNKNOWN_SUBSCRIPTION' })
   }
 
   #newSecret(): string {

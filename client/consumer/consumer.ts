@@ -3,7 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { checkKnown } from '../known-options.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 import type { ConsumerOptions, Message, PartitionLag, PartitionPosition, PositionLike } from '../types.ts'
 import { type MessageBatch, streamOf } from './messages.ts'
@@ -13,7 +13,7 @@ import { portionsOf, Reader, type TakenBatch } from './reader.ts'
 import { type ConsumerSettings, consumerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 import { withJson } from '../json-form.ts'
-import { checkFunction, checkObjects, SIGNAL_ONLY, warnUnknown } from '../arguments.ts'
+import { checkFunction, checkObjects } from '../arguments.ts'
 
 /** The interval between checks for new partitions and stalls. */
 export const WATCH_EVERY_MS = 10_000
@@ -136,7 +136,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
 
   /** Fetches the end offsets from the leaders and returns the lag of each partition. */
   async lag(options: { readonly signal?: AbortSignal } = {}): Promise<PartitionLag[]> {
-    warnUnknown(this.#client.warnings, 'lag', options, SIGNAL_ONLY)
+    checkCall(options, 'lag')
     await this.#start()
     const uncommitted = this.#options.uncommitted || undefined
     const partitions = this.#reader.partitions.map(({ topic, partition, nextOffset }) => ({

@@ -34,7 +34,8 @@ import type {
 } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { checkPosition, toOffset } from '../consumer/positions.ts'
-import { checkFunction, checkObjects, SIGNAL_ONLY, warnUnknown } from '../arguments.ts'
+import { checkFunction, checkObjects } from '../arguments.ts'
+import { checkCall, checkChoice } from '../known-options.ts'
 
 /** A member of a consumer group with effectively-once delivery to topics. Its offsets are committed only by the transactions of `run`. */
 export interface TransactionalConsumer<K, V>
@@ -93,10 +94,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
   /** Adds an event listener, and returns a function that removes it. If a listener throws or rejects, the consumer fails. */
   on<Name extends keyof GroupEvents>(name: Name, listener: GroupListener<Name>): () => void {
     checkFunction(listener, 'the listener')
-    if (!Object.hasOwn(GROUP_EVENTS, name)) {
-      const problem = `the event ${JSON.stringify(name)} is never emitted; valid events: ${Object.keys(GROUP_EVENTS).join(', ')}`
-      this.#client.warnings.warn('TIDEMARK_IGNORED_OPTION', `group ${this.group}`, problem)
-    }
+    checkChoice(name, Object.keys(GROUP_EVENTS), 'the event')
     return this.#emitter.on(name, listener)
   }
 
@@ -143,7 +141,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
    */
   async run(handler: GroupHandler<K, V>, options: RunOptions = {}): Promise<void> {
     checkFunction(handler, 'the handler of run')
-    checkRunOptions(options, this.#settings.delivery, this.#client.warnings)
+    checkRunOptions(options, this.#settings.delivery)
     const { signal } = options
     const stop = (): void => {
       this.#session.stopReason ??= signal?.reason
@@ -225,8 +223,8 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
   }
 
   /** The lag of the group in this member's partitions, in records and in time. */
-  lag(options: { readonly signal?: AbortSignal } = {}): Promise<GroupPartitionLag[]> {
-    warnUnknown(this.#client.warnings, 'lag', options, SIGNAL_ONLY)
+  async lag(options: { readonly signal?: AbortSignal } = {}): Promise<GroupPartitionLag[]> {
+    checkCall(options, 'lag')
     return lagOf(this.#session.calls, this.positions(), options.signal)
   }
 

@@ -1,6 +1,6 @@
 /** Implements `GroupConsumer.run`: calls a handler for each message, concurrently where the ordering allows. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { showNumber, type Warner, warnIfScalar } from '../arguments.ts'
+import { showNumber } from '../arguments.ts'
 import type { UndecodableHandler } from '../consumer/messages.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { nextOffsetsOf, type TakenBatch } from '../consumer/reader.ts'
@@ -44,10 +44,10 @@ export function plainProcessor<K, V>(session: GroupSession<K, V>, handler: Group
 }
 
 /** Throws `USAGE` for an invalid option. Called before the member joins its group. */
-export function checkRunOptions(options: RunOptions, delivery: Delivery, warnings: Warner): void {
+export function checkRunOptions(options: RunOptions, delivery: Delivery): void {
   checkKnown(options, KNOWN_OPTIONS, 'run')
-  warnIfScalar(warnings, 'run', options)
   const { concurrency = 1, ordering = 'partition' } = options
+  checkChoice(ordering, ['partition', 'key'], 'ordering')
   checkChoice(options.onFailure ?? 'stop', ['stop', 'dead-letter'], 'onFailure')
   if (!Number.isInteger(concurrency) || concurrency < 1)
     throw new TidemarkError('USAGE', `concurrency is ${showNumber(concurrency)}, expected 1 or more`)
@@ -55,8 +55,6 @@ export function checkRunOptions(options: RunOptions, delivery: Delivery, warning
   // still queued.
   if (delivery === 'at-most-once' && ordering === 'key')
     throw new TidemarkError('USAGE', "at-most-once delivery requires ordering 'partition', not 'key'")
-  if (ordering !== 'partition' && ordering !== 'key')
-    warnings.warn('TIDEMARK_IGNORED_OPTION', 'run', `ordering is ${JSON.stringify(ordering)}, expected partition or key; using partition`)
 }
 
 export async function runHandler<K, V>(

@@ -37,7 +37,7 @@ import type { GroupBatch, GroupMessage } from './types.ts'
 import { GroupWarnings } from './warnings.ts'
 import { findStuck, findUncommitted } from './watchdog.ts'
 import { withJson } from '../json-form.ts'
-import { warnUnknown } from '../arguments.ts'
+import { checkKnown } from '../known-options.ts'
 
 /** The minimum time that `close` allows for the final commits. */
 const LAST_COMMIT_MS = 2000
@@ -362,9 +362,9 @@ export class GroupSession<K, V> {
     for (const work of this.#inFlight) if (work.assigned === assigned) this.warnings.interrupted(work, 'rebalanceTimeout')
   }
 
-  #commitWithOptions(work: Work, options: { readonly metadata?: string } | undefined): Promise<void> {
-    warnUnknown(this.#client.warnings, 'commit', options, { metadata: true })
-    return this.commit(work, options?.metadata)
+  async #commitWithOptions(work: Work, options: { readonly metadata?: string } = {}): Promise<void> {
+    checkKnown(options, { metadata: true }, 'commit')
+    return this.commit(work, options.metadata)
   }
 
   #deliverable<Item extends object>(item: Item, work: Work): Item & Deliverable {

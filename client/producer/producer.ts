@@ -21,8 +21,9 @@ import { type EncodedRecord, encodeRecord, encodeRecords, isEncoded, isMany, pre
 import { SendGroup } from './send-group.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
-import { checkRecords, checkSendOptions } from './record-checks.ts'
-import { argumentError, SIGNAL_ONLY, warnUnknown } from '../arguments.ts'
+import { checkRecords, RECORD_FIELD_HINTS } from './record-checks.ts'
+import { argumentError } from '../arguments.ts'
+import { checkCall, checkKnown } from '../known-options.ts'
 
 /**
  * The maximum age of the cached metadata on which `enqueue` rejects an invalid record. If the metadata is older, `enqueue` returns false
@@ -106,8 +107,8 @@ export class Producer implements AsyncDisposable {
       this.#checkOpen()
       if (signal?.aborted) throw cancelled(signal, 'failed')
       const ref = refOf(topic)
-      checkRecords(this.#client.warnings, ref, records)
-      if (options !== undefined) checkSendOptions(this.#client.warnings, 'send', options, SIGNAL_ONLY)
+      checkRecords(ref, records)
+      if (options !== undefined) checkKnown(options, { signal: true }, 'send', RECORD_FIELD_HINTS)
       const isSingle = !isMany(records)
       const group = new SendGroup(isSingle ? 1 : records.length, isSingle, signal && this.#pipeline.sender.withdrawals?.track())
       let sent = group.promise
@@ -128,12 +129,12 @@ export class Producer implements AsyncDisposable {
    * Delivery failures are reported to `onFailure` and by the next `flush`. The topic's codecs must be synchronous.
    */
   enqueue<K, V>(topic: WrittenTopic<K, V>, record: OutgoingRecord<NoInfer<K>, NoInfer<V>>): boolean
-  enqueue<K, V>(topic: WrittenTopic<K, V>, record: OutgoingRecord<K, V>, options?: unknown): boolean {
+  enqueue<K, V>(topic: WrittenTopic<K, V>, record: OutgoingRecord<K, V>, options?: object): boolean {
     this.#checkOpen()
     const ref = refOf(topic)
     if (Array.isArray(record)) throw argumentError('the record of enqueue', record, 'one record')
-    checkRecords(this.#client.warnings, ref, record)
-    if (options !== undefined) checkSendOptions(this.#client.warnings, 'enqueue', options, {})
+    checkRecords(ref, record)
+    if (options !== undefined) checkKnown(options, {}, 'enqueue', RECORD_FIELD_HINTS)
     const info = this.#client.lastKnownTopic(ref.name)
     const schemas = typeof topic === 'string' ? undefined : prepareRecord(this.#client, ref, record)
     if (info === undefined || schemas !== undefined || this.#pipeline.blocked.mustWait(ref.name)) {
@@ -163,7 +164,7 @@ export class Producer implements AsyncDisposable {
    * `UNKNOWN_TOPIC`, `BUFFER_FULL` or `CANCELLED`.
    */
   async ready(options: { readonly topic?: string | { readonly name: string }; readonly signal?: AbortSignal } = {}): Promise<void> {
-    warnUnknown(this.#client.warnings, 'ready', options, { topic: true, signal: true })
+    checkKnown(options, { topic: true, signal: true }, 'ready')
     const { topic, signal } = options
     this.#checkOpen()
     const condition = this.#enqueueCondition
@@ -188,7 +189,7 @@ export class Producer implements AsyncDisposable {
    * since the last `flush`.
    */
   async flush(options: { readonly signal?: AbortSignal } = {}): Promise<void> {
-    warnUnknown(this.#client.warnings, 'flush', options, SIGNAL_ONLY)
+    checkCall(options, 'flush')
     await untilAborted(this.#pipeline.blocked.drained(), options.signal)
     this.#pipeline.sender.flushOpenBatches()
     await this.#pipeline.accumulator.flushed(options.signal)

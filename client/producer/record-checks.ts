@@ -1,9 +1,10 @@
 /**
  * Finds mistakes in the arguments of a write. A record may be a consumed message or have unrelated fields, so only the fields that look like
- * record options cause a warning.
+ * record options are refused.
  */
+import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
-import { argumentError, describeType, isObject, type Warner, warnUnknown } from '../arguments.ts'
+import { argumentError, isObject } from '../arguments.ts'
 import type { OutgoingRecord } from '../types.ts'
 
 /** For each optional field of a record, the names that other libraries or a guess would give it. */
@@ -15,6 +16,11 @@ const SYNONYMS: Readonly<Record<Exclude<keyof OutgoingRecord<never, never>, 'val
   delay: /^(delay|(deliver|run|start|send)(after|in)$)/,
   deliverAt: /^(deliver|run|send|scheduled?)at(ms)?$/,
 }
+
+/** Advice for the fields of a record that are passed as options of the call. */
+export const RECORD_FIELD_HINTS: Readonly<Record<string, string>> = Object.fromEntries(
+  Object.keys(SYNONYMS).map((field) => [field, `set \`${field}\` in the record`]),
+)
 
 /** Options that other job queues set for each job. */
 const JOB_OPTIONS = /^(attempts|retries|backoff|priority|jobid|repeat|ttl|expiration|opts)$/
@@ -33,44 +39,32 @@ interface Destination {
   readonly name: string
 }
 
-/** Checks a record or an array of records. Throws `USAGE` if one is not an object. */
-export function checkRecords(warnings: Warner, topic: Destination, records: unknown): void {
-  if (!Array.isArray(records)) checkRecord(warnings, topic, records)
-  else for (const record of records) checkRecord(warnings, topic, record)
+/** Checks a record or an array of records. Throws `USAGE` if one is not an object, or has a misnamed field. */
+export function checkRecords(topic: Destination, records: unknown): void {
+  if (!Array.isArray(records)) checkRecord(topic, records)
+  else for (const record of records) checkRecord(topic, record)
 }
 
-/** Warns about unknown options after the records, which are often meant as fields of the record. */
-export function checkSendOptions(warnings: Warner, call: string, options: unknown, known: object): void {
-  warnUnknown(warnings, call, options, known, adviceFor)
-}
-
-function checkRecord(warnings: Warner, topic: Destination, record: unknown): void {
+function checkRecord(topic: Destination, record: unknown): void {
   if (!isObject(record)) throw argumentError(`a record for ${topic.name}`, record, 'an object such as { key, value }')
   const { value, headers } = record
   // Encoding rejects this record. It may be a large buffer, whose indexes must not be enumerated.
   if (value === undefined) return
-  if (headers !== undefined) checkHeaders(warnings, topic.name, headers)
+  if (headers !== undefined) checkHeaders(topic.name, headers)
   // The other fields of a consumed message come from the library.
   if (record['rawKey'] !== undefined && record['toJSON'] !== undefined) return
   for (const name in record) {
     if (name === 'value' || name === 'key' || name === 'headers' || name === 'partition') continue
     const suspicion = suspicionOf(name)
     if (suspicion === null || record[name] === undefined || record[suspicion.field ?? 'rawKey'] !== undefined) continue
-    const problem = `the record field ${JSON.stringify(name)} has no effect; ${suspicion.advice}`
-    warnings.warn('TIDEMARK_IGNORED_OPTION', `topic ${topic.name}`, problem)
+    const problem = `a record for ${topic.name} has the unknown field ${JSON.stringify(name)}; ${suspicion.advice}`
+    throw new TidemarkError('USAGE', problem, { outcome: 'failed' })
   }
 }
 
-function checkHeaders(warnings: Warner, topic: string, headers: unknown): void {
+function checkHeaders(topic: string, headers: unknown): void {
   if (Array.isArray(headers) ? headers.every(Array.isArray) : isObject(headers) || headers === false) return
-  const expected = 'an object, a Map, or an array of [name, value] pairs'
-  if (headers === null || (Array.isArray(headers) && headers.some((entry) => typeof entry !== 'string' && !Array.isArray(entry))))
-    throw argumentError(`\`headers\` of a record for ${topic}`, headers, expected)
-  warnings.warn('TIDEMARK_LOSSY_VALUE', `topic ${topic}`, `\`headers\` is ${describeType(headers)}, expected ${expected}`)
-}
-
-function adviceFor(name: string): string | undefined {
-  return suspicionOf(name)?.advice
+  throw argumentError(`\`headers\` of a record for ${topic}`, headers, 'an object, a Map, or an array of [name, value] pairs')
 }
 
 function suspicionOf(name: string): Suspicion | null {

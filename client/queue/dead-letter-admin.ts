@@ -13,6 +13,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Message } from '../types.ts'
+import { checkQueueName } from './settings.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 
@@ -107,6 +108,7 @@ export class DeadLetterAdmin {
 
   /** Counts the dead letters that have not been redriven or dropped, and calls `onLetter` for each. Changes nothing. */
   async list(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
+    checkOptions(options)
     return new Pager(this.#client, 'listDeadLetters', queue, { ...options, dryRun: true }).run()
   }
 
@@ -145,7 +147,7 @@ class Pager {
     checkOptions(options)
     this.#client = client
     this.#rpc = call
-    this.#queue = queue
+    this.#queue = checkQueueName(queue)
     this.#options = options
   }
 

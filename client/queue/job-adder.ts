@@ -126,7 +126,7 @@ export class JobAdder {
       const nowMs = this.#client.runtime.clock.now()
       const given = { key, value, headers, partition } as OutgoingRecord<unknown, unknown>
       const job = checkJobOptions(options, nowMs)
-      checkRecords(this.#client.warnings, this.#ref, given)
+      checkRecords(this.#ref, given)
       return { job, record: withOwnBytes([encodeRecord(this.#client, this.#ref, given, nowMs)], [given])[0] as Entry['record'], unwritten }
     } catch (error) {
       throw withOutcome(TidemarkError.from(error), 'failed')

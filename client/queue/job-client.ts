@@ -5,14 +5,13 @@ import { parseJobId } from '../../protocol/jobs/job-ids.ts'
 import { isFinalState, JOB_STATE_NAMES, type JobStateName, missingResultError, reasonWithCause } from '../../protocol/jobs/job-states.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { checkKnown, type KnownOptions } from '../known-options.ts'
+import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
 import { decodeField } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
 import { idsUnsupportedError, jobPollsOf, selectJobs } from './job-polls.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { exactInteger } from '../consumer/positions.ts'
-import { SIGNAL_ONLY, warnUnknown, warnIfScalar } from '../arguments.ts'
 
 /** Identifies a job. The receipt of `send` and a delivered job both have these fields. */
 export interface JobId {
@@ -89,7 +88,7 @@ export class JobClient<Result> {
   }
 
   async status(job: JobId | string, options: Pick<ResultOptions, 'signal'>): Promise<JobStatus<Result>> {
-    warnUnknown(this.#client.warnings, 'queue.status', options, SIGNAL_ONLY)
+    checkCall(options, 'queue.status')
     const { signal } = options
     const { partition, offset, id } = this.#check(job)
     const request = { ...this.#queue, partition, ...selectJobs([id ?? offset]), maxWaitMs: 0, finishedOnly: false, listsDependencies: true }
@@ -100,7 +99,6 @@ export class JobClient<Result> {
 
   async result(job: JobId | string, options: ResultOptions): Promise<Result> {
     checkKnown(options, KNOWN_RESULT, 'result')
-    warnIfScalar(this.#client.warnings, 'queue.result', options)
     const { partition, offset, id } = this.#check(job)
     const { timeout, onProgress, signal } = options
     const timeoutMs = timeout === undefined ? undefined : parseDuration(timeout, 'timeout')
@@ -133,7 +131,7 @@ export class JobClient<Result> {
   }
 
   async cancel(job: JobId | string, options: CancelJobOptions): Promise<boolean> {
-    warnUnknown(this.#client.warnings, 'queue.cancel', options, KNOWN_CANCEL)
+    checkKnown(options, KNOWN_CANCEL, 'queue.cancel')
     const { signal, freeDedupe } = options
     const response = await this.#client.call('cancelJob', { ...this.#queue, ...this.#check(job), freeDedupe }, { signal })
     checkFreed(options, response)
@@ -142,7 +140,7 @@ export class JobClient<Result> {
   }
 
   async retry(job: JobId | string, options: Pick<ResultOptions, 'signal'>): Promise<boolean> {
-    checkKnown(options, SIGNAL_ONLY, 'retry')
+    checkCall(options, 'retry')
     // The request names the failure, so that repeating it cannot retry a later one.
     const { state, finishedAt: failedMs } = await this.status(job, options)
     if (state === 'failed') await this.#client.call('retryJob', { ...this.#queue, ...this.#check(job), failedMs }, options)
@@ -150,7 +148,7 @@ export class JobClient<Result> {
   }
 
   async runNow(job: JobId | string, options: Pick<ResultOptions, 'signal'>): Promise<boolean> {
-    checkKnown(options, SIGNAL_ONLY, 'runNow')
+    checkCall(options, 'runNow')
     return (await this.#client.call('runJobNow', { ...this.#queue, ...this.#check(job) }, options)).applied
   }
 

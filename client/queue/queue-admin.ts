@@ -11,14 +11,16 @@ import { allOf } from '../../runtime/concurrently.ts'
 import { Attempts, change } from '../admin/changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
-import { checkKnown, type KnownOptions } from '../known-options.ts'
+import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
 import { callLeader, partitionError } from '../leader-calls.ts'
 import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
 import { checkFreed } from './job-client.ts'
+import { checkQueueName } from './settings.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
 import { exactInteger } from '../consumer/positions.ts'
+import { checkSelection, checkWholeNumbers } from '../arguments.ts'
 
 /** The state of a queue in one partition. */
 export interface QueueDescription {
@@ -117,11 +119,9 @@ export class QueueAdmin {
   }
 
   /** Describes queues by partition: all of them, or those of a topic or a group. */
-  async describe({
-    topic = '',
-    group = '',
-    signal,
-  }: Partial<QueueName> & { readonly signal?: AbortSignal } = {}): Promise<QueueDescription[]> {
+  async describe(options: Partial<QueueName> & { readonly signal?: AbortSignal } = {}): Promise<QueueDescription[]> {
+    checkKnown(options, { topic: true, group: true, signal: true }, 'queues.describe')
+    const { topic = '', group = '', signal } = options
     const { queues } = await this.#client.call('describeQueues', { topic, group }, { signal })
     return queues.map(({ oldestAgeMs, startOffset, error, ...queue }) =>
       withJson({
@@ -135,10 +135,14 @@ export class QueueAdmin {
 
   /** Returns the oldest unfinished jobs of a partition without leasing them. */
   async peek(
-    { topic, group }: QueueName,
+    queue: QueueName,
     partition: number,
-    { max = 10, signal }: { readonly max?: number; readonly signal?: AbortSignal } = {},
+    options: { readonly max?: number; readonly signal?: AbortSignal } = {},
   ): Promise<PeekedJob[]> {
+    checkKnown(options, { max: true, signal: true }, 'queues.peek')
+    checkWholeNumbers({ partition })
+    const { max = 10, signal } = options
+    const { topic, group } = checkQueueName(queue)
     const { jobs } = await callLeader(this.#client, { topic, partition }, { signal }, async (connection, options) => {
       const response = await connection.call('peekJobs', { group, topic, partition, maxJobs: max }, options)
       if (response.error !== undefined) throw partitionError(response.error)
@@ -148,7 +152,10 @@ export class QueueAdmin {
   }
 
   /** Ends the backoff of all delayed jobs, and a pause after `RateLimited`. Use it after fixing the cause of their failure. */
-  async retryNow(name: QueueName, { signal }: { readonly signal?: AbortSignal } = {}): Promise<void> {
+  async retryNow(queue: QueueName, options: { readonly signal?: AbortSignal } = {}): Promise<void> {
+    checkCall(options, 'queues.retryNow')
+    const name = checkQueueName(queue)
+    const { signal } = options
     const attempts = new Attempts({ signal })
     await attempts.run(async () => {
       const partitions = await this.describe({ ...name, ...(signal && { signal }) })
@@ -173,9 +180,12 @@ export class QueueAdmin {
 
   /** Discards all waiting jobs, and returns their number. Leased jobs are not affected. With `freeDedupe`, the jobs can be added again. */
   async purge(
-    { topic, group }: QueueName,
+    queue: QueueName,
     options: { readonly partitions?: readonly number[]; readonly freeDedupe?: boolean; readonly signal?: AbortSignal } = {},
   ): Promise<number> {
+    checkKnown(options, { partitions: true, freeDedupe: true, signal: true }, 'queues.purge')
+    checkSelection(options.partitions, 'partitions')
+    const { topic, group } = checkQueueName(queue)
     const { partitions = [], signal } = options
     const attempts = new Attempts({ signal })
     const request = { topic, group, partitions: [...partitions], freeDedupe: options.freeDedupe }
@@ -190,9 +200,11 @@ export class QueueAdmin {
    * group reads the topic, the delayed records are kept instead. Consumers without a group are not detected.
    */
   async purgeCompletely(
-    { topic, group }: QueueName,
+    queue: QueueName,
     options: { readonly freeDedupe?: boolean; readonly signal?: AbortSignal } = {},
   ): Promise<Readonly<Record<'purged' | 'delayedCancelled' | 'delayedKept', number>>> {
+    checkKnown(options, { freeDedupe: true, signal: true }, 'queues.purgeCompletely')
+    const { topic, group } = checkQueueName(queue)
     const request = { topic, group, partitions: [], complete: true, freeDedupe: options.freeDedupe }
     const { partitions, delayedCancelled, delayedKept = 0, ...response } = await change(this.#client, 'purgeQueues', request, options)
     checkFreed(options, response)
@@ -208,10 +220,11 @@ export class QueueAdmin {
    * reset to 0. Returns the new start offset of each partition. Rejects with `NON_EMPTY_GROUP` while jobs are leased.
    */
   async reset(
-    { topic, group }: QueueName,
+    queue: QueueName,
     target: QueueResetTarget,
     options: QueueResetOptions = {},
   ): Promise<{ readonly partition: number; readonly offset: bigint }[]> {
+    const { topic, group } = checkQueueName(queue)
     checkKnown(options, KNOWN_RESET, 'a queue reset')
     const { partitions = [], dryRun = false, signal } = options
     if (options.partitions?.length === 0) return []
@@ -226,23 +239,23 @@ export class QueueAdmin {
    * Replaces the filter of a queue, which need not exist yet. `[]` removes the filter. The new filter applies to the records that the queue
    * has not read yet. Rejects with `NON_EMPTY_GROUP` while the queue has workers.
    */
-  async setFilter(
-    { topic, group }: QueueName,
-    filter: string | readonly string[],
-    { signal }: { readonly signal?: AbortSignal } = {},
-  ): Promise<void> {
+  async setFilter(queue: QueueName, filter: string | readonly string[], options: { readonly signal?: AbortSignal } = {}): Promise<void> {
+    checkCall(options, 'queues.setFilter')
+    const { topic, group } = checkQueueName(queue)
     if (filter === undefined || filter === null)
       throw new TidemarkError('USAGE', 'setFilter requires a filter; pass [] to remove the filter')
     const target = { $case: 'filter' as const, value: { conditions: [...Filter.from(filter).conditions] } }
     const request = { topic, group, partitions: [], dryRun: false, target }
-    await change(this.#client, 'resetQueue', request, { signal }).catch((error: unknown) => {
+    await change(this.#client, 'resetQueue', request, options).catch((error: unknown) => {
       throw explainRefusedPolicy(TidemarkError.from(error))
     })
   }
 
   /** Deletes the state of the queue, but not its records or dead letters. Rejects with `NON_EMPTY_GROUP` while it has workers. */
-  async delete({ topic, group }: QueueName, { signal }: { readonly signal?: AbortSignal } = {}): Promise<void> {
-    await change(this.#client, 'deleteQueue', { topic, group }, { signal, notFound: 'GROUP_ID_NOT_FOUND' })
+  async delete(queue: QueueName, options: { readonly signal?: AbortSignal } = {}): Promise<void> {
+    checkCall(options, 'queues.delete')
+    const { topic, group } = checkQueueName(queue)
+    await change(this.#client, 'deleteQueue', { topic, group }, { ...options, notFound: 'GROUP_ID_NOT_FOUND' })
   }
 }
 

@@ -1,7 +1,6 @@
 /** Reads a topic as a queue: each record is a job that is leased to one worker of the group at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
-import { warnIfScalar } from '../arguments.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type Codec, type CodecLike, codecOf, type ReadTopic, refOf, type TopicRef } from '../topic.ts'
@@ -148,8 +147,6 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
 
   /** Runs the sessions of one call until `signal` aborts or one of them ends. */
   async #run(sessions: readonly WorkSession<K, V>[], executor: Executor<K, V>, options: WorkOptions<K, V>): Promise<void> {
-    warnIfScalar(this.#client.warnings, 'work', options)
-    warnIfScalar(this.#client.warnings, '`retry` of work', options.retry)
     const { signal } = options
     const stop = (): void => {
       for (const session of sessions) void session.close(signal?.reason)
@@ -169,7 +166,6 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
    */
   async *receive(options: ReceiveOptions = {}): AsyncGenerator<ReceivedJob<K, V, Returned>, void, undefined> {
     const receiving = receiveSettings(options)
-    warnIfScalar(this.#client.warnings, 'receive', options)
     const { signal } = options
     const session = new ReceiveSession(this.#client, this.#ref, {
       ...receiving,

@@ -13,7 +13,7 @@ import type { Lease } from './lease.ts'
 import { leaseMs, pauseMs, retryDelayMs, type ReceiveSettings, type WorkerSettings } from './settings.ts'
 import type { ReceivedJob } from './types.ts'
 import { Worker } from './worker.ts'
-import { warnUnknown } from '../arguments.ts'
+import { checkKnown } from '../known-options.ts'
 
 const LAST_SETTLEMENTS_MS = 2000
 
@@ -160,7 +160,7 @@ export class ReceiveSession<K, V> {
         return settle(JobOutcome.DONE)
       },
       retry: async (options = {}) => {
-        warnUnknown(this.#client.warnings, 'job.retry', options, { after: true, reason: true })
+        checkKnown(options, { after: true, reason: true }, 'job.retry')
         lease.stack = stackWithCauses(options.reason)
         return settle(JobOutcome.RETRY, { afterMs: retryDelayMs(options.after ?? 0, 'after'), reason: reasonOf(options.reason) })
       },

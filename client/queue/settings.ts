@@ -4,7 +4,7 @@ import { Filter } from '../../protocol/filter.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import { type JobLimits, ORDERINGS, type Ordering, PAUSE_MAX_MS, parseLimits, WEIGHT_MAX } from '../../protocol/jobs/queue-policy.ts'
 import { type Duration, formatDuration, parseDuration } from '../../protocol/units.ts'
-import { showNumber } from '../arguments.ts'
+import { argumentError, showNumber } from '../arguments.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Codec } from '../topic.ts'
 import type { BatchOptions, PriorityOptions, QueueName, QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
@@ -83,6 +83,14 @@ const KNOWN_RECEIVE: KnownOptions<ReceiveOptions> = {
   signal: true,
 }
 
+/** Returns the topic and group of a queue. Throws `USAGE` if one is missing, which a node could read as every topic or group. */
+export function checkQueueName(queue: QueueName): QueueName {
+  if (typeof queue?.topic !== 'string' || typeof queue.group !== 'string') throw argumentError('the queue', queue, '{ topic, group }')
+  if (queue.topic === '' || queue.group === '')
+    throw new TidemarkError('USAGE', 'the topic or the group of the queue is empty', { outcome: 'failed' })
+  return { topic: queue.topic, group: queue.group }
+}
+
 /** Validates the options of a queue. Throws `USAGE`, `INVALID_GROUP_ID` or `INVALID_REQUEST` for an invalid option. */
 export function checkQueue(options: QueueOptions): void {
   checkKnown(options, KNOWN_QUEUE, 'a queue')
@@ -100,8 +108,8 @@ export function checkQueue(options: QueueOptions): void {
 
 /** Validates the options of `Queue.work` and applies defaults. Throws `USAGE` or `INVALID_CONFIG` for an invalid option. */
 export function workSettings<K, V>(options: WorkOptions<K, V>): WorkSettings {
-  const { retry = {}, concurrency = 1, delivery = 'at-least-once' } = options
   checkKnown(options, KNOWN_WORK, 'work')
+  const { retry = {}, concurrency = 1, delivery = 'at-least-once' } = options
   checkKnown(retry, KNOWN_RETRY, 'retry')
   checkChoice(delivery, ['at-least-once', 'effectively-once'], 'delivery')
   return {

@@ -13,7 +13,7 @@ import { TableFormat } from './format.ts'
 import type { TableEvents, TableListener, TableOptions, TableWriteOptions } from './types.ts'
 import { TableView } from './view.ts'
 import { TableWriter } from './writer.ts'
-import { checkFunction, warnIfScalar } from '../arguments.ts'
+import { checkFunction } from '../arguments.ts'
 
 const KNOWN_OPTIONS: KnownOptions<TableOptions> = { maxBytes: true, filter: true, keys: true, signal: true }
 const KNOWN_WRITE_OPTIONS: KnownOptions<TableWriteOptions> = { headers: true, signal: true }
@@ -169,7 +169,6 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
 
   #checkWritable(options: TableWriteOptions): void {
     checkKnown(options, KNOWN_WRITE_OPTIONS, 'a write to a table')
-    warnIfScalar(this.#host.client.warnings, 'a write to a table', options)
     if (this.#closing !== undefined) throw this.#closedError()
   }
 

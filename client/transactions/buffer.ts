@@ -10,8 +10,8 @@ import { refOf, type WrittenTopic } from '../topic.ts'
 import type { Message, OutgoingRecord } from '../types.ts'
 import { type Enlistable, isEnlistable } from './enlistment.ts'
 import type { Transaction } from './types.ts'
-import { checkRecords } from '../producer/record-checks.ts'
-import { warnUnknown } from '../arguments.ts'
+import { checkRecords, RECORD_FIELD_HINTS } from '../producer/record-checks.ts'
+import { checkKnown } from '../known-options.ts'
 
 /** The approximate memory use of a buffered record's objects. Without it, the limit would not bound a buffer of tiny records. */
 const RECORD_OBJECT_BYTES = 256
@@ -91,13 +91,13 @@ export class TransactionBuffer implements Transaction {
     this.#fail(closedError())
   }
 
-  send<K, V>(topic: WrittenTopic<K, V>, records: OutgoingRecord<K, V> | readonly OutgoingRecord<K, V>[], options?: unknown): Promise<void> {
+  send<K, V>(topic: WrittenTopic<K, V>, records: OutgoingRecord<K, V> | readonly OutgoingRecord<K, V>[], options?: object): Promise<void> {
     if (this.#isClosed) return Promise.reject(closedError())
     try {
       if (this.#failure !== undefined) throw this.#failure
       const ref = refOf(topic)
-      checkRecords(this.#client.warnings, ref, records)
-      if (options !== undefined) warnUnknown(this.#client.warnings, 'tx.send', options, {})
+      checkRecords(ref, records)
+      if (options !== undefined) checkKnown(options, {}, 'tx.send', RECORD_FIELD_HINTS)
       const given = isMany(records) ? records : [records]
       if (given.some(({ delay, deliverAt }) => delay !== undefined || deliverAt !== undefined))
         throw new TidemarkError('USAGE', `a record for ${ref.name} has delay or deliverAt, which a transaction does not support`)

@@ -61,9 +61,9 @@ export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
   const [text, setText] = useState('')
   const [topic, setTopic] = useState('')
   const target = targetOf(kind, text)
-  const selection = topic === '' ? [] : [{ topic }]
+  const selection = topic === '' ? {} : { topics: [{ topic }] }
   const resetOffsets = async (dryRun: boolean): Promise<readonly Result[]> => {
-    const request = { group, topics: selection, dryRun, ...target }
+    const request = { group, ...selection, dryRun, ...target }
     return (await call('Groups', 'resetOffsets', request, { node: await coordinatorOf(group) })).partitions
   }
   const preview = useLoaded(async () => (target === undefined ? [] : await resetOffsets(true)), [kind, text, topic], 0)

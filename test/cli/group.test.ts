@@ -191,6 +191,7 @@ describe('group', () => {
     expect(JSON.parse(done.stdout)).toEqual([{ topic, partition: 0, from: null, to: 4, member: null }])
     expect(done.stderr).toMatch(/^undo: \S+ --bootstrap \S+ group delete newcomers --topic fresh:0 --yes\n$/)
     expect((await cli(['consume', topic, '-g', 'newcomers', '-n', '1'])).stdout).toBe('4\n')
+    expect((await cli(['group', 'delete', 'newcomers', '--topic', 'fresh:', '--yes'])).stderr).toContain('lists no partitions')
     expect(await cli(['group', 'delete', 'newcomers', '--topic', 'fresh:0', '--yes'])).toMatchObject({ code: 0 })
     expect(await cli(['group', 'reset', 'nobody', '--to', 'earliest', '--yes'])).toMatchObject({ code: 3 })
   })

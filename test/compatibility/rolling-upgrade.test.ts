@@ -273,7 +273,7 @@ it.for(RELEASES)('upgrades three secured nodes from $version under load and lose
       node.sources = ROOT
       await node.start()
       await expect.poll(() => outOfSync(root)).toEqual([])
-      await root.admin.cluster.electLeaders([])
+      await root.admin.cluster.electLeaders('all')
       await expectUserManagement(upgrade, `user-${index}`)
       await expectProgress(upgrade, `${index + 1} upgraded nodes`)
     }

@@ -57,7 +57,7 @@ it('new features wait for the last node, older schedules are adopted, and a down
     node.sources = sources
     await node.start()
     await expect.poll(() => outOfSync(root)).toEqual([])
-    await admin.cluster.electLeaders([])
+    await admin.cluster.electLeaders('all')
   }
   const expectAllRun = async (): Promise<void> => {
     const sinceMs = Date.now()

@@ -68,7 +68,7 @@ async function recoverCluster(cell: Cell, cluster: SimCluster, operator: Operato
   )
   await cluster.run(probe)
   // Read from the damaged node, to check its repaired replicas.
-  await cluster.run(tm.admin.cluster.electLeaders([]))
+  await cluster.run(tm.admin.cluster.electLeaders('all'))
   await until(
     () => partitionsOf(cluster).every(({ topic }) => cluster.partitionOf(cluster.node(DAMAGED), topic)?.isLeader),
     'it does not lead',
@@ -102,7 +102,7 @@ async function recoverSingle(cell: Cell, cluster: SimCluster, operator: Operator
   must(await operator.until(() => isScrubbed(cluster), RECOVERY_MS), `the node does not recover: ${problemsOf(cluster).join('; ')}`)
   // The manual's procedure for a restored directory that holds the only replica.
   if (operator.refusals.some(({ code }) => code === 'DATA_DIR_OUTDATED'))
-    await cluster.run(cluster.openClient().tm.admin.cluster.electLeaders([], { unclean: true }))
+    await cluster.run(cluster.openClient().tm.admin.cluster.electLeaders('all', { unclean: true }))
   const isReported = (): boolean => problemsOf(cluster).some((problem) => /(RECORDS_LOST|CORRUPT_LOG): \S+-0\b/.test(problem))
   if (isReported()) return 'reported'
   const difference = await differenceFrom(cell.state.acknowledged, cluster).catch(String)

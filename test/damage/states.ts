@@ -105,7 +105,7 @@ async function lastRun(first: SavedCluster, { scope, how }: Stop, print: Print, 
   const { tm, process } = cluster.openClient()
   const isInSync = (): boolean => partitionsOf(cluster).every(({ isr }) => isr.length === cluster.nodes.length)
   must(await cluster.until(isInSync, 30_000), 'the undamaged replicas are not in sync')
-  await cluster.run(tm.admin.cluster.electLeaders([]))
+  await cluster.run(tm.admin.cluster.electLeaders('all'))
   await cluster.run(writeRound(tm, process.timers, ROUND_COUNT - 2))
   await atBackup?.(cluster)
   if (scope === 'staggered') await stopNodes(cluster, [cluster.node(2)], how)

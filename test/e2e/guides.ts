@@ -21,7 +21,7 @@ export async function checkNestGuide(project: RunOptions): Promise<void> {
   await application.said(/successfully started/)
   await checkReport(env.PORT)
   await application.stop()
-  expect(application.output).not.toMatch(/ERROR|killed:|TIDEMARK_IGNORED_OPTION/)
+  expect(application.output).not.toMatch(/ERROR|killed:/)
 }
 
 /** `project` has Next.js and the package installed. */

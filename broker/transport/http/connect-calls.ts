@@ -20,6 +20,7 @@ import { methodOf } from '../grpc/lazy-service.ts'
 import { decodeRequest } from '../grpc/requests.ts'
 import { loadService } from '../grpc/services.ts'
 import { httpMethods } from './connect-methods.ts'
+import { checkSelections } from './empty-selections.ts'
 import { accessOf, contextOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
 import { parseJson } from './json.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
@@ -61,7 +62,9 @@ export class ConnectCalls {
     const access = path === `${PREFIX}${AUTHENTICATE}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
     const isJson = isJsonCall(request)
     const body = await exchange.body.read(bytesMaxOf(path, this.#broker.config.limits.requestBytesMax))
-    const bytes = isJson ? messages.encodeRequest(parseJson(body)) : body
+    const json = isJson ? parseJson(body) : undefined
+    const bytes = isJson ? messages.encodeRequest(json) : body
+    if (isJson) checkSelections(path.slice(PREFIX.length), json)
     const context = connectContext(exchange, this.#broker, access)
     const response = await this.#call(context, path, bytes)
     if (isJson) replyJson(exchange, 200, messages.decodeResponse(response))

@@ -75,7 +75,12 @@ export async function planQuotas(
   })
   const quotas = changed.map(({ quota }) => quota)
   for (const batch of inRequests(quotas, BATCH_SIZE)) await validate(planner, batch)
-  return [changed.map(({ quota, change }) => ({ changes: [change], run: () => admin.set(quota.subject, quota, call) }))]
+  return [
+    changed.map(({ quota, change }) => ({
+      changes: [change],
+      run: () => admin.set(quota.subject, { produce: quota.produce, consume: quota.consume }, call),
+    })),
+  ]
 }
 
 function rate(bytes: number | null | undefined): string {

@@ -84,7 +84,7 @@ export class Lab {
   async untilBalanced(): Promise<void> {
     await times(3, 3, (at) => this.http(at, '/healthz'))
     const isBalanced = async (): Promise<boolean> => {
-      await this.tm.admin.cluster.electLeaders([])
+      await this.tm.admin.cluster.electLeaders('all')
       const topics = await this.tm.admin.listTopics()
       return topics.every(({ partitions }) => partitions.every(({ leader, replicas, isr }) => leader === replicas[0] && isr.length === 3))
     }

@@ -14,7 +14,7 @@ it('keeps the records on the disks while one node has another store, and archive
     await leader.stop()
     await leader.start(store.options().start)
     await expect.poll(async () => (await cluster.admin.admin.describeTopic('orders')).partitions[0]?.isr, FAST).toHaveLength(3)
-    await cluster.admin.admin.cluster.electLeaders([])
+    await cluster.admin.admin.cluster.electLeaders('all')
     await expect.poll(() => cluster.leaderOf('orders'), FAST).toBe(leader)
   }
   const status = () => cluster.tm.admin.archive.status({ topics: ['orders'] })

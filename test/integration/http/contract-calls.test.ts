@@ -63,6 +63,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect(await call(cluster, name, {}), name).toMatchObject({ status: 501, body: { code: 'unimplemented' } })
   })
 
+  it('refuses an empty selection, which protobuf would turn into all', async () => {
+    const requests = [
+      ['Queues/PurgeQueues', { topic: 'a', group: 'a', partitions: [] }],
+      ['Queues/ResetQueue', { topic: 'a', group: 'a', latest: true, partitions: [] }],
+      ['Groups/ResetOffsets', { group: 'a', shift: 1, topics: [] }],
+      ['Groups/DeleteOffsets', { group: 'a', topics: [{ topic: 'a', partitions: [] }] }],
+      ['Cluster/ElectLeaders', { topics: [] }],
+      ['Mirrors/PromoteMirror', { name: 'a', topics: [] }],
+      ['Access/RemoveRules', { filters: [{}] }],
+    ] as const
+    const refused = { status: 400, body: { message: expect.stringMatching(/empty list|without fields/) } }
+    for (const [name, request] of requests) expect(await call(cluster, name, request), name).toMatchObject(refused)
+  })
+
   it('reports which field of a request is invalid', async () => {
     const wrong: [request: unknown, message: string][] = [
       [{ topics: [{ name: 'a', partitions: 'many' }] }, 'CreateTopic.partitions: expected number (uint32), got "many"'],

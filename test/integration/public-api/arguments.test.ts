@@ -1,4 +1,4 @@
-/** Mistakes in arguments fail or warn before anything is written or consumed. */
+/** Mistakes in arguments fail before anything is written or consumed. */
 import { beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import {
   json,
@@ -42,19 +42,16 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await tm.producer().ready({ topic: name })
     warnings = []
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation((...[message, , code]: unknown[]) => {
-      if (/IGNORED_OPTION|LOSSY_VALUE/.test(String(code))) warnings.push(String(message))
+      if (code === 'TIDEMARK_LOSSY_VALUE') warnings.push(String(message))
     })
     return () => warn.mockRestore()
   })
 
-  it('warns about a number or a boolean in place of options, and names a string in place of a number', async () => {
+  it('refuses a number, a boolean or a signal in place of options, and names a string in place of a number', async () => {
     const queue = tm.queue(name, { group: name })
-    await tm.admin.createTopic(`${name}-other`, 3 as never)
-    await queue.work(() => {}, { retry: false as never, signal: AbortSignal.abort() })
-    expect(warnings).toEqual([
-      'admin.createTopic: ignored 3 in place of an options object',
-      '`retry` of work: ignored false in place of an options object',
-    ])
+    await expect(tm.admin.createTopic(`${name}-other`, 3 as never)).rejects.toThrow('are a number, expected an object')
+    await expect(queue.work(() => {}, { retry: false as never })).rejects.toThrow('the options of retry are a boolean')
+    await expect(tm.admin.deleteTopic(name, AbortSignal.abort() as never)).rejects.toMatchObject(USAGE)
     await expect(queue.work(() => {}, { concurrency: '4' as never })).rejects.toThrow('concurrency is the string "4"')
   })
 
@@ -72,19 +69,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(warnings.splice(0)).toEqual(texts.map((text) => expect.stringContaining(text)))
   }
 
-  it.for(Object.keys(SENDS))('%s rejects what cannot work, and warns about what has no effect', async (path) => {
+  it.for(Object.keys(SENDS))('%s rejects what cannot work or would have no effect', async (path) => {
     const send = SENDS[path] as (...args: unknown[]) => Promise<unknown>
     await expect(send({ topic: name, messages: [{ value: 'x' }] })).rejects.toMatchObject(USAGE)
     for (const record of [undefined, null, 'x', { value: 'x', headers: null }, { value: 'x', headers: [{ key: 'a', value: 'b' }] }])
       await expect(send(name, record)).rejects.toMatchObject(USAGE)
     await expect(send(name, { value: { id: 1 } })).rejects.toThrow('use a codec such as json()')
     await expect(send(topic(name, { value: json(dateSchema(false)) }), { value: { at: new Date() } })).rejects.toThrow('conversion to JSON')
+    await expect(send(name, { value: 'x' }, { delay: '1h' })).rejects.toThrow('has no option "delay"; set `delay` in the record')
+    await expect(send(name, { value: 'x', delayMs: 1000 })).rejects.toThrow('unknown field "delayMs"; set `delay`')
+    await expect(send(name, { value: 'x', haeders: {} })).rejects.toThrow('set `headers`')
+    await expect(send(name, { value: 'x', priority: 1 })).rejects.toThrow('records have no job options')
+    await expect(send(name, { value: 'x', headers: 'a=b' })).rejects.toMatchObject(USAGE)
     expect(await written()).toEqual([])
 
-    await send(name, { value: 'x' }, { delay: '1h' })
-    expectWarnings('the option "delay" has no effect')
-    await send(name, { value: 'x', delayMs: 1000, haeders: {}, priority: 1 })
-    expectWarnings('"delayMs" has no effect; set `delay`', 'set `headers`', '"priority" has no effect')
     await send(topic(name, { value: json() }), { value: Promise.resolve(1) })
     expectWarnings('does not store the contents of an instance of Promise')
 
@@ -92,7 +90,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const unrelated = { value: 'x', id: 1, createdAt: 0, day: 1, keyword: '', deliveredAt: 0, delayMs: undefined }
     for (const record of [message, { ...message, attempts: 1 }, JSON.parse(JSON.stringify(message)), unrelated]) await send(name, record)
     expectWarnings()
-    expect(await written()).toHaveLength(7)
+    expect(await written()).toHaveLength(5)
   })
 
   it.for([false, true])('other writes reject a value that cannot be read back (asynchronous schema: %s)', async (isAsync) => {
@@ -127,12 +125,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     for (const options of [{ start: new Date() }, { start: { offset: 1 } }, { start: 'earliest', end: 'latest' }])
       expect(() => tm.consumer(name, options as never)).toThrow(expect.objectContaining(USAGE))
     for (const value of ['json', json, dateSchema(false)]) expect(() => topic(name, { value: value as never })).toThrow('the value codec')
-    member.on('crash' as never, () => {})
-    await member.run(() => void member.close(), { ordering: 'none' as never })
-    expectWarnings('"crash" is never emitted', 'using partition')
+    expect(() => member.on('crash' as never, () => {})).toThrow('the event is "crash"')
+    await expect(member.run(() => {}, { ordering: 'none' as never })).rejects.toThrow('ordering is "none"')
+    await member.run(() => void member.close())
   })
 
-  it('jobs warn about an unknown retry option and a lossy result, and accept an error as the reason', async () => {
+  it('jobs refuse an unknown retry option, warn about a lossy result, and accept an error as the reason', async () => {
     const queue = tm.queue(name, { group: name, results: json() })
     const receipt = await tm.producer().send(name, { value: 'x' })
     for await (const job of queue.receive({ lease: '1h' })) {
@@ -140,11 +138,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         await job.ack(new Map([[1, 2]]))
         break
       }
-      if (job.attempt === 1) await job.retry({ delay: '1h' } as never)
-      else await job.reject(new Error('invalid') as never).then(() => tm.producer().send(name, { value: 'y' }))
+      await expect(job.retry({ delay: '1h' } as never)).rejects.toThrow('job.retry has no option "delay"')
+      await job.reject(new Error('invalid') as never).then(() => tm.producer().send(name, { value: 'y' }))
     }
     await expect(queue.result(receipt)).rejects.toThrow('invalid')
-    expectWarnings('job.retry: the option "delay" has no effect', 'an instance of Map')
+    expectWarnings('an instance of Map')
   })
 
   it.for([false, true])('every write of JSON warns about a nested Map, Set or promise (lossless: %s)', async (lossless) => {
@@ -168,14 +166,57 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expectWarnings('an instance of Set', 'an instance of Map')
   })
 
-  it('admin calls warn about unknown options, and refuse a dry run that they do not support', async () => {
-    const dryRun = { dryRun: true } as never
-    await expect(tm.admin.deleteTopic(name, dryRun)).rejects.toMatchObject(USAGE)
-    await expect(tm.admin.groups.resetOffsets(name, 'latest', { dryrun: true } as never)).rejects.toThrow('did you mean dryRun?')
-    await tm.admin.describeTopic(name, dryRun)
-    await tm.admin.alterConfigs(name, { 'retention.ms': '1' } as never)
-    await tm.admin.schedules.create(name, { to: name, value: 'x', cron: '@yearly', timezone: 'Europe/Berlin' } as never)
-    expectWarnings('"dryRun" has no effect', 'valid options: set, reset', '"timezone" has no effect')
+  it('admin calls refuse a misnamed option or an empty selection, and change nothing', async () => {
+    const { admin } = tm
+    const queue = { topic: name, group: name }
+    const group = `${name}-readers`
+    await tm.producer().send(name, { value: 'x' })
+    await admin.queues.reset(queue, 'earliest')
+    await admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic: name }] })
+    const noPartitions = [{ topic: name, partitions: [] }]
+    const calls = [
+      () => admin.deleteTopic(name, { dryRun: true } as never),
+      () => admin.alterConfigs(name, { 'retention.ms': '1' } as never),
+      () => admin.createTopic(`${name}-other`, { retention: { ms: '1y' } as never }),
+      () => admin.schedules.create(name, { to: name, value: 'x', cron: '@yearly', timezone: 'Europe/Berlin' } as never),
+      () => admin.users.createToken(name, name, { expiresIn: '1h' } as never),
+      () => admin.quotas.set({ user: name, client: name } as never, { produce: 1 }),
+      () => admin.rules.remove([{ user: undefined } as never]),
+      () => admin.queues.purge(queue, { partition: 1 } as never),
+      () => admin.queues.purge(queue, { partitions: [] }),
+      () => admin.queues.purge({ topic: name } as never),
+      () => admin.groups.resetOffsets(group, 'latest', { topic: 'other' } as never),
+      () => admin.groups.resetOffsets(group, 'latest', { topics: [] }),
+      () => admin.groups.resetOffsets(group, 'latest', { topics: noPartitions }),
+      () => admin.groups.resetOffsets(group, 'latest', { topics: [{ topic: name, partition: 1 } as never] }),
+      () => admin.groups.deleteOffsets(group, noPartitions),
+      () => admin.cluster.electLeaders([], { unclean: true }),
+      () => admin.cluster.electLeaders(noPartitions, { unclean: true }),
+      () => admin.cluster.reassign(name, 0, []),
+    ]
+    for (const call of calls) await expect(call(), String(call)).rejects.toMatchObject({ ...USAGE, outcome: 'failed' })
+    expect(await admin.groups.offsets(group)).toMatchObject([{ offset: 0n }])
+    expect(await admin.queues.purge(queue)).toBe(1)
+  })
+
+  it('every admin call refuses an unknown option', async () => {
+    const calls = callsOf(await openHandles(tm, name, 'flags')).filter(({ path }) => path.includes('admin.'))
+    const unknown = { topic: name, group: name, wrong: 1 }
+    const accepted: string[] = []
+    for (const { path, owner, name: method } of calls) {
+      const messages: string[] = []
+      for (const args of [[], [name], [name, name], [name, name, name], [name, 0, [1]], [{ topic: name, group: name }]])
+        try {
+          const result = await owner[method]?.(...args, unknown, unknown, unknown)
+          await (result as Partial<AsyncGenerator> | undefined)?.next?.()
+        } catch (error) {
+          messages.push(String(error))
+          if (/has no option/.test(String(error))) break
+        }
+      if (!/has no option/.test(messages.join())) accepted.push(path)
+    }
+    expect(calls.length).toBeGreaterThan(90)
+    expect(accepted).toEqual([])
   })
 
   it('no call reports a wrong argument as a TypeError or as INTERNAL', async () => {

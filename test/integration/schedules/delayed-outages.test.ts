@@ -63,7 +63,7 @@ async function changeLeader(id: string): Promise<void> {
   const next = cluster.nodes.find((node) => node !== leader && node.running !== undefined) as TestNode
   const replicas = [next, ...cluster.nodes.filter((node) => node !== next)].map(({ nodeId }) => nodeId)
   await admin.cluster.reassign(SCHEDULED_TOPIC, shard, replicas)
-  await expect.poll(() => admin.cluster.electLeaders([]).then(() => cluster.leaderOf(SCHEDULED_TOPIC, shard))).toBe(next)
+  await expect.poll(() => admin.cluster.electLeaders('all').then(() => cluster.leaderOf(SCHEDULED_TOPIC, shard))).toBe(next)
 }
 
 it('a new leader keeps cancellations, ids and the order, and does not cancel records whose delivery has begun', async () => {

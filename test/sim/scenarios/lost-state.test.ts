@@ -52,7 +52,7 @@ it('the only replica of a controller without its identity file can be elected', 
     node.join = others.map(({ nodeId }) => nodeId)
     node.start()
     await s.until('it has joined', () => s.cluster.isWhole)
-    await s.cluster.run(s.admin.cluster.electLeaders([], { unclean: true }))
+    await s.cluster.run(s.admin.cluster.electLeaders('all', { unclean: true }))
   }))
 
 it('a controller exits and keeps its metadata if a restored directory has elected a leader without it', () =>

@@ -158,7 +158,7 @@ async function takeCopies({ tm, nodes }: SecuredProcesses, store: string, direct
     for (const maxMs of [2000, 2000]) await copyAfter(maxMs, false)
     await victim.untilReady()
     await expect.poll(() => outOfSync(tm), { interval: 200 }).toEqual([])
-    await tm.admin.cluster.electLeaders([])
+    await tm.admin.cluster.electLeaders('all')
   }
   return copies
 }
