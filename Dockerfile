@@ -9,13 +9,13 @@
 # To use more than two cores, set TIDEMARK_CORES=all and TIDEMARK_ADVERTISE, and publish one port per node: see docs/operations/cores.md.
 
 # The package is platform-independent, so it is built on the native platform even when the image targets another.
-FROM --platform=$BUILDPLATFORM node:24-bookworm-slim AS pack
+FROM --platform=$BUILDPLATFORM node:26-bookworm-slim AS pack
 WORKDIR /src
 COPY . .
 # Builds and packs dist/. Build dependencies stay in this stage.
 RUN mkdir /packed /app && npm pack --pack-destination /packed && tar -xzf /packed/*.tgz -C /app --strip-components=1 && cp package-lock.json /app/
 
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 COPY --from=pack /app/ /app/
 # Installs the exact versions in the lock file. None of these packages needs an install script.
 RUN cd /app && npm ci --omit=dev --ignore-scripts && npm cache clean --force \

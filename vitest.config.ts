@@ -39,8 +39,7 @@ export default defineConfig({
   test: {
     pool: 'forks',
     // Node runs the TypeScript itself, as in production, and caches the compiled modules.
-    // The oldest supported Node, on which the TLS tests run too, cannot strip types.
-    experimental: { viteModuleRunner: !process.features.typescript, nodeLoader: false },
+    experimental: { viteModuleRunner: false, nodeLoader: false },
     execArgv: process.env['TIDEMARK_MUTANT'] === undefined ? [] : ['--import', new URL('test/sim/mutants/inject.ts', import.meta.url).href],
     setupFiles: ['test/support/setup.ts'],
     // With more workers than cores, the nodes under test compete for CPU time and miss their heartbeats.

@@ -10,14 +10,11 @@ const require = module.createRequire(import.meta.url)
 const { existsSync } = require('node:fs')
 const source = new URL('./main.ts', import.meta.url)
 const isClone = existsSync(source)
-// The minimum Node.js version. Running from a Git clone requires a newer one than the built package does.
-const needed = isClone ? [24, 12] : [22, 15]
-const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
-if (major < needed[0] || (major === needed[0] && minor < needed[1])) {
+if (Number.parseInt(process.versions.node, 10) < 26) {
   const advice = isClone ? 'Run ./tidemark, which uses its own Node' : 'Install a newer Node'
-  console.error(`error: tidemark needs Node ${needed.join('.')} or newer, this is ${process.versions.node}. ${advice}.`)
+  console.error(`error: tidemark needs Node 26 or newer, this is ${process.versions.node}. ${advice}.`)
   process.exit(1)
 }
-module.enableCompileCache?.()
+module.enableCompileCache()
 const { main } = isClone ? await import(source.href) : require('./main.cjs')
 await main(process.argv)

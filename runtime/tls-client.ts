@@ -31,7 +31,7 @@ export class TlsClient {
 
   /** Opens a new TLS connection. */
   connect(host: string, port: number, onread: net.OnReadOpts): tls.TLSSocket {
-    // Node.js 22.15 ignores the `noDelay` option here. With Nagle's algorithm, the second of two small writes can wait 40 ms.
+    // With Nagle's algorithm, the second of two small writes can wait 40 ms.
     return tls.connect({ ...this.#optionsFor(host), port, onread } as tls.ConnectionOptions).setNoDelay()
   }
 

@@ -2,7 +2,7 @@
  * Builds `dist/`, the contents of the npm package, and the client-only package in `dist/tidemark-client/`. The library and the server are
  * bundled into a few large files, because resolving and reading individual modules takes a third of the start-up time.
  *
- * `--check` also checks the types, against the JavaScript library of the oldest supported Node.js. That takes most of the build time and does
+ * `--check` also checks the types, including the declarations of the libraries. That takes most of the build time and does
  * not change the output, so only `.ci/run` does it.
  */
 import { rmSync } from 'node:fs'

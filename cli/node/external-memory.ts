@@ -15,9 +15,6 @@ import { totalMemoryBytes } from '../../runtime/node-memory.ts'
 /** The minimum available memory for tuning V8. With less, more frequent collections are preferable to an OOM kill. */
 const MEMORY_MIN_BYTES = 1024 * 1024 * 1024
 
-/** The oldest V8 version that supports the accounting flag. The V8 in Node 22 does not, and would print a warning. */
-const MIN_V8_VERSION = 13
-
 /** How much the heap and buffers may grow between two full collections, in percent. With 0, V8 would choose the value. */
 const GROWTH_PERCENT = 100
 
@@ -37,7 +34,6 @@ export function growthPercent(nodeCount: number, memoryBytes: number): number {
  * startup path.
  */
 export function tuneBufferAccounting(nodeCount: number): void {
-  if (Number.parseInt(process.versions.v8, 10) < MIN_V8_VERSION) return
   const require = createRequire(import.meta.url)
   const v8 = require('node:v8') as typeof import('node:v8')
   const memoryBytes = totalMemoryBytes()

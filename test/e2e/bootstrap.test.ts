@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { olderNode, root, runOk, Server, temporaryDirectory, userEnvironment } from './support.ts'
+import { environmentWithNode, fetchNode, root, runOk, Server, temporaryDirectory, UNSUPPORTED_NODE } from './support.ts'
 
 /**
  * Extracts the example commands from the welcome message, where they are indented. They include the node's address unless it is the
@@ -15,15 +15,14 @@ const printedCommands = (output: string): string[] =>
     .filter((line) => /^ {2}\S.*tidemark /.test(line))
     .map((line) => line.trim())
 
-it('a fresh clone on an old Node starts with npm start alone: its printed commands work, and the data survives a restart', async (context) => {
-  const old = await olderNode(24)
-  if (old === undefined) return context.skip('needs a Node below 24 on the PATH')
+it('a fresh clone on an old Node starts with npm start alone: its printed commands work, and the data survives a restart', async () => {
   await using directory = await temporaryDirectory()
+  const old = await fetchNode(UNSUPPORTED_NODE, directory.path)
   const clone = join(directory.path, 'clone')
   await runOk('git', ['clone', '--quiet', '--no-hardlinks', root, clone], { cwd: directory.path })
   // Disable install scripts, so that run.mjs has to download Node.js itself. The checkout that runs these tests already covers the case
   // with install scripts.
-  const env = { ...userEnvironment(), TIDEMARK_LISTEN: '127.0.0.1:0', CI: 'true', npm_config_ignore_scripts: 'true' }
+  const env = { ...environmentWithNode(old), TIDEMARK_LISTEN: '127.0.0.1:0', CI: 'true', npm_config_ignore_scripts: 'true' }
   const shell = (command: string) => runOk('sh', ['-c', command], { cwd: clone, env })
 
   let commands: string[]

@@ -124,8 +124,8 @@ export class Image {
   }
 
   #begin(text: string): void {
-    const base = /^node:24\S*(?:\s+AS\s+(\S+))?$/.exec(text)
-    if (base === null) throw new Error(`Dockerfile: FROM ${text}: only images of Node 24 are known here`)
+    const base = /^node:26\S*(?:\s+AS\s+(\S+))?$/.exec(text)
+    if (base === null) throw new Error(`Dockerfile: FROM ${text}: only images of Node 26 are known here`)
     const stage = base[1] ?? 'last'
     this.#root = join(this.#scratch, stage)
     this.#stages.set(stage, this.#root)

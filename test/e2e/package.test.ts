@@ -18,7 +18,7 @@ import {
   fetchNode,
   NEWEST_NODE,
   OLDEST_NODE,
-  olderNode,
+  UNSUPPORTED_NODE,
   root,
   run,
   runOk,
@@ -32,7 +32,7 @@ import { describeToolchains } from './toolchains.ts'
  */
 const PACKED_MAX_BYTES = 2_900_000
 
-const TOO_OLD = 'tidemark needs Node 22.15 or newer'
+const TOO_OLD = 'tidemark needs Node 26 or newer'
 
 describe('the packed package', () => {
   let directory: Awaited<ReturnType<typeof temporaryDirectory>>
@@ -175,10 +175,10 @@ describe('the packed package', () => {
     await expect.poll(async () => (await next()).stderr).toMatch(/command-\S+\.cjs was accepted/)
   })
 
-  it('reports an unsupported Node version in one sentence, from the command, the library and a bundle of it', async (context) => {
-    expect(JSON.parse(await readFile(join(installed, 'package.json'), 'utf8')).engines.node).toBe('>=22.15')
-    const old = await olderNode(22)
-    if (old === undefined) return context.skip('needs a Node below 22 on the PATH')
+  it('reports an unsupported Node version in one sentence, from the command, the library and a bundle of it', async () => {
+    expect(JSON.parse(await readFile(join(installed, 'package.json'), 'utf8')).engines.node).toBe('>=26')
+    await using download = await temporaryDirectory()
+    const old = await fetchNode(UNSUPPORTED_NODE, download.path)
     const onOld = (...args: readonly string[]) => run(old, args, { cwd: directory.path })
     const { code, stderr } = await onOld(join(installed, 'dist/cli/tidemark.mjs'), 'version')
     expect(code).toBe(1)

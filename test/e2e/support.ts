@@ -1,6 +1,5 @@
 /** Helpers for the end-to-end tests: a clean environment, child processes and temporary directories. */
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
@@ -9,7 +8,10 @@ import { fileURLToPath } from 'node:url'
 export const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
 /** The minimum Node.js version in the `engines` field of package.json. */
-export const OLDEST_NODE = '22.15.0'
+export const OLDEST_NODE = '26.0.0'
+
+/** A release that cannot run the package. The scripts of a clone start on it, and download a newer one. */
+export const UNSUPPORTED_NODE = '20.20.2'
 
 /** The newest Node.js release that the package is tested on. */
 export const NEWEST_NODE = '26.15.1'
@@ -77,16 +79,6 @@ export async function fetchNode(version: string, directory: string): Promise<str
   const options = ['--no-save', '--no-package-lock', '--ignore-scripts', '--no-audit', '--no-fund']
   await runOk('npm', ['install', '--prefix', directory, ...options, `${name}@${version}`], { cwd: directory })
   return join(directory, 'node_modules', name, 'bin/node')
-}
-
-/** Returns the system's Node.js if it is older than this major version. */
-export async function olderNode(major: number): Promise<string | undefined> {
-  for (const node of pathOutside().map((directory) => join(directory, 'node'))) {
-    if (!existsSync(node)) continue
-    const { stdout } = await run(node, ['-p', 'process.versions.node'], { cwd: tmpdir() })
-    return Number.parseInt(stdout, 10) < major ? node : undefined
-  }
-  return undefined
 }
 
 /** A temporary directory that is removed by `await using`. */

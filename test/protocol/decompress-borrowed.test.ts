@@ -184,6 +184,6 @@ it('decompresses on a machine that cannot provide the WebAssembly memory', () =>
   const module = new URL('../../protocol/compression/decompress-borrowed.ts', import.meta.url)
   const script = `import('${module.href}').then((m) => process.stdout.write(m.decompressBorrowed('snappy', Buffer.from('0308616263', 'hex'), 9)))`
   expect(
-    execFileSync(process.execPath, ['--experimental-strip-types', '--wasm-max-mem-pages=128', '-e', script], { encoding: 'utf8' }),
+    execFileSync(process.execPath, ['--wasm-max-mem-pages=128', '-e', script], { encoding: 'utf8' }),
   ).toBe('abc')
 })

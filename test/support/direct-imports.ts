@@ -4,8 +4,7 @@
  */
 import { registerHooks } from 'node:module'
 
-// If Node cannot strip types, Vite loads the sources instead.
-if (process.features.typescript && process.env['VITEST_MODE'] !== 'WATCH')
+if (process.env['VITEST_MODE'] !== 'WATCH')
   registerHooks({
     resolve(specifier, context, nextResolve) {
       if (!specifier.startsWith('.') || !specifier.endsWith('.ts')) return nextResolve(specifier, context)

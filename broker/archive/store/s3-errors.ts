@@ -131,7 +131,7 @@ export function networkError(error: unknown, origin: string, proxyVariable: stri
   if (code === 'HPE_INVALID_CONSTANT') return notS3(origin, 'it does not use HTTP')
   // Some versions of Node.js quote the proxy's URL with its password.
   const details = (message.includes(code) ? message : `${code} ${message}`.trim()).replace(/\/\/\S+@/, '//')
-  const proxyAdvice = proxyVariable === undefined ? '' : `; also check ${proxyVariable} and NO_PROXY, which need Node.js 22.21 or 24.5`
+  const proxyAdvice = proxyVariable === undefined ? '' : `; also check ${proxyVariable} and NO_PROXY`
   const advice = `check that the store is running and that archive.endpoint is correct${proxyAdvice}`
   return new TidemarkError(
     'ARCHIVE_UNAVAILABLE',

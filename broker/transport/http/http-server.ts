@@ -26,7 +26,7 @@ import { httpStatusOf } from './status.ts'
  * `node:http` is loaded with `require`, because `import` reads every property of the module, and one of those properties loads the whole
  * `fetch` implementation. That would add 13 ms and about 5 MB to startup.
  */
-const { createServer, IncomingMessage } = createRequire(import.meta.url)('node:http') as typeof http
+const { createServer } = createRequire(import.meta.url)('node:http') as typeof http
 
 const HEADERS_MAX_BYTES = 16 * 1024
 const HEADERS_TIMEOUT_MS = 10_000
@@ -41,22 +41,9 @@ const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 const HEALTH_PAGES: ReadonlySet<string> = new Set(['/livez', '/readyz', '/healthz', '/metrics', '/metrics/targets'])
 
-/**
- * Limits the `upgrade` event to WebSockets at `/ws`. Other offers, such as the `h2c` of Java's client, stay ordinary requests. The option
- * `shouldUpgradeCallback` would need Node.js 22.21.
- */
-class HttpRequest extends IncomingMessage {
-  /** Has no initializer, because the base constructor sets it. */
-  declare offersUpgrade: boolean | null
-
-  get upgrade(): boolean {
-    if (this.offersUpgrade !== true) return false
-    return this.method === 'CONNECT' || (pathOf(this) === '/ws' && this.headers.upgrade?.toLowerCase() === 'websocket')
-  }
-
-  set upgrade(isOffered: boolean | null) {
-    this.offersUpgrade = isOffered
-  }
+/** Limits the `upgrade` event to WebSockets at `/ws`. Other offers, such as the `h2c` of Java's client, stay ordinary requests. */
+function isWebSocketRequest(request: http.IncomingMessage): boolean {
+  return pathOf(request) === '/ws' && request.headers.upgrade?.toLowerCase() === 'websocket'
 }
 
 export interface HttpServer {
@@ -77,7 +64,7 @@ export function createHttpServer(node: HttpNode): HttpServer {
   })
   const server = createServer(
     {
-      IncomingMessage: HttpRequest,
+      shouldUpgradeCallback: isWebSocketRequest,
       maxHeaderSize: HEADERS_MAX_BYTES,
       // The request timeout of Node.js is disabled, because `RequestBody` applies its own timeouts.
       requestTimeout: 0,

@@ -118,9 +118,8 @@ export class TlsAcceptor {
 /**
  * Returns the TLS options of the server, with session resumption disabled if client authentication is enabled.
  *
- * A resumed handshake verifies no certificate, so a client could keep connecting after its certificate chain has expired. In addition, some
- * Node.js versions (22.15, 24.12) report a resumed TLS 1.3 session without a certificate as `authorized`. Disabling tickets is sufficient,
- * because a Node.js server has no session cache of its own.
+ * A resumed handshake verifies no certificate, so a client could keep connecting after its certificate chain has expired. Disabling tickets
+ * is sufficient, because a Node.js server has no session cache of its own.
  */
 function contextOf({ clientAuth }: TlsSettings, { contextOptions }: Certificates): tls.SecureContextOptions {
   return { ...contextOptions, ...(clientAuth !== 'none' && { secureOptions: constants.SSL_OP_NO_TICKET }) }

@@ -112,7 +112,7 @@ export class Terminal {
   /** Saves a TypeScript example to a file and returns the shell command that runs it. */
   #commandFor(program: string): string {
     this.save('example.mts', program)
-    return 'exec node --experimental-strip-types --disable-warning=ExperimentalWarning example.mts'
+    return 'exec node example.mts'
   }
 
   #start(script: string, variables: Readonly<Record<string, string>> = {}): ChildProcess {
