@@ -32,7 +32,9 @@ const POSIX_CLASSES = new Map(
 /** Throws a `SyntaxError` for a pattern that is invalid, or has no faithful translation. */
 export function compilePattern(pattern: string): RegExp {
   try {
-    return tryRegExp(pattern, 'u') ?? translate(pattern)
+    const { source, flags } = tryRegExp(pattern, 'u') ?? translate(pattern)
+    // V8 starts a pattern that ends in `$` too close to the end, so `[^a]$` misses an emoji. This empty alternative disables that shortcut.
+    return new RegExp(`${source}|^[]`, flags)
   } catch (cause) {
     const reason = (cause as Error).message.replace(/: \/.*\/\w*:/s, ':')
     throw new SyntaxError(`the pattern ${excerpt(pattern)} is not supported (${reason}); rewrite it in JavaScript's syntax`, { cause })

@@ -21,6 +21,8 @@ describe('JSON Schema patterns', () => {
     ['^(?P<digit>\\d)(?P=digit)$', '11', '12'],
     ['^\\Q.\\E[\\w-.]{,2}$', '.-', 'a-'],
     ['^(?=.*\\d){1,}{.\\_\\d}$', '{😀_1}', '{ab_1}'],
+    ['[^a-z]$', 'a😀', '😀a'],
+    ['\\P{Alnum}$', '#_😀', '#_a'],
   ])('translates %s', (pattern, valid, invalid) => {
     expect(encode({ pattern }, JSON.stringify(valid))).toBe(JSON.stringify(valid))
     expect(() => encode({ pattern }, JSON.stringify(invalid))).toThrow('must match pattern')
