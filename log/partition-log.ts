@@ -503,12 +503,12 @@ export class PartitionLog {
   }
 
   /**
-   * Runs `expireAndRoll`, then deletes the segments below `highWatermark` that exceed the retention limits and returns their count. Only
-   * the leader calls this; followers adopt its log start offset.
+   * Runs `expireAndRoll`, then deletes the segments below `highWatermark` and `limit` that exceed the retention limits and returns their
+   * count. Only the leader calls this; followers adopt its log start offset.
    */
-  async applyRetention(highWatermark: number): Promise<number> {
+  async applyRetention(highWatermark: number, limit = highWatermark): Promise<number> {
     await this.expireAndRoll()
-    return this.#retention.apply(highWatermark)
+    return this.#retention.apply(highWatermark, limit)
   }
 
   /** Returns the offset below which retention under `config` would delete records if its limits were multiplied by `share`. */

@@ -53,17 +53,18 @@ export class LogRetention {
       })
   }
 
-  /** Deletes the segments below `highWatermark` that exceed the retention limits, and returns their count. */
-  async apply(highWatermark: number): Promise<number> {
+  /** Deletes the segments below `highWatermark` and `limit` that exceed the retention limits, and returns their count. */
+  async apply(highWatermark: number, limit: number): Promise<number> {
     let deleteCount = 0
     if (this.#segments.active === undefined || !isRetentionLimited(this.#log.config)) return 0
     // Most checks find nothing to delete, and must not pause the appends.
-    const hasExpired = async (): Promise<boolean> => (await this.#findExpired(highWatermark, this.#log.config)) !== undefined
+    const hasExpired = async (): Promise<boolean> => (await this.#findExpired(highWatermark, this.#log.config, limit)) !== undefined
     await this.#writer.runIf(hasExpired, async () => {
       const { config } = this.#log
       if (!isRetentionLimited(config)) return
       const segments = this.#segments.all
-      deleteCount = await expiredSegmentCount(segments, config, highWatermark, this.#writer.writtenOffset, this.#time.atLeast() ?? 0)
+      const nowMs = this.#time.atLeast() ?? 0
+      deleteCount = await expiredSegmentCount(segments, config, highWatermark, this.#writer.writtenOffset, nowMs, limit)
       // Keep the active segment while the disk has no space for its journaled batches.
       if (deleteCount === segments.length && this.#writer.journaledBytes > 0) deleteCount--
       if (deleteCount === 0) return
@@ -88,9 +89,9 @@ export class LogRetention {
   }
 
   /** The end offset of the segments that exceed the limits of `config`, or undefined if none does. Call it only from a job of the writer. */
-  async #findExpired(highWatermark: number, config: TopicConfig): Promise<number | undefined> {
+  async #findExpired(highWatermark: number, config: TopicConfig, limit = highWatermark): Promise<number | undefined> {
     const [segments, endOffset] = [this.#segments.all, this.#writer.storedOffset]
-    const count = await expiredSegmentCount(segments, config, highWatermark, endOffset, this.#time.atLeast() ?? 0)
+    const count = await expiredSegmentCount(segments, config, highWatermark, endOffset, this.#time.atLeast() ?? 0, limit)
     return count === 0 ? undefined : (segments[count]?.baseOffset ?? endOffset)
   }
 
@@ -126,8 +127,8 @@ export class LogRetention {
 }
 
 /**
- * Counts the oldest segments that exceed the time or size limit. Only segments entirely below the high watermark qualify. The active
- * segment, which ends at `endOffset`, can expire only by age and only if it is not empty.
+ * Counts the oldest segments that exceed the time or size limit. Only segments entirely below the high watermark and `limit` qualify.
+ * The active segment, which ends at `endOffset`, can expire only by age and only if it is not empty.
  */
 export async function expiredSegmentCount(
   segments: readonly Segment[],
@@ -135,13 +136,13 @@ export async function expiredSegmentCount(
   highWatermark: number,
   endOffset: number,
   nowMs: number,
+  limit = highWatermark,
 ): Promise<number> {
   let surplusBytes = await surplusOf(segments, config, highWatermark, endOffset)
   let count = 0
   for (const [at, segment] of segments.entries()) {
     const nextBase = segments[at + 1]?.baseOffset
-    const isCommitted = (nextBase ?? endOffset) <= highWatermark
-    if (!isCommitted || segment.sizeBytes === 0) break
+    if ((nextBase ?? endOffset) > Math.min(highWatermark, limit) || segment.sizeBytes === 0) break
     const exceedsSize = nextBase !== undefined && surplusBytes >= segment.sizeBytes
     if (!exceedsSize && !(await isTooOld(segment, config, nowMs))) break
     surplusBytes -= segment.sizeBytes

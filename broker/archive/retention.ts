@@ -5,7 +5,7 @@
 import { archivedBelow, EMPTY_ARCHIVE } from '../../controller/metadata/archives.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Extent } from '../../protocol/gen/tidemark/v1/archive_records.ts'
-import { isCompacted, isRetentionLimited } from '../../protocol/settings/topic-config.ts'
+import { isCompacted, isRetentionLimited, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import type { ArchiveReader } from './archive-reader.ts'
 import { retentionStartMs } from './manifest.ts'
@@ -44,19 +44,19 @@ export class ArchiveRetention {
   }
 
   /** The offset below which records exceed `retention.ms` or `retention.bytes`, multiplied by `share`. */
-  async retentionOffset(highWatermark: number, share: number): Promise<number> {
+  async retentionOffset(highWatermark: number, share: number, config = this.#writer.partition.config): Promise<number> {
     const { log, records } = this.#writer.partition
     const start = records.logStartOffset
-    const offset = start < log.logStartOffset ? await this.#expiredInArchive(start, share).catch(ifRetriable(start)) : start
+    const offset = start < log.logStartOffset ? await this.#expiredInArchive(start, share, config).catch(ifRetriable(start)) : start
     if (offset < log.logStartOffset) return offset
-    return Math.max(offset, await log.retentionOffset(highWatermark, share))
+    return Math.max(offset, await log.retentionOffset(highWatermark, share, config))
   }
 
   /** Deletes expired records below `limit`, and frees the disk of archived records. Returns the number of deleted segments. */
-  async applyRetention(limit: number): Promise<number> {
+  async applyRetention(highWatermark: number, limit = highWatermark): Promise<number> {
     const { partition } = this.#writer
-    const { log, records, config, highWatermark } = partition
-    if (!this.#hasArchive) return log.applyRetention(limit)
+    const { log, records, config } = partition
+    if (!this.#hasArchive) return log.applyRetention(highWatermark, limit)
     await log.expireAndRoll()
     const isDropped = !config.isArchived && config.deletesArchiveOnDisable
     const expired = Math.max(Math.min(limit, await this.retentionOffset(highWatermark, 1)), isDropped ? log.logStartOffset : 0)
@@ -115,9 +115,8 @@ export class ArchiveRetention {
   }
 
   /** Returns the end of the oldest objects that exceed the limits. The size limit counts only archived records. */
-  async #expiredInArchive(start: number, share: number): Promise<number> {
-    const { services, partition } = this.#writer
-    const { config } = partition
+  async #expiredInArchive(start: number, share: number, config: TopicConfig): Promise<number> {
+    const { services } = this.#writer
     const isUnlimited = !isRetentionLimited(config) || Math.min(config.retentionMs, config.retentionBytes) === Number.POSITIVE_INFINITY
     // Waiting for a failing store would delay the retention of all other partitions.
     if (isUnlimited || !services.isActive() || services.cache.isFailing) return start

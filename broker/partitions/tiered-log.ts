@@ -14,6 +14,7 @@ import type { TimedOffset } from '../../log/segments/time-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { NO_LEADER_EPOCH } from '../../protocol/ids.ts'
 import { gapAt, skipGap } from '../../protocol/offset-gaps.ts'
+import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { emptyBatch } from './gap-batches.ts'
 
 /** What readers and retention use of a partition. Without an archive, it is the local log itself. */
@@ -27,9 +28,10 @@ export type PartitionRecords = TransactionalLog &
     | 'epochEnd'
     | 'offsetForTimestamp'
     | 'offsetOfMaxTimestamp'
+    | 'retentionOffset'
     | 'applyRetention'
     | 'deleteRecordsBefore'
-  > & { retentionOffset(highWatermark: number, share: number): Promise<number> }
+  >
 
 /** Reads the archived records of a partition. Each method rejects with a retriable error instead of waiting long for the store. */
 export interface ArchivedRecords {
@@ -190,12 +192,12 @@ export class TieredLog implements PartitionRecords {
     return archived !== undefined && archived.timestampMs >= (local?.timestampMs ?? 0) ? archived : local
   }
 
-  async retentionOffset(highWatermark: number, share: number): Promise<number> {
-    return (await this.#archive()).retention.retentionOffset(highWatermark, share)
+  async retentionOffset(highWatermark: number, share: number, config?: TopicConfig): Promise<number> {
+    return (await this.#archive()).retention.retentionOffset(highWatermark, share, config)
   }
 
-  async applyRetention(highWatermark: number): Promise<number> {
-    return (await this.#archive()).retention.applyRetention(highWatermark)
+  async applyRetention(highWatermark: number, limit?: number): Promise<number> {
+    return (await this.#archive()).retention.applyRetention(highWatermark, limit)
   }
 
   async deleteRecordsBefore(offset: number): Promise<number> {
