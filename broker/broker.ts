@@ -72,6 +72,7 @@ import type { RemoteNode } from './records/remote-node.ts'
 import { Router, type RouterParts } from './records/router.ts'
 import type { SchemaValidator } from './records/schema-check.ts'
 import type { NewRecord, WrittenRecord } from './records/topic-writer.ts'
+import { Retention } from './retention/retention.ts'
 import type { Routes } from './routes/routes.ts'
 import type { RemoteRoutes } from './routes/services.ts'
 import type { RemoteSchedules, Schedules } from './schedules/schedules.ts'
@@ -226,6 +227,7 @@ export class Broker implements PartitionServices {
   readonly producers: ProducerPool
   readonly produceBudget: ByteBudget
   readonly appendOrder: AppendOrder = new AppendOrder()
+  readonly retention: Retention = new Retention(this)
   readonly quotas: Quotas
   readonly responseMemory: ResponseMemory
   readonly readMemory: ReadMemory

@@ -13,9 +13,7 @@ const { tm, named } = cluster
 const Uploads = topic(named('uploads'), { value: json<{ file: string }>() })
 const Parts = topic(named('parts'), { value: json<{ name: string; part: number }>() })
 const Videos = topic(named('videos'), { value: json<{ name: string }>() })
-// Without this setting, retention would also delete jobs that have not finished.
-const configs = { 'retention.hold.unfinished': 'true' }
-for (const { name } of [Uploads, Parts, Videos]) await tm.admin.createTopic(name, { partitions: 1, configs })
+for (const { name } of [Uploads, Parts, Videos]) await tm.admin.createTopic(name, { partitions: 1 })
 const splitters = tm.queue(Uploads, { group: named('splitters'), results: json<{ joinId: string }>() })
 const encoders = tm.queue(Parts, { group: named('encoders'), results: 'string' })
 const joiners = tm.queue(Videos, { group: named('joiners'), results: json<{ file: string; parts: string[] }>() })

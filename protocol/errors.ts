@@ -485,8 +485,8 @@ export const ERRORS = {
     number: 1080,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'the backlog of the partition has reached backlog.max.records',
-    help: 'Retry later, add workers or consumers, or raise `backlog.max.records`. A worker that writes to its own full topic can deadlock.',
+    text: 'the backlog of the partition has reached backlog.max.records, or is filling the disk',
+    help: 'Retry later, add workers or consumers, or raise `backlog.max.records`. If disk space is low, `tidemark cluster health` names the reader that retention waits for. A worker that writes to its own full topic can deadlock.',
   },
   INVALID_SCHEMA: {
     number: 1090,

@@ -204,14 +204,14 @@ export class PartitionCopy {
     this.#goal ??= { offset: fetched.endOffset, atMs: sentMs }
   }
 
-  /** Deletes the records that the source has deleted, except those that are younger than `retentionMs`. */
+  /** Deletes the records that the source has deleted, except those that are younger than `retentionMs` or that a reader needs. */
   async followLogStart(retentionMs: number): Promise<void> {
     const { records, highWatermark, config } = this.partition
     const offset = Math.min(this.#sourceStart, highWatermark)
-    if (!this.isActive || offset <= records.logStartOffset || config.holdsUnfinished) return
+    if (!this.isActive || offset <= records.logStartOffset || config.hasStrictHold) return
     const kept =
       retentionMs > 0 ? await records.offsetForTimestamp(Math.max(0, this.#broker.time.now() - retentionMs), highWatermark) : undefined
-    const start = Math.min(offset, kept?.offset ?? offset)
+    const start = Math.min(offset, kept?.offset ?? offset, await this.#broker.retention.neededOffset(this.partition))
     if (this.isActive && start > records.logStartOffset) await records.deleteRecordsBefore(start)
   }
 
@@ -221,7 +221,7 @@ export class PartitionCopy {
     const { view, runtime, time } = this.#broker
     if (isRepartitionTopic(this.#broker, topic)) return true
     this.#checkGoal()
-    const keepsHistory = config.holdsUnfinished || Boolean(view.image.mirrors.get(this.#state?.name ?? '')?.settings?.retentionMs)
+    const keepsHistory = config.hasStrictHold || Boolean(view.image.mirrors.get(this.#state?.name ?? '')?.settings?.retentionMs)
     if (this.#wasComplete || keepsHistory)
       return this.#maySkip(`the source deleted offsets ${localEnd} to ${startOffset - 1} before they were copied`)
     if (highWatermark < localEnd) {

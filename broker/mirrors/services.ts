@@ -11,6 +11,7 @@ import type { PromoteMirrorResponse, VerifyMirrorRequest, VerifyMirrorResponse }
 import type { RemoteGroups } from '../groups/operations/groups.ts'
 import type { TopicGroupsDeps } from '../groups/topic-groups.ts'
 import type { PartitionServices } from '../partitions/services.ts'
+import type { Retention } from '../retention/retention.ts'
 import type { Router } from '../records/router.ts'
 import type { RegistryDeps, RemoteRegistry } from '../schemas/operations/registry.ts'
 import { type OpenSource, type Source, type SourceCluster, sourceError } from './source.ts'
@@ -49,6 +50,7 @@ export interface RemoteMirrors {
 export type MirrorServices = {
   readonly router: Router<RemoteMirrors & RemoteGroups & RemoteRegistry>
   readonly openSource: OpenSource
+  readonly retention: Pick<Retention, 'neededOffset'>
 } & PartitionServices &
   TopicGroupsDeps &
   RegistryDeps

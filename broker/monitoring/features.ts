@@ -15,6 +15,7 @@ import type { WebhookMonitoringDeps } from '../webhooks/monitoring.ts'
 import * as partitions from '../partitions/monitoring.ts'
 import * as deadLetters from '../queues/dead-letters/monitoring.ts'
 import * as records from '../records/monitoring.ts'
+import * as retention from '../retention/monitoring.ts'
 import * as schedules from '../schedules/monitoring.ts'
 import * as topics from '../topics/monitoring.ts'
 import * as tasks from './background-tasks.ts'
@@ -32,6 +33,7 @@ export type MonitoringDeps = PartitionServices &
   TransactionMonitoringDeps &
   WebhookMonitoringDeps &
   limits.CountLimitsDeps &
+  retention.RetentionMonitoringDeps &
   schedules.ScheduleMonitoringDeps
 
 /** The exports of a feature's `monitoring.ts`. */
@@ -65,6 +67,7 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
   webhooks: { isInUse: ({ lazyWebhooks }) => lazyWebhooks.present !== undefined, load: () => import('../webhooks/monitoring.ts') },
   mirrors: { isInUse: ({ lazyMirrors }) => lazyMirrors.present !== undefined, load: () => import('../mirrors/monitoring.ts') },
   exchanges: { isInUse: ({ lazyExchanges }) => lazyExchanges.present !== undefined, load: () => import('../exchanges/monitoring.ts') },
+  retention: always(retention),
   schedules: always(schedules),
   records: always(records),
   archive: { isInUse: ({ lazyArchive }) => lazyArchive.present !== undefined, load: () => import('../archive/monitoring.ts') },

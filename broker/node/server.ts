@@ -509,16 +509,9 @@ class Node implements RunningNode {
     return partitions
   }
 
-  #startBackgroundTasks({ partitions, counters, failingTasks, lazyQueues }: Broker): { close(): Promise<void> }[] {
+  #startBackgroundTasks({ partitions, counters, failingTasks, retention: holds }: Broker): { close(): Promise<void> }[] {
     const { retentionCheckMs, scrubPeriodMs: periodMs, limits } = this.#config
-    const retention = new RetentionLoop(
-      partitions,
-      counters,
-      failingTasks,
-      this.#runtime,
-      retentionCheckMs,
-      () => lazyQueues.present?.retentionGuard,
-    )
+    const retention = new RetentionLoop(partitions, counters, failingTasks, this.#runtime, retentionCheckMs, holds)
     const compaction = new CompactionLoop(partitions, counters.compaction, failingTasks, this.#runtime, this.#config)
     const pace = { periodMs, bytesPerSecondMax: limits.scrubBytesPerSecondMax }
     const loops = [retention, compaction, new ScrubLoop(() => partitions.open(), this.#runtime, pace, counters)]

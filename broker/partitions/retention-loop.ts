@@ -6,12 +6,14 @@ import type { FailingTasks } from '../limits/failing-tasks.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
 
-/** The hook through which queues take part in retention. They can limit which records are deleted, and account for the jobs that are. */
+/** Decides which expired records are deleted. See `../retention/`. */
 export interface RetentionHook {
   /** Called once before each pass over the partitions. */
   beginPass(): void
   /** Applies retention to the partition, and resolves with the number of deleted segments. */
   applyRetention(partition: Partition): Promise<number>
+  /** Called once after each pass. Never rejects. */
+  endPass(): Promise<void>
 }
 
 export class RetentionLoop {
@@ -19,21 +21,20 @@ export class RetentionLoop {
   readonly #runtime: Runtime
   readonly #counters: Counters
   readonly #failingTasks: FailingTasks
-  readonly #guard: () => RetentionHook | undefined
+  readonly #hook: RetentionHook
   readonly #timer: Timer
   #pass: Promise<void> | undefined
   #isClosed = false
 
-  /** `guard` returns the hook through which queues limit retention, or undefined while the cluster has no queues. */
   constructor(
     partitions: PartitionRegistry,
     counters: Counters,
     failingTasks: FailingTasks,
     runtime: Runtime,
     periodMs: number,
-    guard: () => RetentionHook | undefined,
+    hook: RetentionHook,
   ) {
-    this.#guard = guard
+    this.#hook = hook
     this.#partitions = partitions
     this.#counters = counters
     this.#failingTasks = failingTasks
@@ -53,8 +54,7 @@ export class RetentionLoop {
   }
 
   async #run(): Promise<void> {
-    const guard = this.#guard()
-    guard?.beginPass()
+    this.#hook.beginPass()
     for (const partition of this.#partitions.all()) {
       if (this.#isClosed) return
       // Skip a partition whose log is being truncated or reset, or that is out of service.
@@ -63,7 +63,7 @@ export class RetentionLoop {
       try {
         // Followers take their log start offset from the leader, so that all replicas retain the same records.
         if (isLeader) {
-          const deletedCount = await (guard?.applyRetention(partition) ?? applyWithoutQueues(partition))
+          const deletedCount = await this.#hook.applyRetention(partition)
           this.#counters.retentionDeletedSegmentCount += deletedCount
         } else await partition.log.expireAndRoll()
         this.#failingTasks.succeeded('retention', name)
@@ -76,13 +76,6 @@ export class RetentionLoop {
         this.#runtime.log.error('retention.failed', { topic, partition: partition.partition, code, error: message })
       }
     }
+    await this.#hook.endPass()
   }
-}
-
-/**
- * Applies retention while the cluster has no queues. No job can have been finished then, so a topic that is configured to retain unfinished
- * jobs keeps all of its records.
- */
-function applyWithoutQueues({ records, config, highWatermark }: Partition): Promise<number> {
-  return records.applyRetention(config.holdsUnfinished ? records.logStartOffset : highWatermark)
 }

@@ -19,6 +19,7 @@ import { DecodingFilter, type DecodingFilterDeps } from '../records/decoding-fil
 import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Transactions } from '../transactions/transactions.ts'
+import { AddedQueues } from './added-queues.ts'
 import { type PeekResult, QueueCoordinator } from './coordinator/coordinator.ts'
 import { DeadLetterWriter } from './dead-letters/writer.ts'
 import type { ScannedRange } from './state/intake.ts'
@@ -77,6 +78,7 @@ export class Queues {
   readonly search: TokenSearch
   readonly deduplicator: Deduplicator
   readonly holds: ResultHolds
+  readonly added: AddedQueues
   /** The queues with a call of `#wakeLeader` in flight, and whether another is due after it. */
   readonly #wakeUps = new Map<string, 'sent' | 'due'>()
   readonly #dependencyWaits: DependencyWaits
@@ -148,6 +150,7 @@ export class Queues {
     })
     this.deduplicator = new Deduplicator(broker)
     this.holds = new ResultHolds(broker)
+    this.added = new AddedQueues(broker)
     this.#dependencyWaits = new DependencyWaits(runtime, this.jobs, broker.router.failoverMs)
     const dependents = new Dependents(broker, { waits: this.#dependencyWaits, holds: this.holds, resolver: this.jobs, wakeLeader })
     const sweeper = new CancellationSweeper(broker, this.search)

@@ -32,7 +32,7 @@ export interface QueueLabel {
 }
 
 export function retentionRiskMessage({ group, partition }: QueueLabel, startOffset: number): string {
-  return `retention will soon delete unfinished jobs of group ${group} in ${partition}, from offset ${startOffset} on; process them, set retention.hold.unfinished=true on the topic, or delete the queue if it is no longer used`
+  return `retention will soon delete unfinished jobs of group ${group} in ${partition}, from offset ${startOffset} on; process them, raise retention.bytes or set retention.hold.unfinished=true on the topic, or delete the queue if it is no longer used`
 }
 
 export function mixedOrderingMessage({ group, partition }: QueueLabel): string {
@@ -76,8 +76,8 @@ export function warningsOf(
     warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
   }
   if (nowMs < mixedOrderingUntilMs) warnings.push({ code: 'QUEUE_ORDERING_MISMATCH', message: mixedOrderingMessage(label) })
-  if (progress.isProvisional === true) {
-    const message = `the queue of ${queue} was created by a cancellation, and no worker has requested a job from it; if the group name is mistyped, cancel the job in the right group, and run \`tidemark queue delete\` for this one`
+  if (progress.isProvisional === true && progress.totals.cancelled + state.options.cancelled.size > 0) {
+    const message = `a job of ${queue} was cancelled, but no worker has requested a job from that queue; if the group name is mistyped, cancel the job in the right group, and run \`tidemark queue delete\` for this one`
     warnings.push({ code: 'QUEUE_WITHOUT_WORKERS', message })
   }
   if (state.dead.size > 0 && deadLetterFailures.problem !== undefined) {

@@ -1,4 +1,7 @@
-/** Applies `backlog.max.records` to a produced batch. `../backlogs/` measures the backlogs, and is loaded only if a topic has a limit. */
+/**
+ * Refuses a produced batch if its topic has too many unprocessed records: for `backlog.max.records`, or for the disk (`../retention/`).
+ * `../backlogs/` measures the backlogs, and is loaded only if a topic has a limit.
+ */
 import { producerOf } from '../../log/append-checks.ts'
 import { BATCH_HEADER_BYTES, isTransactionalBatch } from '../../protocol/records/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -15,15 +18,17 @@ export interface BacklogGate {
 
 export interface BacklogCheckDeps {
   readonly lazyBacklogs: { readonly present: BacklogGate | undefined }
+  readonly retention: { refusesWrites(topic: string): boolean; writeRefusal(topic: string): TidemarkError }
 }
 
 /** Returns the error with which the leader must refuse the batch, if any. The append must follow synchronously. */
 export function backlogRefusal(
-  { lazyBacklogs }: BacklogCheckDeps,
+  { lazyBacklogs, retention }: BacklogCheckDeps,
   partition: Partition,
   batch: Buffer,
   access: Access,
 ): TidemarkError | undefined {
+  if (retention.refusesWrites(partition.topic) && !isExempt(partition, batch)) return retention.writeRefusal(partition.topic)
   const limit = partition.config.backlogMaxRecords
   if (limit === Number.POSITIVE_INFINITY) return undefined
   if (partition.log.logEndOffset - partition.records.logStartOffset < limit || isExempt(partition, batch)) return undefined

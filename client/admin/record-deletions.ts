@@ -9,13 +9,14 @@ export function recordDeletions(before: TopicConfig, after: TopicConfig): string
   const dropsArchive = (config: TopicConfig): boolean => !config.isArchived && config.deletesArchiveOnDisable
   const isCompactedSooner = (limit: 'deleteRetentionMs' | 'minCompactionLagMs'): boolean =>
     isCompacted(before) && isCompacted(after) && after[limit] < before[limit]
+  const isHoldWeakened = (before.holdsUnfinished && !after.holdsUnfinished) || (before.hasStrictHold && !after.hasStrictHold)
   return [
     ...(isLowered('retentionMs') ? [`records older than ${formatDuration(after.retentionMs)}`] : []),
     ...(isLowered('retentionBytes') ? [`the oldest records beyond ${formatSize(after.retentionBytes)} per partition`] : []),
     ...(isCompacted(after) && !isCompacted(before) ? ['all but the newest record of each key'] : []),
     ...(isCompactedSooner('deleteRetentionMs') ? [`tombstones older than ${formatDuration(after.deleteRetentionMs)}`] : []),
     ...(isCompactedSooner('minCompactionLagMs') ? [`superseded records older than ${formatDuration(after.minCompactionLagMs)}`] : []),
-    ...(before.holdsUnfinished && !after.holdsUnfinished ? ['expired records that a queue has not finished'] : []),
+    ...(isHoldWeakened ? ['expired records that a queue has not finished'] : []),
     ...(dropsArchive(after) && !dropsArchive(before) ? ['the records that are only in the archive'] : []),
   ]
 }

@@ -1,5 +1,5 @@
 /** Finds retention settings that are valid but probably a mistake: they delete every record at once, or they have no effect. */
-import { isCompacted, isRetentionLimited, parseTopicConfig, type TopicConfig } from '../../protocol/settings/topic-config.ts'
+import { HOLD_KEY, isCompacted, isRetentionLimited, parseTopicConfig, type TopicConfig } from '../../protocol/settings/topic-config.ts'
 import { formatDuration } from '../../protocol/units.ts'
 
 type Texts = Readonly<Record<string, string>>
@@ -24,7 +24,9 @@ export function needsArchive(keys: Iterable<string>): boolean {
 
 /** The warnings about a topic's `own` settings. `hasArchive` is undefined if it is not known. */
 export function retentionWarnings(own: Texts, inherited: Texts, hasArchive: boolean | undefined): string[] {
-  const config = parseTopicConfig({}, { ...inherited, ...own })
+  // An inherited hold looks like the built-in default, which is not strict.
+  const { [HOLD_KEY]: _, ...defaults } = inherited
+  const config = parseTopicConfig({}, { ...defaults, ...own })
   return LIMITS.flatMap((limit) => {
     const problems = [
       [limit.key, config[limit.total], totalProblem(config, limit)],
@@ -38,8 +40,8 @@ export function retentionWarnings(own: Texts, inherited: Texts, hasArchive: bool
 
 function totalProblem(config: TopicConfig, { total }: (typeof LIMITS)[number]): string | undefined {
   if (!isRetentionLimited(config)) return 'has no effect, because cleanup.policy does not include delete'
-  // With a hold, a minimal retention is the way to delete jobs as soon as they are finished.
-  if (config.holdsUnfinished || config[total] >= (total === 'retentionMs' ? RETENTION_MIN_MS : 1)) return undefined
+  // With a strict hold, a minimal retention is the way to delete jobs as soon as they are finished.
+  if (config.hasStrictHold || config[total] >= (total === 'retentionMs' ? RETENTION_MIN_MS : 1)) return undefined
   const when = config[total] === 0 ? 'at once' : `after ${formatDuration(config[total])}`
   return `lets every record be deleted ${when}, even if no consumer has read it; for no limit, write unlimited`
 }

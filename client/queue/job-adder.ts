@@ -25,6 +25,9 @@ import type { AddOptions } from './add-types.ts'
 
 const CLOCK_SKEW_MAX_MS = 60_000
 
+/** `PrepareJobs` creates the queue. While jobs are added, it is repeated at this interval, in case the queue was deleted. */
+const PREPARE_INTERVAL_MS = 10_000
+
 const KNOWN: KnownOptions<AddOptions<unknown>> = {
   key: true,
   headers: true,
@@ -85,7 +88,8 @@ export class JobAdder {
   readonly #lanes: Readonly<Record<'plain' | 'dependent', Lane>> = { plain: [], dependent: [] }
   /** When (monotonic) each queue was last sent as `unwritten`. */
   readonly #announcedMs = new Map<string, number>()
-  #isSupported = false
+  /** The topic whose queue `PrepareJobs` has created, and when (monotonic) to repeat the call. */
+  #created: { readonly topicId: Buffer; readonly repeatAtMs: number } | undefined
   #lastNowMs = 0
 
   constructor(client: ClusterClient, ref: TopicRef<unknown, unknown>, group: string, host: AdderHost) {
@@ -137,16 +141,27 @@ export class JobAdder {
   #build<Result>(entry: Entry, signal: AbortSignal | undefined, use: (built: BuiltJob) => Promise<Result>): Promise<Result> {
     const lane = this.#lanes[entry.job.after.length > 0 ? 'dependent' : 'plain']
     const info = this.#client.lastKnownTopic(this.#ref.name)
-    if (lane.length === 0 && info !== undefined && !(entry.record instanceof Promise) && !this.#needsCall(entry))
+    if (lane.length === 0 && info !== undefined && !(entry.record instanceof Promise) && !this.#needsCall(entry, info)) {
+      this.#keepQueue()
       return use(this.#complete(entry, entry.record, info, undefined))
+    }
     const result = new Promise<Result>((resolve, reject) => {
       if (lane.push({ ...entry, proceed: (built) => resolve(use(built)), reject }) === 1) this.#host.keepOpen(this.#drain(lane))
     })
     return untilAborted(result, signal)
   }
 
-  #needsCall({ job, unwritten }: Entry): boolean {
-    if (!this.#isSupported || job.due !== undefined) return true
+  /** Repeats `PrepareJobs` if that is due. Jobs do not wait for it, and the next call makes up for a failure. */
+  #keepQueue(): void {
+    const nowMs = this.#client.runtime.clock.monotonic()
+    if (this.#created === undefined || nowMs < this.#created.repeatAtMs) return
+    this.#created = { ...this.#created, repeatAtMs: nowMs + PREPARE_INTERVAL_MS }
+    const request = { topic: this.#ref.name, group: this.#group, dependencies: [], unwritten: [], delayMs: 0 }
+    this.#client.call('prepareJobs', request).catch(() => {})
+  }
+
+  #needsCall({ job, unwritten }: Entry, { topicId }: TopicInfo): boolean {
+    if (this.#created?.topicId.equals(topicId) !== true || job.due !== undefined) return true
     const isAnnounced = (id: string): boolean =>
       this.#client.runtime.clock.monotonic() - (this.#announcedMs.get(queueOfId(id)) ?? Number.NEGATIVE_INFINITY) < HOLD_CACHE_MS
     return job.after.some((id) => unwritten?.has(id) !== true || !isAnnounced(id))
@@ -177,7 +192,10 @@ export class JobAdder {
     const { clock } = client.runtime
     const topic = this.#ref.name
     const known = client.lastKnownTopic(topic) ?? (await client.refresh(topic, 'queue'))
-    if (!entries.some((entry) => this.#needsCall(entry))) return { info: known, prepared: undefined }
+    if (!entries.some((entry) => this.#needsCall(entry, known))) {
+      this.#keepQueue()
+      return { info: known, prepared: undefined }
+    }
     const [dependencies, queues] = [new Set<string>(), new Map<string, string>()]
     let delayMs = 0
     for (const { job, unwritten } of entries) {
@@ -191,7 +209,7 @@ export class JobAdder {
     const info = partitionCount === known.partitions.length ? known : await client.refresh(topic)
     const errors = new Map(refused.flatMap(({ id, error }) => (error ? [[id, fromErrorDetail(error, 'failed')] as const] : [])))
     for (const [queue, id] of queues) if (!errors.has(id)) this.#announcedMs.set(queue, clock.monotonic())
-    this.#isSupported = true
+    this.#created = { topicId: info.topicId, repeatAtMs: clock.monotonic() + PREPARE_INTERVAL_MS }
     // Jobs with the same delay stay in order if the next call reaches a node whose clock is slightly behind.
     if (nowMs > this.#lastNowMs || nowMs < this.#lastNowMs - CLOCK_SKEW_MAX_MS) this.#lastNowMs = nowMs
     return { info, prepared: { nowMs: this.#lastNowMs, errors, delayed: new Set(delayed) } }

@@ -3,8 +3,6 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { isCompacted, parseTopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { MetadataImage, TopicMetadata } from './image.ts'
 
-const HOLD_KEY = 'retention.hold.unfinished'
-
 /** Checks the settings and the partition count that a topic would have after a change. */
 export function checkSqsQueue(
   { clusterConfigs }: MetadataImage,
@@ -17,8 +15,6 @@ export function checkSqsQueue(
   if (config.sqsQueue === 'none') return
   const refusal = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', `topic ${name} has sqs.queue, so ${problem}`)
   if (isCompacted(config)) throw refusal('it cannot be compacted, which would remove unreceived messages; use cleanup.policy=delete')
-  if (configs[HOLD_KEY] === undefined)
-    throw refusal(`it also needs ${HOLD_KEY}=true, or an explicit false if retention may delete unreceived messages`)
   // Adding partitions moves keys, and Kafka producers may hash them differently.
   if (config.sqsQueue === 'fifo' && partitions > 1)
     throw new TidemarkError(

@@ -266,13 +266,15 @@ groups:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#consumer-lag"
 
-      # increase() of a counter would miss the first dead letter, because the series starts at 1.
+      # increase() of a counter would miss the first dead letter, because the series starts at 1. The range bridges a failover.
       - alert: TidemarkDeadLetters
-        expr: time() - max by (cluster, topic) (tidemark_dead_letter_last_timestamp_seconds) < 900
+        expr: |
+          time() - max by (cluster, topic) (tidemark_dead_letter_last_timestamp_seconds) < 900
+          or max by (cluster, topic) (max_over_time(tidemark_dead_letters_unresolved[2m])) > 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.topic }} has received dead letters within the last 15 minutes."
+          summary: "{{ $labels.topic }} has new or unresolved dead letters."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#new-dead-letters"
 
       # The queue on a dead-letter topic only tracks which dead letters are resolved, and has no workers.
@@ -326,6 +328,23 @@ groups:
         annotations:
           summary: "Unfinished jobs of {{ $labels.group }} in {{ $labels.topic }} were deleted within the last hour."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#expired-jobs"
+
+      - alert: TidemarkRetentionHeld
+        expr: max by (cluster) (tidemark_node_warning{code="RETENTION_HELD"}) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A topic keeps expired records for a stopped reader or as unresolved dead letters."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#held-retention"
+
+      - alert: TidemarkRetentionWritesRefused
+        expr: max by (cluster) (tidemark_node_warning{code="RETENTION_WRITES_REFUSED"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "A topic refuses writes, because its expired records are filling the disk."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#held-retention"
 
       - alert: TidemarkQueueResultsBlocked
         expr: max by (cluster) (tidemark_node_warning{code="QUEUE_RESULTS_BLOCKED"}) == 1

@@ -886,7 +886,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.Jobs.CancelJob": "Cancels a job, so that it is not delivered again and its worker cannot settle it. Has no effect on a finished job.",
  "tidemark.v1.Jobs.RetryJob": "Runs a failed job again under its id, and resolves its dead letter. The jobs that failed only because of it resume.",
  "tidemark.v1.Jobs.RunJobNow": "Ends the delay or the backoff of a job. Ending a delay also needs `write` on the topic, because other groups get the record early too.",
- "tidemark.v1.Jobs.PrepareJobs": "Checks the dependencies of jobs before their records are written, and keeps the results of the dependencies for them.",
+ "tidemark.v1.Jobs.PrepareJobs": "Before the records of jobs are written, creates their queue, checks their dependencies, and keeps the results of those for them.",
  "tidemark.v1.DescribeJobsRequest": "Which jobs to describe.",
  "tidemark.v1.DescribeJobsRequest.offsets": "At most 1000, together with `by_id`. Without any job, the call only checks that every node supports job results.",
  "tidemark.v1.DescribeJobsRequest.max_wait_ms": "Maximum time to wait for one of the jobs to finish. 0 returns immediately.",

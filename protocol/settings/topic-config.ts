@@ -44,6 +44,8 @@ export interface TopicConfig {
   readonly retentionMs: number
   readonly retentionBytes: number
   readonly holdsUnfinished: boolean
+  /** Whether `retention.hold.unfinished` is explicitly true. The hold then overrides `retention.bytes`, and needs no queue. */
+  readonly hasStrictHold: boolean
   readonly backlogMaxRecords: number
   /** Group ids, joined by commas. */
   readonly backlogGroups: string
@@ -97,6 +99,8 @@ export interface TopicSetting extends ValueRules {
   readonly formerKey?: string
   readonly text: string
 }
+
+export const HOLD_KEY = 'retention.hold.unfinished'
 
 const DAY_MS = 86_400_000
 const YEARS_MS = 1000 * 365 * DAY_MS
@@ -230,8 +234,8 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
   'retention.hold.unfinished': {
     field: 'holdsUnfinished',
     type: { kind: 'boolean' },
-    defaultText: 'false',
-    text: 'If true, retention deletes a record only after every queue of the topic (workers, share groups, webhooks) has finished processing it, and deletes nothing while the topic has no queue. Consumer groups do not delay retention, and compaction is not affected.',
+    defaultText: 'true',
+    text: 'Whether retention.ms waits for the queues, webhooks, routes and unresolved dead letters of the topic. If explicitly set to true, retention.bytes waits too, and nothing is deleted while the topic has no queue. Consumer groups do not delay retention, and compaction is not affected.',
   },
   'backlog.max.records': {
     field: 'backlogMaxRecords',
@@ -412,7 +416,8 @@ export function parseTopicConfig(texts: Texts, inherited: Texts = {}): TopicConf
     const [name, text] = findText(texts, key, setting) ?? findText(inherited, key, setting) ?? [key, setting.defaultText]
     return [setting.field, parseTopicSetting(name, setting, text)]
   })
-  return Object.freeze(Object.fromEntries(fields) as unknown as TopicConfig)
+  const config = Object.fromEntries(fields) as unknown as TopicConfig
+  return Object.freeze({ ...config, hasStrictHold: config.holdsUnfinished && (texts[HOLD_KEY] ?? inherited[HOLD_KEY]) !== undefined })
 }
 
 function findText(texts: Texts, key: string, { formerKey = key }: TopicSetting): readonly [string, string] | undefined {
@@ -487,5 +492,5 @@ export function topicFeatureOf(key: string): 'backlog-limit' | 'job-options' | '
 
 /** Whether neither retention nor compaction removes an unfinished job. */
 export function keepsUnfinishedJobs(config: TopicConfig): boolean {
-  return config.holdsUnfinished && !isCompacted(config) && !Number.isFinite(config.jobRetentionMs)
+  return config.hasStrictHold && !isCompacted(config) && !Number.isFinite(config.jobRetentionMs)
 }

@@ -67,6 +67,7 @@ export const BROKER_LAYERS: readonly string[] = [
   'schedules',
   'routes',
   'webhooks',
+  'retention',
   'mirrors',
   'exchanges',
   'archive',

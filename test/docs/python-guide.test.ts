@@ -7,7 +7,7 @@ it('the Python guide runs a flow, survives a restart of the node, and reports a 
   await using directory = await temporaryDirectory()
   await using node = await startTidemark()
   const tm = await node.connect()
-  await tm.admin.createTopic('counts', { configs: { 'retention.hold.unfinished': 'true' } })
+  await tm.admin.createTopic('counts')
   await extractGuide(GUIDES.python, directory.path)
   const options = { cwd: directory.path, env: { ...userEnvironment(), TIDEMARK_URL: `http://${node.address}`, no_proxy: '*' } }
   await using worker = new Server('python3', ['worker.py'], options)

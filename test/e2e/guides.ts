@@ -30,7 +30,7 @@ export async function checkNextGuide({ cwd, env: base }: RunOptions): Promise<vo
   await extractGuide(GUIDES.next, cwd)
   await using node = await startTidemark()
   const tm = await node.connect()
-  await tm.admin.createTopic('reports', { configs: { 'retention.hold.unfinished': 'true' } })
+  await tm.admin.createTopic('reports')
   const env = { ...base, NEXT_TELEMETRY_DISABLED: '1', TIDEMARK_BOOTSTRAP: node.address }
   // The empty address would fail a build that connects.
   await runOk('node', [next, 'build'], { cwd, env: { ...env, TIDEMARK_BOOTSTRAP: '' } })

@@ -35,7 +35,7 @@ export const ACCOUNTING_CONFIG: Partial<NodeConfig> = {
 }
 
 const VARIANTS = {
-  retention: { 'retention.ms': '1s' },
+  retention: { 'retention.ms': '1s', 'retention.hold.unfinished': 'false' },
   compaction: { 'cleanup.policy': 'compact', 'min.cleanable.dirty.ratio': '0' },
   hold: { 'retention.ms': '1s', 'retention.hold.unfinished': 'true' },
   purge: {},

@@ -57,9 +57,9 @@ export class BacklogHold {
   ): BacklogHold | undefined {
     const { topics } = broker.view.image
     const validates = validatesFirst && entries.some(({ topic }) => requiresSchema(topics.get(topic)))
-    return validates || entries.some(({ topic }) => Number.isFinite(topics.get(topic)?.config.backlogMaxRecords))
-      ? new BacklogHold(context, broker, timeoutMs, validates)
-      : undefined
+    const mayBeFull = ({ topic }: ProducePartition): boolean =>
+      Number.isFinite(topics.get(topic)?.config.backlogMaxRecords) || broker.retention.refusesWrites(topic)
+    return validates || entries.some(mayBeFull) ? new BacklogHold(context, broker, timeoutMs, validates) : undefined
   }
 
   /** Decides whether to append the batches now, to keep holding them, or to refuse them all. `queued` is the next request, if any. */

@@ -30,6 +30,7 @@ import { openAdvanceLease } from '../state/advance-lease.ts'
 import { DEFAULT_LEASE_RULES } from '../state/attempts.ts'
 import { DeadLetterMover, type DeadLetterMoverParts, type StateChange } from '../dead-letters/mover.ts'
 import { applyTimeouts, decideRound, refusedSettlements, type WorkerResult } from '../state/decide-round.ts'
+import { Draft } from '../state/draft.ts'
 import { deleteState, expireJobs, expireOldJobs, type PurgedRange, purge, restart } from '../state/finish-jobs.ts'
 import type { ScannedRange } from '../state/intake.ts'
 import type { JobCutoff } from '../leader/job-retention.ts'
@@ -78,6 +79,8 @@ export interface RetentionReport {
   readonly createAtOffset?: number | undefined
   /** If set, the report only applies `jobs.retention.ms`, and `createAtOffset` is the only other field that is used. */
   readonly jobCutoff?: JobCutoff | undefined
+  /** The name of the topic. If set, the report only creates a missing queue, provisionally and at `logStartOffset`. */
+  readonly provisionalTopic?: string | undefined
 }
 
 /** An unfinished job. */
@@ -389,9 +392,17 @@ export class QueueCoordinator {
 
   async reportRetention(
     queueId: QueueId,
-    { logStartOffset, atRiskOffset, validMs, createAtOffset, jobCutoff }: RetentionReport,
+    { logStartOffset, atRiskOffset, validMs, createAtOffset, jobCutoff, provisionalTopic }: RetentionReport,
   ): Promise<void> {
     const key = queueKey(queueId)
+    if (provisionalTopic !== undefined) {
+      // `change` would recall the advance lease of an existing queue.
+      if (await this.inspect(queueId, ({ state }) => state.progress !== undefined)) return
+      return this.change(provisionalTopic, queueId, (state) => ({
+        records: new Draft(state, { offset: logStartOffset, isProvisional: true }).records(),
+        respond: () => undefined,
+      }))
+    }
     await this.#changeAfterRecall(await this.#shards.shardOf(key), key, (queue, nowMs) => {
       if (jobCutoff !== undefined) {
         queue.jobCutoff = jobCutoff

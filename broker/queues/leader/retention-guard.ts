@@ -1,7 +1,6 @@
 /**
- * Ensures that retention does not delete unfinished jobs unnoticed. Runs on the partition leader with each retention check. If the topic
- * sets `retention.hold.unfinished`, segments with unfinished jobs are kept; otherwise a warning is logged before they are deleted. Deleted
- * jobs are reported to the coordinator.
+ * The part of each retention check that concerns queues. Runs on the partition leader, after `../../retention/` has decided how far
+ * retention may delete. Warns before the topic's settings make it delete unfinished jobs, and reports deleted jobs to the coordinator.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PinRecordsRequest } from '../../../protocol/gen/tidemark/v1/job_retries.ts'
@@ -9,6 +8,7 @@ import { gapAt } from '../../../protocol/offset-gaps.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionRegistry } from '../../partitions/partition-registry.ts'
+import { unheldOffset } from '../../partitions/unheld-offset.ts'
 import type { RetentionReport } from '../coordinator/coordinator.ts'
 import { JobCutoffs } from './job-retention.ts'
 import { listQueues } from '../list-queues.ts'
@@ -30,8 +30,13 @@ const VALID_CHECKS = 3
 /** A condition that persists is logged again after this time. */
 const LOG_AGAIN_MS = 3_600_000
 
-/** All queues of the cluster, by `partitionKey`. Undefined if a coordinator did not respond. */
-type QueuesByPartition = ReadonlyMap<string, readonly PartitionSummary[]> | undefined
+/** Returns the queues on one partition of a topic, or on all. */
+export type QueuesAt = (topicId: string, partition?: number) => readonly PartitionSummary[]
+
+interface Listing {
+  readonly all: readonly PartitionSummary[]
+  readonly at: QueuesAt
+}
 
 export class RetentionGuard {
   readonly #broker: RetentionGuardDeps
@@ -45,7 +50,7 @@ export class RetentionGuard {
   /** When (monotonic) each condition was logged. */
   readonly #loggedMs = new Map<string, number>()
   /** The list of all queues. It is fetched at most once per retention pass, and only if needed. */
-  #listed: Promise<QueuesByPartition> | undefined
+  #listed: Promise<Listing | undefined> | undefined
 
   constructor(broker: RetentionGuardDeps, holds: ResultHolds) {
     this.#holds = holds
@@ -67,9 +72,15 @@ export class RetentionGuard {
     await Promise.allSettled([this.#deletions.get(partition)])
   }
 
-  /** Applies retention to one partition, taking its unfinished jobs into account. Returns how many segments were deleted. */
-  async applyRetention(partition: Partition): Promise<number> {
-    const deletedCount = await this.#deleteSegments(partition)
+  /** The queues as of this retention pass. Undefined if a coordinator did not respond. */
+  async queues(): Promise<QueuesAt | undefined> {
+    this.#listed ??= this.#list()
+    return (await this.#listed)?.at
+  }
+
+  /** Applies retention to the records below `limit`. Returns how many segments were deleted. */
+  async applyRetention(partition: Partition, limit: number): Promise<number> {
+    const deletedCount = await this.#deleteSegments(partition, limit)
     if (Number.isFinite(partition.config.jobRetentionMs)) await this.#expireOldJobs(partition)
     return deletedCount
   }
@@ -81,8 +92,7 @@ export class RetentionGuard {
     const jobCutoff = await this.#cutoffs.find(partition, nowMs)
     const { logStartOffset } = partition.records
     if (jobCutoff.offset <= logStartOffset) return
-    this.#listed ??= this.#list()
-    const queues = (await this.#listed)?.get(partitionKey(partition)) ?? []
+    const queues = (await this.queues())?.(partition.topicId, partition.partition) ?? []
     if (partition.leaderEpoch !== jobCutoff.leaderEpoch) return
     const origins = { added: 0, earliest: logStartOffset, unknown: undefined }
     const reports = queues.map(async (queue) => {
@@ -100,29 +110,28 @@ export class RetentionGuard {
     await Promise.all(reports)
   }
 
-  async #deleteSegments(partition: Partition): Promise<number> {
+  async #deleteSegments(partition: Partition, limit: number): Promise<number> {
     const { log, records, highWatermark } = partition
     const expiringOffset = await records.retentionOffset(highWatermark, RISK_SHARE)
     const isUnchanged = records.logStartOffset === (this.#reportedStart.get(partition) ?? 0)
-    if (expiringOffset <= records.logStartOffset && isUnchanged) return records.applyRetention(records.logStartOffset)
+    if (expiringOffset <= records.logStartOffset && isUnchanged) return records.applyRetention(highWatermark, records.logStartOffset)
+    const unheld = await unheldOffset(partition, RISK_SHARE)
     // A queue that waits at a gap has no jobs in it.
-    const atRiskOffset = gapAt(partition.gaps, expiringOffset - 1)?.startOffset ?? expiringOffset
-    const isHeld = log.config.holdsUnfinished
+    const atRiskOffset = unheld > records.logStartOffset ? (gapAt(partition.gaps, unheld - 1)?.startOffset ?? unheld) : 0
     this.#listed ??= this.#list()
     const listed = await this.#listed
-    const resultsLimit = await this.#holds.limitOf(partition, () => listed && [...listed.values()].flat())
+    const resultsLimit = await this.#holds.limitOf(partition, () => listed?.all)
     // Stop if leadership changed while the queues were being listed. A follower does not apply retention itself: it takes its log start
     // offset from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
-    const queues = listed?.get(partitionKey(partition)) ?? []
-    if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
-    const limit = isHeld ? this.#holdOffset(partition, listed && queues, atRiskOffset) : highWatermark
+    const queues = listed?.at(partition.topicId, partition.partition) ?? []
+    for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
     const origins = { added: 0, earliest: records.logStartOffset, unknown: undefined }
-    const deletion = records.applyRetention(Math.min(highWatermark, limit, resultsLimit, this.#pins.limitOf(partitionKey(partition))))
+    const deletion = records.applyRetention(highWatermark, Math.min(limit, resultsLimit, this.#pins.limitOf(partitionKey(partition))))
     this.#deletions.set(partition, deletion)
     const deletedCount = await deletion
     const { logStartOffset } = records
-    const report = { logStartOffset, atRiskOffset: isHeld ? 0 : atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
+    const report = { logStartOffset, atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
     const affected = queues.filter(({ startOffset }) => startOffset < Math.max(logStartOffset, report.atRiskOffset))
     const reported = await Promise.all(
       affected.map((queue) => this.#report(queue, { ...report, createAtOffset: queue.unstarted && origins[queue.unstarted] })),
@@ -131,31 +140,19 @@ export class RetentionGuard {
     return deletedCount
   }
 
-  async #list(): Promise<QueuesByPartition> {
+  async #list(): Promise<Listing | undefined> {
     try {
       const started = await listQueues(this.#broker, {}, 0)
       const { image } = this.#broker.view
-      return Map.groupBy([...started, ...unstartedPartitions(image, started), ...unstartedSqsQueues(image, started)], partitionKey)
+      const all = [...started, ...unstartedPartitions(image, started), ...unstartedSqsQueues(image, started)]
+      const [byTopic, byPartition] = [Map.groupBy(all, ({ topicId }) => topicId), Map.groupBy(all, partitionKey)]
+      const at: QueuesAt = (topicId, partition) =>
+        (partition === undefined ? byTopic.get(topicId) : byPartition.get(partitionKey({ topicId, partition }))) ?? []
+      return { all, at }
     } catch (error) {
       this.#broker.runtime.log.debug('retention.queues-unknown', { error: TidemarkError.from(error).message })
       return undefined
     }
-  }
-
-  /**
-   * The offset up to which retention may delete: that of the oldest unfinished job. If the partition has no queue, or the queues could not
-   * be listed, nothing may be deleted.
-   */
-  #holdOffset(
-    { topic, partition, name, records }: Partition,
-    queues: readonly PartitionSummary[] | undefined,
-    atRiskOffset: number,
-  ): number {
-    const { group, startOffset = 0 } = queues?.toSorted((a, b) => a.startOffset - b.startOffset)[0] ?? {}
-    const offset = Math.max(startOffset, records.logStartOffset)
-    if (queues !== undefined && offset < atRiskOffset && this.#shouldLog(`held ${name} ${group}`))
-      this.#broker.runtime.log.info('retention.held', { topic, partition, group, offset })
-    return offset
   }
 
   #warn({ topic, partition, name, records }: Partition, { group, startOffset }: PartitionSummary): void {

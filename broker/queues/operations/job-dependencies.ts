@@ -1,4 +1,7 @@
-/** Checks the dependencies of new jobs, and lists those for which a job is waiting. Neither reveals anything about a queue that the caller may not read. */
+/**
+ * Creates the queue of new jobs and checks their dependencies, and lists those for which a job is waiting. Neither reveals anything about a
+ * queue that the caller may not read.
+ */
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { DELAY_MAX_MS } from '../../../protocol/delays.ts'
@@ -45,6 +48,7 @@ export async function prepareJobs(
   await broker.catchUp.ensureTopics([topic])
   const { source, queueId } = await placeOf(broker, { topic, group, partition: 0 })
   await enableFeature(broker, 'job-options', signal)
+  await queues.added.ensure(context, { source, queueId })
   const errors = new Map<string, TidemarkError>()
   for (const ids of Map.groupBy(all, queueOfId).values()) {
     const queue = parseJobId(ids[0])

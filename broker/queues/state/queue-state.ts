@@ -237,7 +237,7 @@ export interface QueueProgress {
   readonly initialPartitionCount?: number | undefined
   /** Whether the worker that created the queue requested to start at the latest offset. Undefined: unknown. */
   readonly fromEnd?: boolean | undefined
-  /** True if the queue was created only to store cancellations. Its first worker still chooses its start position and its filter. */
+  /** True if the queue was created only by adding or cancelling jobs. Its first worker still chooses its start position and its filter. */
   readonly isProvisional?: boolean | undefined
   /** True once a worker other than a webhook has requested jobs. See `../webhook-queues.ts`. */
   readonly hasWorkers?: boolean | undefined

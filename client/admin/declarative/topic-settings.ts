@@ -5,6 +5,7 @@ import { parseJavaLong } from '../../../protocol/settings/java-values.ts'
 import { keptSetting } from '../../../protocol/settings/kept-settings.ts'
 import { settingAmbiguity } from '../../../protocol/settings/setting-spellings.ts'
 import {
+  HOLD_KEY,
   isCompacted,
   parseTopicConfig,
   parseTopicSetting,
@@ -140,5 +141,9 @@ function textsOf(entries: readonly Setting[], reset: readonly string[]): Record<
 }
 
 function effectiveConfig(entries: readonly Setting[], set: Alteration['set'], reset: readonly string[]): TopicConfig {
-  return parseTopicConfig(set, textsOf(entries, reset))
+  const texts = textsOf(entries, reset)
+  // The built-in hold is described as true, but unlike an explicit true it is not strict.
+  const isDefault = reset.includes(HOLD_KEY) || entries.some(({ key, source }) => key === HOLD_KEY && source === 'default')
+  if (isDefault && texts[HOLD_KEY] === 'true') delete texts[HOLD_KEY]
+  return parseTopicConfig(set, texts)
 }

@@ -275,7 +275,7 @@ it('shows the original error only to callers that may read its queue, and resume
 it.each(TOPOLOGIES)('holds the record of a job that is retried during a retention pass: $name', async ({ deploy }) => {
   const cluster = await deploy({ settings: { retentionCheckMs: 100 } })
   const { admin } = cluster.tm
-  const queue = await newQueue(cluster, 'held', { configs: { 'retention.hold.unfinished': 'true' } })
+  const queue = await newQueue(cluster, 'held')
   const worker = startFailingWorker(queue, ['a'])
   const id = await queue.add('a')
   await expect.poll(() => admin.queues.describe({ topic: 'held' })).toMatchObject([{ deadLettered: 1 }])

@@ -413,16 +413,58 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: a, topic: orders.billing.dead }
             exp_annotations:
-              summary: orders.billing.dead has received dead letters within the last 15 minutes.
+              summary: orders.billing.dead has new or unresolved dead letters.
               runbook_url: docs/operations/application-alerts.md#new-dead-letters
       - alertname: TidemarkDeadLetters
         eval_time: 34m
         exp_alerts:
           - exp_labels: { severity: warning, cluster: a, topic: orders.billing.dead }
             exp_annotations:
-              summary: orders.billing.dead has received dead letters within the last 15 minutes.
+              summary: orders.billing.dead has new or unresolved dead letters.
               runbook_url: docs/operations/application-alerts.md#new-dead-letters
       - { alertname: TidemarkDeadLetters, eval_time: 35m, exp_alerts: [] }
+
+  - name: dead letters stay unresolved across a failover
+    interval: 1m
+    input_series:
+      - series: 'tidemark_dead_letters_unresolved{cluster="a", instance="n1", topic="orders.billing.dead", partition="0"}'
+        values: 5x29 stale
+      - series: 'tidemark_dead_letters_unresolved{cluster="a", instance="n2", topic="orders.billing.dead", partition="0"}'
+        values: _x31 5x4 0x9
+    alert_rule_test:
+      - alertname: TidemarkDeadLetters
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a, topic: orders.billing.dead }
+            exp_annotations:
+              summary: orders.billing.dead has new or unresolved dead letters.
+              runbook_url: docs/operations/application-alerts.md#new-dead-letters
+      - { alertname: TidemarkDeadLetters, eval_time: 40m, exp_alerts: [] }
+
+  - name: retention is held, and then writes are refused
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="RETENTION_HELD"}'
+        values: 1x19 stale
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="RETENTION_WRITES_REFUSED"}'
+        values: _x20 1
+    alert_rule_test:
+      - { alertname: TidemarkRetentionHeld, eval_time: 14m, exp_alerts: [] }
+      - alertname: TidemarkRetentionHeld
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A topic keeps expired records for a stopped reader or as unresolved dead letters.
+              runbook_url: docs/operations/application-alerts.md#held-retention
+      - { alertname: TidemarkRetentionWritesRefused, eval_time: 19m, exp_alerts: [] }
+      - alertname: TidemarkRetentionWritesRefused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: critical, cluster: a }
+            exp_annotations:
+              summary: A topic refuses writes, because its expired records are filling the disk.
+              runbook_url: docs/operations/application-alerts.md#held-retention
 
   - name: old dead letters move to another node
     interval: 1m

@@ -11,6 +11,7 @@ import { StreamWorker } from './worker-support.ts'
 import { NEVER_MS } from '../../support/timeouts.ts'
 
 const SETTINGS = { retentionCheckMs: 100, queues: { ...defaultNodeConfig().queues, unfinished: 40, statePartitions: 2 } }
+const EXPIRING = { 'retention.ms': '1ms', 'retention.hold.unfinished': 'false' }
 const POLL = { interval: 50, timeout: 30_000 }
 
 function helpers(deployment: () => Deployment) {
@@ -78,7 +79,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       const { headers } = await cluster.createUser('monitor', [{ operation: 'describe', cluster: true }])
       expect(await texts('/healthz', headers)).not.toContain('expiring')
     }
-    await cluster.tm.admin.alterConfigs(queue.topic, { set: { 'retention.ms': '1ms' } })
+    await cluster.tm.admin.alterConfigs(queue.topic, { set: EXPIRING })
     await expect.poll(() => stats(queue), POLL).toMatchObject({ ready: 0, expired: 4, warnings: [{ code: 'QUEUE_JOBS_EXPIRED' }] })
     expect(await texts('/metrics')).toContain('tidemark_queue_expired_total{group="expiring",topic="expiring",partition="0"} 4')
   })
@@ -93,7 +94,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await cluster.tm.admin.queues.describe(queue)).toMatchObject([{ ready: 2 }, { leased: 1 }])
     const series = async (): Promise<unknown> => (await texts('/metrics')).match(/^tidemark_queue_ready\{group="unreached".*/gm)?.sort()
     await expect.poll(series, POLL).toEqual([expect.stringMatching(/"0"} 2$/), expect.stringMatching(/"1"} 0$/)])
-    await cluster.tm.admin.alterConfigs(queue.topic, { set: { 'retention.ms': '1ms' } })
+    await cluster.tm.admin.alterConfigs(queue.topic, { set: EXPIRING })
     await expect.poll(() => stats(queue), POLL).toMatchObject({ partition: 0, ready: 0, expired: 2 })
   })
 
@@ -101,7 +102,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const hold = { 'retention.ms': '1ms', 'retention.hold.unfinished': 'true' }
     await cluster.createTopic('held', { partitions: 1, configs: hold })
     await send('held', ['a', 'b'])
-    // Waits until retention has run, by watching it empty the topic `witness`, which does not set `retention.hold.unfinished`.
+    // Waits until retention has run, by watching it empty the topic `witness`, which has no queue.
     const retentionHasRun = async (): Promise<void> => {
       for (let count = 0; count < 2; count++) {
         const { offset } = await cluster.tm.producer().send('witness', { value: 'x' })

@@ -10,7 +10,7 @@ import { TOPOLOGIES } from '../topologies.ts'
 import { shareSqs, sqsOf } from './sqs-support.ts'
 
 const NO_QUEUE = /^AWS.SimpleQueueService.NonExistentQueue/
-const MARKED = { 'sqs.queue': 'standard', 'retention.hold.unfinished': 'true' }
+const MARKED = { 'sqs.queue': 'standard' }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   const shared = shareSqs(deploy, { onDisk: true, settings: { ...queueSettings({}), retentionCheckMs: 500 } })
@@ -150,7 +150,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it.each([
     ['compacted', { ...MARKED, 'cleanup.policy': 'compact' }, /^INVALID_CONFIG.*cannot be compacted/],
-    ['unheld', { 'sqs.queue': 'standard' }, /^INVALID_CONFIG.*retention.hold.unfinished=true/],
     ['partitioned', { ...MARKED, 'sqs.queue': 'fifo' }, /^INVALID_PARTITIONS.*only one partition/],
   ])('does not serve a %s topic, which would lose or reorder messages', async (name, configs, expected) => {
     const { admin } = shared.cluster.tm
@@ -161,7 +160,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
 
   it('holds retention for a marked topic before its first receive, although another group has finished', async () => {
     const { tm } = shared.cluster
-    const short = { 'retention.ms': '0', 'segment.ms': '100', 'retention.hold.unfinished': 'true' }
+    const short = { 'retention.ms': '0', 'segment.ms': '100' }
     const finishOne = async (name: string): Promise<void> => {
       await tm.producer().send(name, { value: 'a' })
       await tm.admin.queues.purge({ topic: name, group: 'other' })

@@ -105,9 +105,9 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'Q14',
-    what: 'retention ignores retention.hold.unfinished',
+    what: 'retention does not wait for queues',
     file: 'broker/queues/leader/retention-guard.ts',
-    find: 'Math.min(highWatermark, limit, resultsLimit,',
+    find: 'Math.min(limit, resultsLimit,',
     replace: 'Math.min(Math.max(highWatermark, limit), resultsLimit,',
   },
   {

@@ -134,7 +134,7 @@ it('a dependent job that is delivered later than the result is kept fails with t
 
 describe.each([
   { total: 'compacted', configs: { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '300', 'min.cleanable.dirty.ratio': '0' } },
-  { total: 'expired', configs: { 'retention.ms': '3s', 'segment.ms': '1s' } },
+  { total: 'expired', configs: { 'retention.ms': '3s', 'segment.ms': '1s', 'retention.hold.unfinished': 'false' } },
 ])('a blocked job whose record is $total', ({ total, configs }) => {
   it.for([false, true])('is counted, and fails its dependents (restart: %s)', (restarts) =>
     withJobs({ ...ONE_NODE, configs }, async (s, jobs) => {

@@ -1427,7 +1427,7 @@ export const JobsService = {
     responseSerialize: (value: RerunJobResponse): Buffer => Buffer.from(RerunJobResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RerunJobResponse => RerunJobResponse.decode(value),
   },
-  /** Checks the dependencies of jobs before their records are written, and keeps the results of the dependencies for them. */
+  /** Before the records of jobs are written, creates their queue, checks their dependencies, and keeps the results of those for them. */
   prepareJobs: {
     path: "/tidemark.v1.Jobs/PrepareJobs" as const,
     requestStream: false as const,
@@ -1448,7 +1448,7 @@ export interface JobsServer extends UntypedServiceImplementation {
   retryJob: handleUnaryCall<RerunJobRequest, RerunJobResponse>;
   /** Ends the delay or the backoff of a job. Ending a delay also needs `write` on the topic, because other groups get the record early too. */
   runJobNow: handleUnaryCall<RerunJobRequest, RerunJobResponse>;
-  /** Checks the dependencies of jobs before their records are written, and keeps the results of the dependencies for them. */
+  /** Before the records of jobs are written, creates their queue, checks their dependencies, and keeps the results of those for them. */
   prepareJobs: handleUnaryCall<PrepareJobsRequest, PrepareJobsResponse>;
 }
 

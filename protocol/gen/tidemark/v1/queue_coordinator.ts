@@ -475,7 +475,11 @@ export interface ReportRetentionRequest {
     | number
     | undefined;
   /** If present, the report only applies `jobs.retention.ms`. */
-  jobCutoff?: JobCutoff | undefined;
+  jobCutoff?:
+    | JobCutoff
+    | undefined;
+  /** The name of the topic. If present, the report only creates a missing queue, provisionally and at `log_start_offset`. */
+  provisionalTopic?: string | undefined;
 }
 
 /** In the log of `leader_epoch`, all records below `offset` are older than `retention_ms`. */
@@ -3727,6 +3731,7 @@ function createBaseReportRetentionRequest(): ReportRetentionRequest {
     validMs: 0,
     createAtOffset: undefined,
     jobCutoff: undefined,
+    provisionalTopic: undefined,
   };
 }
 
@@ -3755,6 +3760,9 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
     }
     if (message.jobCutoff !== undefined) {
       JobCutoff.encode(message.jobCutoff, writer.uint32(66).fork()).join();
+    }
+    if (message.provisionalTopic !== undefined) {
+      writer.uint32(74).string(message.provisionalTopic);
     }
     return writer;
   },
@@ -3834,6 +3842,14 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
             }
 
             message.jobCutoff = JobCutoff.decode(reader, reader.uint32());
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.provisionalTopic = reader.string();
             continue;
           }
         }

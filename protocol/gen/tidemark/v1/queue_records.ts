@@ -132,7 +132,7 @@ export interface QueueProgressValue {
   fromEnd?:
     | boolean
     | undefined;
-  /** True if the queue was created only to store cancellations. Its first worker still chooses its start position and its filter. */
+  /** True if the queue was created only by adding or cancelling jobs. Its first worker still chooses its start position and its filter. */
   isProvisional?:
     | boolean
     | undefined;

@@ -309,7 +309,11 @@ export class ReplicaCluster {
     // The compaction memory fits only a few keys.
     const limits = { compactionMemoryBytes: 5 * 20, compactionBytesPerSecond: 0 }
     return [
-      new RetentionLoop(registry, counters, failingTasks, runtime, compactionCheckMs, () => undefined),
+      new RetentionLoop(registry, counters, failingTasks, runtime, compactionCheckMs, {
+        beginPass: () => {},
+        applyRetention: ({ records, highWatermark }) => records.applyRetention(highWatermark),
+        endPass: async () => {},
+      }),
       new CompactionLoop(registry, counters.compaction, failingTasks, runtime, { compactionCheckMs, limits, machine: { nodeCount: 1 } }),
     ]
   }

@@ -1,0 +1,212 @@
+/**
+ * Makes retention wait for the queues, webhooks, routes and unresolved dead letters of the partitions that this node leads. The state is in
+ * memory, and each retention check computes it again.
+ *
+ * A reader that has stopped would let its topic fill the disk, which stops every topic. When space is low, writes to that topic alone are
+ * therefore refused.
+ */
+import type { StoredRoute } from '../../controller/metadata/routes.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
+import { countOffsets } from '../../protocol/offset-gaps.ts'
+import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import type { CommittedOffset } from '../groups/operations/groups.ts'
+import type { Partition } from '../partitions/partition.ts'
+import type { RetentionHook } from '../partitions/retention-loop.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import { unheldOffset } from '../partitions/unheld-offset.ts'
+import type { QueuesAt, RetentionGuard } from '../queues/leader/retention-guard.ts'
+import type { Queues } from '../queues/queues.ts'
+import { positionOf } from '../routes/position.ts'
+import type { RouteServices } from '../routes/services.ts'
+import { deadLetterTargets, type Holder, hasDeadLetters, queueHolders } from './holders.ts'
+
+export type RetentionDeps = PartitionServices &
+  RouteServices & { readonly lazyQueues: LazyCoordinator<Queues>; readonly lazyGroups: { load(): Promise<unknown> } }
+
+/** Disk space is low if less than this fraction of it is free, not counting `limits.disk_min_free`. */
+const LOW_SPACE_SHARE = 0.1
+
+const RETRY_AFTER_MS = 1000
+
+const NO_QUEUES: QueuesAt = () => []
+
+/** A partition that keeps expired records. */
+export interface Hold {
+  readonly partition: Partition
+  /** The reader that is furthest behind. */
+  readonly holder: Holder
+  /** The estimated size of the expired records on this node's disk. */
+  readonly bytes: number
+  /** Whether the reader has not advanced since the previous check. */
+  readonly isStalled: boolean
+}
+
+export class Retention implements RetentionHook {
+  readonly #broker: RetentionDeps
+  readonly #holds = new Map<Partition, Hold>()
+  readonly #unresolvedCounts = new Map<Partition, number>()
+  #refusedTopics: ReadonlySet<string> = new Set()
+  /** The high watermarks at the start of the check. A later record may belong to a queue that the check has not listed. */
+  #checkedBelow = new Map<Partition, number>()
+  /** Loaded at most once per check, and only if needed. */
+  readonly #routeOffsets = new Map<string, Promise<ReadonlyMap<number, CommittedOffset | undefined> | undefined>>()
+  #targets: ReadonlySet<string> = new Set()
+
+  constructor(broker: RetentionDeps) {
+    this.#broker = broker
+  }
+
+  get holds(): Hold[] {
+    return [...this.#holds.values()].filter(({ partition }) => isLed(partition))
+  }
+
+  /** The number of unresolved letters in each dead-letter partition that this node leads. */
+  get unresolvedCounts(): [Partition, number][] {
+    return [...this.#unresolvedCounts].filter(([partition]) => isLed(partition))
+  }
+
+  refusesWrites(topic: string): boolean {
+    return this.#refusedTopics.has(topic)
+  }
+
+  /** The message names no group, because a producer may not describe groups. */
+  writeRefusal(topic: string): TidemarkError {
+    const message = `disk space is low, and topic ${topic} keeps expired records that are still unprocessed; \`tidemark cluster health\` names the queue, webhook or route to resume or delete`
+    return new TidemarkError('BACKLOG_FULL', message, { retryAfterMs: RETRY_AFTER_MS, outcome: 'failed' })
+  }
+
+  beginPass(): void {
+    const { partitions, view, lazyQueues } = this.#broker
+    this.#checkedBelow = new Map(partitions.open().map((partition) => [partition, partition.highWatermark]))
+    this.#routeOffsets.clear()
+    this.#targets = deadLetterTargets(view.image)
+    lazyQueues.present?.retentionGuard.beginPass()
+  }
+
+  async applyRetention(partition: Partition): Promise<number> {
+    const { log } = partition
+    const limit = await this.#review(partition)
+    const guard = await this.#guard()
+    // A follower takes its log start offset from the leader.
+    if (!partition.isLeader || partition.log !== log) return 0
+    return guard?.applyRetention(partition, limit) ?? partition.records.applyRetention(partition.highWatermark, limit)
+  }
+
+  /** Refuses writes to each topic whose expired records take more space than is left. Smaller ones are not the cause of the shortage. */
+  async endPass(): Promise<void> {
+    for (const map of [this.#holds, this.#unresolvedCounts])
+      for (const partition of map.keys()) if (!isLed(partition)) map.delete(partition)
+    const byTopic = Map.groupBy(this.#holds.values(), ({ partition }) => partition.topic)
+    const leftBytes = byTopic.size === 0 ? undefined : await this.#lowSpaceBytes()
+    const isRefused = (holds: readonly Hold[]): boolean =>
+      leftBytes !== undefined && holds.reduce((sum, { bytes }) => sum + bytes, 0) > leftBytes
+    const refused = new Set(byTopic.entries().flatMap(([topic, holds]) => (isRefused(holds) ? [topic] : [])))
+    for (const topic of refused.difference(this.#refusedTopics))
+      this.#broker.runtime.log.warn('retention.writes-refused', { topic, leftBytes })
+    this.#refusedTopics = refused
+  }
+
+  /** The first offset that a reader still needs, as of the current check at the earliest. */
+  async neededOffset(partition: Partition): Promise<number> {
+    return partition.config.holdsUnfinished
+      ? (slowestOf(await this.#holdersOf(partition))?.offset ?? Number.POSITIVE_INFINITY)
+      : Number.POSITIVE_INFINITY
+  }
+
+  /** Updates the partition's state, and returns the offset up to which retention may delete. */
+  async #review(partition: Partition): Promise<number> {
+    const { records, config, highWatermark } = partition
+    const topic = this.#broker.view.image.topics.get(partition.topic)
+    const isDeadLetters = topic !== undefined && hasDeadLetters(topic, this.#targets)
+    const { logStartOffset } = records
+    const expiredOffset = config.holdsUnfinished ? await records.retentionOffset(highWatermark, 1) : logStartOffset
+    const isNeeded = expiredOffset > logStartOffset || (isDeadLetters && highWatermark > logStartOffset)
+    const holders = isNeeded ? await this.#holdersOf(partition) : []
+    if (!isDeadLetters) this.#unresolvedCounts.delete(partition)
+    else if (holders.every(({ kind }) => kind !== 'unknown')) this.#unresolvedCounts.set(partition, countUnresolved(partition, holders))
+    if (expiredOffset <= logStartOffset) {
+      this.#holds.delete(partition)
+      return config.holdsUnfinished ? logStartOffset : highWatermark
+    }
+    const holder = slowestOf(holders)
+    const limit = Math.max(holder?.offset ?? highWatermark, await unheldOffset(partition, 1))
+    if (holder !== undefined && limit < expiredOffset) this.#hold(partition, holder, expiredOffset)
+    else this.#holds.delete(partition)
+    return Math.min(limit, this.#checkedBelow.get(partition) ?? 0)
+  }
+
+  #hold(partition: Partition, holder: Holder, expiredOffset: number): void {
+    const { log, topic, records } = partition
+    const before = this.#holds.get(partition)
+    const isStalled = before?.holder.offset === holder.offset
+    const bytes = log.estimateBytesFrom(holder.offset) - log.estimateBytesFrom(expiredOffset)
+    this.#holds.set(partition, { partition, holder, bytes, isStalled })
+    const fields = { topic, partition: partition.partition, group: holder.group, offset: Math.max(holder.offset, records.logStartOffset) }
+    if (isStalled && !before.isStalled) this.#broker.runtime.log.info('retention.held', fields)
+  }
+
+  async #holdersOf(partition: Partition): Promise<Holder[]> {
+    const guard = await this.#guard()
+    const queuesAt = guard === undefined ? NO_QUEUES : await guard.queues()
+    const { image } = this.#broker.view
+    const topic = image.topics.get(partition.topic)
+    if (queuesAt === undefined || topic?.topicId !== partition.topicId) return [{ kind: 'unknown', offset: 0 }]
+    const routes = [...image.routes.values()].filter(({ source }) => source === topic.name)
+    return [
+      ...queueHolders(image, { topic, partition: partition.partition }, queuesAt, this.#targets),
+      ...(await Promise.all(routes.map((route) => this.#routeHolder(route, partition)))),
+    ]
+  }
+
+  /** A route whose position is unavailable needs all records. */
+  async #routeHolder(route: StoredRoute, partition: Partition): Promise<Holder> {
+    const key = `${partition.topicId} ${route.routeId}`
+    const offsets = await this.#routeOffsets.getOrInsertComputed(key, () => this.#loadRouteOffsets(route, partition.topicId))
+    const offset = offsets === undefined ? 0 : positionOf(route, partition, offsets.get(partition.partition)).offset
+    return { kind: 'route', group: route.name, offset }
+  }
+
+  async #loadRouteOffsets({ name }: StoredRoute, topicId: string): Promise<Map<number, CommittedOffset | undefined> | undefined> {
+    try {
+      const [{ loadOffsets }] = await Promise.all([import('../routes/position-store.ts'), this.#broker.lazyGroups.load()])
+      return await loadOffsets(this.#broker, name, topicId)
+    } catch (error) {
+      this.#broker.runtime.log.debug('retention.route-unknown', { route: name, error: TidemarkError.from(error).message })
+      return undefined
+    }
+  }
+
+  /** Undefined while the cluster has no queues. */
+  async #guard(): Promise<RetentionGuard | undefined> {
+    const { lazyQueues, view } = this.#broker
+    return (view.image.topics.has(QUEUE_STATE_TOPIC) ? await lazyQueues.load() : lazyQueues.present)?.retentionGuard
+  }
+
+  /** The space that is left before all writes stop. Undefined unless it is known to be low. */
+  async #lowSpaceBytes(): Promise<number | undefined> {
+    const { runtime, config } = this.#broker
+    const sizes = Promise.all([runtime.files.freeBytes(config.dataDir), runtime.files.totalBytes(config.dataDir)])
+    const [freeBytes, totalBytes] = await sizes.catch(() => [Number.POSITIVE_INFINITY, 0] as const)
+    const leftBytes = Math.max(0, freeBytes - config.limits.diskMinFreeBytes)
+    return leftBytes < totalBytes * LOW_SPACE_SHARE ? leftBytes : undefined
+  }
+}
+
+function isLed({ isLeader, isRetired }: Partition): boolean {
+  return isLeader && !isRetired
+}
+
+function slowestOf(holders: readonly Holder[]): Holder | undefined {
+  return holders.toSorted((a, b) => a.offset - b.offset)[0]
+}
+
+function countUnresolved({ gaps, records, stableOffset }: Partition, holders: readonly Holder[]): number {
+  const counts = holders.map(({ kind, queue }) => {
+    if (kind !== 'dead-letters') return 0
+    const { ready = 0, delayed = 0, leased = 0, dead = 0, nextOffset = 0, finishedAhead = 0 } = queue ?? {}
+    const unscanned = countOffsets(gaps, Math.min(stableOffset, Math.max(nextOffset, records.logStartOffset)), stableOffset)
+    return ready + delayed + leased + dead + Math.max(0, unscanned - finishedAhead)
+  })
+  return Math.max(0, ...counts)
+}
