@@ -1,6 +1,8 @@
-/** JSON parsing and serialization that preserve the text of every number, for `json({ lossless: true })`. */
+/** JSON parsing that preserves the text of every number, and serialization that checks every value. */
+import { isBoxedPrimitive, isDate, isTypedArray } from 'node:util/types'
 import { TidemarkError } from '../protocol/errors.ts'
 import { brand } from '../runtime/identity.ts'
+import { describeType } from './arguments.ts'
 
 /** `JSON.rawJSON` exists in every supported Node, but not yet in TypeScript's library types. */
 const rawJson = (text: string): unknown => (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text)
@@ -39,21 +41,43 @@ function exactNumber(rounded: number, source: string): number | bigint | JsonNum
   return String(rounded) === source ? rounded : new JsonNumber(source)
 }
 
-/**
- * Serializes a value like `JSON.stringify`, but writes each `bigint` as an exact JSON number. Throws `SERIALIZATION_FAILED` for `NaN` and
- * infinities, which `JSON.stringify` would write as `null`.
- */
+/** Like `stringifyChecked`, but keeps the sign of -0, and ignores a `toJSON` that the application has defined for bigints. */
 export function stringifyLossless(root: unknown, check?: (value: unknown, name: string) => void): string {
   return JSON.stringify(root, function (this: Readonly<Record<string, unknown>>, name, value: unknown) {
-    // Check the original property, because `value` has already been through `toJSON`, which some applications define for bigints.
     const original = this[name]
-    if (typeof original === 'bigint') return rawJson(String(original))
-    if (typeof value === 'bigint') return rawJson(String(value))
-    if (typeof value === 'number' && !Number.isFinite(value))
-      throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent ${value}${name === '' ? '' : ` in ${JSON.stringify(name)}`}`)
     check?.(value, name)
-    return Object.is(value, -0) ? rawJson('-0') : value
+    return Object.is(value, -0) ? rawJson('-0') : checked(typeof original === 'bigint' ? original : value, original, name)
   })
+}
+
+/** Like `JSON.stringify`, but writes a `bigint` as an integer, and throws `SERIALIZATION_FAILED` instead of dropping contents. */
+export function stringifyChecked(root: unknown): string | undefined {
+  return JSON.stringify(root, function (this: Readonly<Record<string, unknown>>, name, value: unknown) {
+    return checked(value, this[name], name)
+  })
+}
+
+/** `value` is `original` after its `toJSON`. */
+function checked(value: unknown, original: unknown, name: string): unknown {
+  if (typeof value === 'bigint') return rawJson(String(value))
+  if (typeof value === 'number' && !Number.isFinite(value)) throw unrepresentable(String(value), name)
+  if (value === null && isDate(original) && Number.isNaN(original.getTime())) throw unrepresentable('an invalid Date', name)
+  if (typeof value === 'object' && value !== null && isUnrepresentable(value)) throw unrepresentable(describeType(value), name)
+  return value
+}
+
+function unrepresentable(what: string, name: string): TidemarkError {
+  const place = name === '' ? '' : ` in ${JSON.stringify(name)}`
+  return new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent ${what}${place}; convert it to plain data first`)
+}
+
+/** Whether the object keeps its contents outside its enumerable properties, as a `Map`, an `Error`, a promise or `Headers` does. */
+export function isUnrepresentable(value: object): boolean {
+  if (Array.isArray(value) || isPlainObject(value)) return false
+  if (Error.isError(value) || typeof Reflect.get(value, 'then') === 'function') return true
+  const tag = Object.prototype.toString.call(value)
+  if (tag === '[object Object]' || isTypedArray(value) || isBoxedPrimitive(value)) return false
+  return tag === '[object Map]' || tag === '[object Set]' || Object.keys(value).length === 0
 }
 
 /** Whether the value is an object literal, from any realm. */

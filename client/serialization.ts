@@ -3,15 +3,8 @@ import { isUint8Array } from 'node:util/types'
 import { type RecordPlace, TidemarkError } from '../protocol/errors.ts'
 import { thrownMessage } from '../runtime/identity.ts'
 import { type Codec, type CodecContext, codecKind, type ContextCodec, looseCodec } from './topic.ts'
-import type { Warner } from './arguments.ts'
-import { warnIfLossy } from './lossy-values.ts'
 
 type Part = CodecContext['part']
-
-/** The connection for which a value is encoded. */
-export interface EncodingClient {
-  readonly warnings: Warner
-}
 
 /** Other codecs never get a second argument, which a function such as `JSON.stringify` would misinterpret. */
 export function usesContext<T, Written>(codec: Codec<T, Written> | undefined): codec is ContextCodec<T, Written> {
@@ -39,7 +32,7 @@ export function prepareCodec(
 export function encodeField<T>(
   codec: Codec<unknown, T>,
   field: T | null | undefined,
-  client: EncodingClient,
+  client: object,
   topic: string,
   part: Part,
   isReadOnly = false,
@@ -53,7 +46,7 @@ export function encodeField<T>(
 function runCodec<T>(
   codec: Codec<unknown, T>,
   field: T,
-  client: EncodingClient,
+  client: object,
   topic: string,
   part: Part,
   isReadOnly: boolean,
@@ -62,7 +55,6 @@ function runCodec<T>(
   try {
     const own = typeof field !== 'object' || isPassThrough(codec) || !isUint8Array(field) ? field : (Buffer.from(field) as T)
     const encoded: unknown = usesContext(codec) ? codec.encode(own, { client, topic, part, isReadOnly, group }) : codec.encode(own)
-    warnIfLossy(client.warnings, topic, codec, field, encoded)
     if (encoded instanceof Buffer) return encoded
     if (isPassThrough(codec) && !isUint8Array(encoded) && !isThenable(encoded))
       throw new TidemarkError('SERIALIZATION_FAILED', `got ${typeof field}, expected bytes; use a codec such as json() or 'string'`)

@@ -1,10 +1,11 @@
 /** Typed topics: a topic name together with codecs for its keys and values. */
-import { utf8Bytes } from '../protocol/buffers.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { thrownMessage } from '../runtime/identity.ts'
 import { checkKnown } from './known-options.ts'
 import { parseLossless, stringifyLossless, survivesJson } from './lossless-json.ts'
 import { argumentError, describeType } from './arguments.ts'
+import { parseJson, stringifyJson } from './plain-json.ts'
+import { decodeText, encodeText } from './text.ts'
 
 /**
  * Serializes and deserializes keys or values. The produced type (`Written`) can differ from the consumed type (`T`). Both methods can be
@@ -98,18 +99,17 @@ export function codecKind(codec: unknown): CodecKind {
   return (codec as { readonly [KIND]?: CodecKind } | undefined)?.[KIND] ?? 'custom'
 }
 
-/** The codec for UTF-8 strings. Equivalent to `'string'`. */
-export const stringCodec: Codec<string> = builtIn('string', { encode: utf8Bytes, decode: (bytes) => bytes.toString() })
+/** The codec for UTF-8 strings, which refuses other bytes. Equivalent to `'string'`. */
+export const stringCodec: Codec<string> = builtIn('string', { encode: encodeText, decode: decodeText })
 /** The codec that passes bytes through unchanged. Equivalent to `'bytes'`. */
 export const bytesCodec: Codec<Buffer> = builtIn('bytes', { encode: (value) => value, decode: (bytes) => bytes })
 
 /** The options of `json`. */
 export interface JsonOptions {
   /**
-   * Preserves the text of every number. An integer outside the safe range is read as a `bigint`, and any other number that a `number` would
-   * round or reformat, such as `19.90`, as a `JsonNumber`. Both are written as JSON numbers. Default: false, which rounds like
-   * `JSON.parse`. With this option, a schema must accept each type that a field can have, and writing `NaN` or `Infinity` fails with
-   * `SERIALIZATION_FAILED`.
+   * How numbers are read. By default, an integer whose digits a `number` would change is a `bigint`. True preserves the text of every
+   * number: any unsafe integer is a `bigint`, and another number that would be rounded or reformatted, such as `19.90`, is a `JsonNumber`.
+   * False rounds like `JSON.parse`. A schema must accept each type that a field can have.
    */
   readonly lossless?: boolean | undefined
 }
@@ -132,7 +132,8 @@ export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOp
   const schema = isSchema(first) ? first : undefined
   const options = (isSchema(first) ? second : (first ?? second)) ?? {}
   checkKnown<JsonOptions>(options, { lossless: true }, 'json()')
-  const [parse, stringify] = options.lossless === true ? [parseLossless, stringifyLossless] : [JSON.parse, JSON.stringify]
+  const parse = options.lossless === true ? parseLossless : options.lossless === false ? JSON.parse : parseJson
+  const stringify = options.lossless === true ? stringifyLossless : stringifyJson
   const codec: Codec<T, unknown> = {
     encode: (value) => {
       // Serialize first, because the application may modify the value during asynchronous validation.
@@ -200,7 +201,7 @@ export function refOf<K, V, KeyWritten, ValueWritten>(
 }
 
 export const looseCodec: Codec<Buffer | string> = {
-  encode: (value) => (typeof value === 'string' ? utf8Bytes(value) : value),
+  encode: (value) => (typeof value === 'string' ? encodeText(value) : value),
   decode: (bytes) => bytes,
 }
 
@@ -214,8 +215,9 @@ function isSchema<T>(argument: StandardSchema<T> | JsonOptions | undefined): arg
 }
 
 function fromJson(bytes: Buffer, parse: (text: string) => unknown): unknown {
+  const text = decodeText(bytes)
   try {
-    return parse(bytes.toString())
+    return parse(text)
   } catch (error) {
     throw new TidemarkError('SERIALIZATION_FAILED', `a value is not JSON: ${thrownMessage(error)}`, {
       cause: error,

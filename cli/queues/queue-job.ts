@@ -9,7 +9,7 @@ import { isoOf } from '../../protocol/times.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { asUsage, durationOf, wholeNumber } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
-import { note, printOne, write } from '../terminal/output.ts'
+import { jsonText, note, printOne, write } from '../terminal/output.ts'
 
 interface JobFlags {
   readonly group?: string
@@ -96,7 +96,7 @@ const result: JobAction = async (queue, job, { wait }) => {
   const bytes: Buffer | undefined = await queue.result(job, {
     onWarning: warn,
     ...(wait !== undefined && { timeout: durationOf(wait, '--wait') }),
-    ...(process.stderr.isTTY && { onProgress: (progress) => note(`progress: ${JSON.stringify(progress)}`) }),
+    ...(process.stderr.isTTY && { onProgress: (progress) => note(`progress: ${jsonText(progress)}`) }),
   })
   if (bytes !== undefined) await write(process.stdout.isTTY ? `${printable(bytes.toString(), '\n').trimEnd()}\n` : bytes)
 }

@@ -3,6 +3,8 @@
  *
  * Control characters in untrusted text are escaped to prevent terminal escape injection.
  */
+import { JsonNumber } from '../../client/lossless-json.ts'
+import { parseJson } from '../../client/plain-json.ts'
 import { printable } from '../../protocol/printable.ts'
 
 export type OutputFormat = 'table' | 'json' | 'jsonl' | 'yaml'
@@ -80,13 +82,12 @@ export function jsonText(value: unknown, indent?: number): string {
 }
 
 function jsonValue(_key: string, value: unknown): unknown {
-  // No precision is lost, because offsets are below 2^53.
-  return typeof value === 'bigint' ? Number(value) : value
+  return typeof value === 'bigint' ? new JsonNumber(String(value)).toJSON() : value
 }
 
 async function yamlOf(value: unknown): Promise<string> {
   const { stringify } = await import('yaml')
-  const plain: unknown = JSON.parse(JSON.stringify(value, jsonValue))
+  const plain = parseJson(JSON.stringify(value, jsonValue))
   const text = stringify(plain)
   // If any character needs escaping, put all strings in double quotes, because YAML allows escapes only there.
   return printable(text, '\n') === text ? text : printable(stringify(plain, { defaultStringType: 'QUOTE_DOUBLE' }), '\n')

@@ -2,12 +2,12 @@
 import { isUint8Array } from 'node:util/types'
 import { BatchBuilder, type HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/records/batch-header.ts'
-import { utf8Bytes } from '../../protocol/buffers.ts'
 import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DueTime, dueTimeOf } from '../../protocol/delays.ts'
 import { timestampUnitProblem } from '../../protocol/times.ts'
-import { type EncodingClient, encodeField, prepareCodec } from '../serialization.ts'
+import { encodeField, prepareCodec } from '../serialization.ts'
+import { encodeText } from '../text.ts'
 import type { TopicRef } from '../topic.ts'
 import type { TopicInfo } from '../topic-metadata.ts'
 import type { HeaderValue, OutgoingHeaders, OutgoingRecord } from '../types.ts'
@@ -43,7 +43,7 @@ function dueOf(record: OutgoingRecord<unknown, unknown> & { readonly [EXACT_DUE]
  * rejected too, so that a misspelled property does not become a tombstone.
  */
 export function encodeRecord<K, V>(
-  client: EncodingClient,
+  client: object,
   ref: TopicRef<unknown, unknown, K, V>,
   record: OutgoingRecord<K, V>,
   nowMs: number,
@@ -67,7 +67,7 @@ export function encodeRecord<K, V>(
 }
 
 export function encodeRecords<K, V>(
-  client: EncodingClient,
+  client: object,
   ref: TopicRef<unknown, unknown, K, V>,
   records: readonly OutgoingRecord<K, V>[],
   nowMs: number,
@@ -166,7 +166,7 @@ function headerEntries(headers: OutgoingHeaders): readonly HeaderEntry[] {
   const isList = typeof headers === 'object' && Symbol.iterator in headers
   const entries: Iterable<readonly [string, HeaderValue | Uint8Array]> = isList ? headers : Object.entries(headers)
   return [...entries].map(([name, value]): HeaderEntry => {
-    if (typeof value === 'string') return [name, utf8Bytes(value)]
+    if (typeof value === 'string') return [name, encodeText(value)]
     if (value === null || Buffer.isBuffer(value)) return [name, value]
     if (isUint8Array(value)) return [name, Buffer.from(value.buffer, value.byteOffset, value.byteLength)]
     throw new TidemarkError('SERIALIZATION_FAILED', `header ${name} is ${typeof value}, expected a string, bytes or null`, {

@@ -8,6 +8,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { checkCall, checkKnown, type KnownOptions } from '../known-options.ts'
 import { decodeField } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
+import { parseJson } from '../plain-json.ts'
 import { idsUnsupportedError, jobPollsOf, selectJobs } from './job-polls.ts'
 import type { QueueName } from './types.ts'
 import { withJson } from '../json-form.ts'
@@ -166,7 +167,7 @@ export class JobClient<Result> {
     return {
       state,
       attempts,
-      progress: progress === '' ? undefined : JSON.parse(progress),
+      progress: progress === '' ? undefined : parseJson(progress),
       result: decoded as Result | undefined,
       reason,
       finishedAt: finishedMs || undefined,

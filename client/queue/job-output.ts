@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { checkProgressSize, checkResultSize } from '../../protocol/jobs/job-results.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { warnIfLossyJson } from '../lossy-values.ts'
+import { stringifyJson } from '../plain-json.ts'
 import { encodeField, isPassThrough, isSchemaMissing, prepareCodec } from '../serialization.ts'
 import type { Codec } from '../topic.ts'
 import type { QueueName } from './types.ts'
@@ -30,16 +30,15 @@ export async function prepareResults(client: ClusterClient, { topic, group }: Qu
 }
 
 /** Throws `SERIALIZATION_FAILED` or `RESULT_TOO_LARGE`. */
-export function encodeProgress(topic: string, progress: unknown, client: ClusterClient): string {
+export function encodeProgress(progress: unknown): string {
   let text: string | undefined
   try {
-    text = JSON.stringify(progress)
+    text = stringifyJson(progress)
   } catch (error) {
     throw new TidemarkError('SERIALIZATION_FAILED', `the progress of a job is not JSON: ${String(error)}`, { cause: error })
   }
   if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `the progress of a job is ${typeof progress}, expected JSON`)
   checkProgressSize(text)
-  warnIfLossyJson(client.warnings, topic, 'job.progress', progress)
   return text
 }
 

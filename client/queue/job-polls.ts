@@ -9,6 +9,7 @@ import { formatDuration } from '../../protocol/units.ts'
 import { isError } from '../../runtime/identity.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { STREAMED_WAIT_MS_MAX } from '../../protocol/grpc/call-stream.ts'
+import { parseJson } from '../plain-json.ts'
 import type { QueueName } from './types.ts'
 
 const MAX_WAIT_MS = 20_000
@@ -169,7 +170,7 @@ function deliver(wait: Wait, status: JobStatus | undefined): void {
   if (status.progress === '' || status.progress === wait.progress) return
   wait.progress = status.progress
   try {
-    wait.onProgress?.(JSON.parse(status.progress))
+    wait.onProgress?.(parseJson(status.progress))
   } catch (error) {
     wait.end({ error: isError(error) ? error : TidemarkError.from(error) })
   }

@@ -247,7 +247,7 @@ export class Worker {
   report(lease: Lease, progress: unknown): void {
     if (this.#settings.results === undefined)
       throw new TidemarkError('USAGE', 'reporting progress requires the results option of the queue')
-    lease.progress = encodeProgress(this.#settings.topic, progress, this.#client)
+    lease.progress = encodeProgress(progress)
     if (lease.isReportDue || lease.state === 'ended') return
     const { clock, timers } = this.#client.runtime
     lease.isReportDue = true

@@ -4,7 +4,6 @@ import { isSameNumber, withoutBom } from '../../schemas/exact-json.ts'
 import type { SchemaSource } from '../../schemas/format.ts'
 import { argumentError } from '../arguments.ts'
 import { JsonNumber, stringifyLossless } from '../lossless-json.ts'
-import { isOpaque } from '../lossy-values.ts'
 import { type SchemaCodec, type SchemaOptions, type Serializer, schemaCodec } from './codec.ts'
 import { schemaText } from './schema-text.ts'
 
@@ -34,7 +33,7 @@ export async function jsonSerializer<T>(source: SchemaSource, onNullable?: (prob
   const validator = (await import('../../schemas/json/document.ts')).documentValidator(source)
   return {
     encode(value, prefix) {
-      const text: string | undefined = stringifyLossless(value, refuseLossy)
+      const text: string | undefined = stringifyLossless(value, refuseUnsafeInteger)
       if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent a value of type ${typeof value}`)
       // Consumers validate the text, in which a Date, for example, is a string.
       validator.checkWritten(text, onNullable)
@@ -45,14 +44,9 @@ export async function jsonSerializer<T>(source: SchemaSource, onNullable?: (prob
 }
 
 /** Below 1e21, a large double is written as an integer, which would be read as a different bigint. */
-function refuseLossy(value: unknown, name: string): void {
+function refuseUnsafeInteger(value: unknown, name: string): void {
   if (typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) < 1e21)
     throw new TidemarkError('SERIALIZATION_FAILED', `${JSON.stringify(name)} is not a safe integer; use a bigint or a JsonNumber`)
-  if (isOpaque(value))
-    throw new TidemarkError(
-      'SERIALIZATION_FAILED',
-      `${JSON.stringify(name)} is a ${Reflect.get(value as object, Symbol.toStringTag)}, whose contents JSON would drop`,
-    )
 }
 
 function exactNumber(rounded: number, source: string): number | bigint | JsonNumber {

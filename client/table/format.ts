@@ -1,10 +1,11 @@
 /** Converts keys and values between the application's types, their encoded bytes, and the form in which a table stores them. */
+import { isUtf8 } from 'node:buffer'
 import { isUint8Array } from 'node:util/types'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Filter } from '../../protocol/filter.ts'
 import { type SchemaFilter, schemaFilter } from '../record-filter.ts'
-import { checkDecodable, decodeField, type EncodingClient, encodeField, isPassThrough, usesContext } from '../serialization.ts'
+import { checkDecodable, decodeField, encodeField, isPassThrough, usesContext } from '../serialization.ts'
 import { codecKind, looseCodec, type TopicRef } from '../topic.ts'
 import { bufferBytes, latin1Bytes, stringBytes, ValueMeter } from './memory.ts'
 
@@ -16,13 +17,13 @@ const NOT_ASCII = /[\u0080-\uffff]/
 export class TableFormat<K, V, KeyWritten, ValueWritten> {
   readonly topic: string
   readonly #ref: TopicRef<K, V, KeyWritten, ValueWritten>
-  readonly #client: EncodingClient
+  readonly #client: object
   readonly #hasStringKeys: boolean
   readonly #acceptsStringKeys: boolean
   readonly #valueKind: 'bytes' | 'string' | 'json' | 'custom'
   readonly #meter = new ValueMeter()
 
-  constructor(ref: TopicRef<K, V, KeyWritten, ValueWritten>, client: EncodingClient) {
+  constructor(ref: TopicRef<K, V, KeyWritten, ValueWritten>, client: object) {
     if (usesContext(ref.key)) {
       const problem = 'a table compares the bytes of keys, which change with the schema id'
       throw new TidemarkError(
@@ -55,7 +56,7 @@ export class TableFormat<K, V, KeyWritten, ValueWritten> {
 
   /** Throws `SERIALIZATION_FAILED` if the key cannot be decoded, and `USAGE` if the key codec is asynchronous. */
   checkKey(key: Buffer, partition: number, offset: number): void {
-    if (this.#hasStringKeys || isPassThrough(this.#ref.key)) return
+    if ((this.#hasStringKeys && isUtf8(key)) || isPassThrough(this.#ref.key)) return
     if (decodeField(this.#ref.key, key, this.#client, this.topic, partition, { offset }, 'key') instanceof Promise)
       throw this.#asynchronousKeyError()
   }

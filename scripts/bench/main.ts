@@ -21,6 +21,7 @@ import { avroCodec } from './avro.ts'
 import { idleCpu, idleMemory, manyPartitions, parkedConsumers, parkedFetches, startUp } from './footprint.ts'
 import type { Case, Result } from './harness.ts'
 import { resultLookup } from './job-results.ts'
+import { jsonCodec } from './json-codec.ts'
 import { endToEnd, unpipelined } from './latency.ts'
 import { overload } from './overload.ts'
 import { produceCompressed, produceFsync, produceReplicated, produceWithSend } from './produce.ts'
@@ -62,6 +63,7 @@ const CASES: readonly Case[] = [
   tableLoad,
   filters,
   avroCodec,
+  jsonCodec,
   routes,
   tracing,
   transactions,

@@ -1,5 +1,4 @@
 /** Validates a configuration as far as that is possible without a cluster. */
-import type { EncodingClient } from '../../serialization.ts'
 import type { Rule } from '../acl-admin.ts'
 import { readAcls } from './acls.ts'
 import { type DesiredAmqp, readAmqp } from './amqp-specs.ts'
@@ -25,7 +24,7 @@ export interface DesiredState {
   readonly amqp: readonly DesiredAmqp[]
 }
 
-export async function readConfiguration(configuration: unknown, client?: EncodingClient): Promise<DesiredState> {
+export async function readConfiguration(configuration: unknown, client?: object): Promise<DesiredState> {
   const root = new Field(configuration ?? null)
   root.hasFields(['topics', 'acls', 'quotas', 'schedules', 'webhooks', 'routes', 'mirrors', 'amqp'], { rules: 'acls', push: 'webhooks' })
   return {

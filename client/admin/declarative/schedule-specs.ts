@@ -3,8 +3,7 @@ import { isUint8Array } from 'node:util/types'
 import type { HeaderEntry } from '../../../protocol/records/batch-builder.ts'
 import { scheduleNameProblem } from '../../../protocol/names.ts'
 import { thrownMessage } from '../../../runtime/identity.ts'
-import { warnIfLossy } from '../../lossy-values.ts'
-import { type EncodingClient, usesContext } from '../../serialization.ts'
+import { usesContext } from '../../serialization.ts'
 import { type Codec, type CodecContext, json } from '../../topic.ts'
 import type { Field } from './field.ts'
 import { isCodec } from './topic-specs.ts'
@@ -30,7 +29,7 @@ const FIELDS = ['cron', 'zone', 'to', 'key', 'value', 'headers', 'encoding', 'pa
 const SYNONYMS = { topic: 'to', timezone: 'zone', timeZone: 'zone', schedule: 'cron' }
 
 /** Planning changes nothing, so a schema codec only looks up its schema. Without `client`, its values are not checked. */
-export async function readSchedules(section: Field, client: EncodingClient | undefined): Promise<DesiredSchedule[]> {
+export async function readSchedules(section: Field, client: object | undefined): Promise<DesiredSchedule[]> {
   const schedules: DesiredSchedule[] = []
   for (const [name, field] of section.entries()) {
     const problem = scheduleNameProblem(name)
@@ -55,12 +54,7 @@ export async function readSchedules(section: Field, client: EncodingClient | und
   return schedules
 }
 
-async function contentOf(
-  field: Field,
-  isBase64: boolean,
-  given: unknown,
-  context?: CodecContext & { readonly client: EncodingClient },
-): Promise<Buffer | null | undefined> {
+async function contentOf(field: Field, isBase64: boolean, given: unknown, context?: CodecContext): Promise<Buffer | null | undefined> {
   const { value } = field
   if (value === undefined || value === null) return value
   if (isBase64) return bytesOf(field, true)
@@ -69,9 +63,7 @@ async function contentOf(
     if (usesContext(codec)) return context && Buffer.from(await codec.encode(value, context))
     if (codec !== given && typeof value === 'string') return bytesOf(field, false)
     if (codec !== given && isUint8Array(value)) return Buffer.from(value)
-    const bytes = Buffer.from(await codec.encode(value))
-    if (context !== undefined) warnIfLossy(context.client.warnings, context.topic, codec, value, bytes)
-    return bytes
+    return Buffer.from(await codec.encode(value))
   } catch (error) {
     return field.fail(`cannot be encoded: ${thrownMessage(error)}`)
   }

@@ -33,12 +33,15 @@ export function copyAsJson(root: unknown): Uint8Array {
   const ancestors = new Set<object>()
   const convert = (given: unknown, name: string): unknown => {
     const toJson = (given as { readonly toJSON?: unknown } | null | undefined)?.toJSON
-    const isKept = typeof toJson !== 'function' || typeof given === 'bigint' || Buffer.isBuffer(given)
+    const isKept = typeof toJson !== 'function' || typeof given === 'bigint' || Buffer.isBuffer(given) || isInvalidDate(given)
     const value: unknown = isKept ? given : toJson.call(given, name)
     if (given !== root && (typeof value === 'function' || typeof value === 'symbol')) return undefined
     if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value) || types.isBoxedPrimitive(value)) return value
-    // The codec warns about a map or a set, and rejects a cycle. A promise cannot be cloned.
-    if (types.isMap(value) || types.isSet(value) || types.isPromise(value) || ancestors.has(value)) return value
+    // The codec refuses these, and a cycle.
+    if (types.isMap(value) || types.isSet(value) || Error.isError(value) || isInvalidDate(value) || ancestors.has(value)) return value
+    const tag = Object.prototype.toString.call(value)
+    if (types.isPromise(value) || (tag !== '[object Object]' && !Array.isArray(value) && Object.keys(value).length === 0))
+      throw new TypeError(`JSON cannot represent ${tag}; convert it to plain data first`)
     if ((JSON as unknown as { isRawJSON(value: object): boolean }).isRawJSON(value)) {
       numbers.push({ text: JSON.stringify(value) })
       return numbers.at(-1)
@@ -51,6 +54,10 @@ export function copyAsJson(root: unknown): Uint8Array {
     return copy
   }
   return serialize({ value: convert(root, ''), numbers } satisfies ValueCopy)
+}
+
+function isInvalidDate(value: unknown): boolean {
+  return types.isDate(value) && Number.isNaN(value.getTime())
 }
 
 /** The name of a class whose instance in `root` would lose methods or accessors in a clone. Undefined if there is none. */

@@ -1,5 +1,5 @@
 /** Mistakes in arguments fail before anything is written or consumed. */
-import { beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import { beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import {
   json,
   type OutgoingRecord,
@@ -13,6 +13,7 @@ import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { callsOf, openHandles } from './calls.ts'
 
 const USAGE = { code: 'USAGE' }
+const UNSERIALIZABLE = { code: 'SERIALIZATION_FAILED' }
 
 function dateSchema(isAsync: boolean, isCoerced = false): StandardSchema<unknown> {
   const check = (value: unknown) => {
@@ -27,7 +28,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   let tm: Tidemark
   let name: string
   let testCount = 0
-  let warnings: string[]
 
   beforeAll(async () => {
     cluster = await deploy({ shared: true })
@@ -40,11 +40,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await cluster.createTopic(name, { partitions: 1 })
     tm = await cluster.connect()
     await tm.producer().ready({ topic: name })
-    warnings = []
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation((...[message, , code]: unknown[]) => {
-      if (code === 'TIDEMARK_LOSSY_VALUE') warnings.push(String(message))
-    })
-    return () => warn.mockRestore()
   })
 
   it('refuses a number, a boolean or a signal in place of options, and names a string in place of a number', async () => {
@@ -65,10 +60,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   const written = () => Array.fromAsync(tm.consumer(name, { start: 'earliest', end: 'now' }))
 
-  function expectWarnings(...texts: string[]): void {
-    expect(warnings.splice(0)).toEqual(texts.map((text) => expect.stringContaining(text)))
-  }
-
   it.for(Object.keys(SENDS))('%s rejects what cannot work or would have no effect', async (path) => {
     const send = SENDS[path] as (...args: unknown[]) => Promise<unknown>
     await expect(send({ topic: name, messages: [{ value: 'x' }] })).rejects.toMatchObject(USAGE)
@@ -81,15 +72,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect(send(name, { value: 'x', haeders: {} })).rejects.toThrow('set `headers`')
     await expect(send(name, { value: 'x', priority: 1 })).rejects.toThrow('records have no job options')
     await expect(send(name, { value: 'x', headers: 'a=b' })).rejects.toMatchObject(USAGE)
+    await expect(send(topic(name, { value: json() }), { value: Promise.resolve(1) })).rejects.toThrow('an instance of Promise')
     expect(await written()).toEqual([])
 
-    await send(topic(name, { value: json() }), { value: Promise.resolve(1) })
-    expectWarnings('does not store the contents of an instance of Promise')
-
+    await send(name, { value: 'x' })
     const [message] = await written()
     const unrelated = { value: 'x', id: 1, createdAt: 0, day: 1, keyword: '', deliveredAt: 0, delayMs: undefined }
     for (const record of [message, { ...message, attempts: 1 }, JSON.parse(JSON.stringify(message)), unrelated]) await send(name, record)
-    expectWarnings()
     expect(await written()).toHaveLength(5)
   })
 
@@ -130,40 +119,36 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await member.run(() => void member.close())
   })
 
-  it('jobs refuse an unknown retry option, warn about a lossy result, and accept an error as the reason', async () => {
+  it('jobs refuse an unknown retry option, and accept an error as the reason', async () => {
     const queue = tm.queue(name, { group: name, results: json() })
     const receipt = await tm.producer().send(name, { value: 'x' })
     for await (const job of queue.receive({ lease: '1h' })) {
-      if (job.offset === 1n) {
-        await job.ack(new Map([[1, 2]]))
-        break
-      }
       await expect(job.retry({ delay: '1h' } as never)).rejects.toThrow('job.retry has no option "delay"')
-      await job.reject(new Error('invalid') as never).then(() => tm.producer().send(name, { value: 'y' }))
-    }
-    await expect(queue.result(receipt)).rejects.toThrow('invalid')
-    expectWarnings('an instance of Map')
-  })
-
-  it.for([false, true])('every write of JSON warns about a nested Map, Set or promise (lossless: %s)', async (lossless) => {
-    const codec = json({ lossless })
-    const to = topic(name, { key: codec, value: codec })
-    const converted = Object.assign(new Map(), { toJSON: () => [] })
-    await tm.producer().send(to, { value: { empty: {}, at: new Date(), converted, hidden: { map: new Map(), toJSON: () => 1 } } })
-    expectWarnings()
-    await tm.producer().send(to, { key: [new Set([1])], value: { a: [{ toJSON: () => ({ map: new Map([[1, 2]]) }) }] } })
-    expectWarnings('an instance of Set', 'an instance of Map')
-    expect(String((await written())[1]?.value)).toBe('{"a":[{"map":{}}]}')
-    for await (const job of tm.queue(name, { group: name, results: codec }).receive()) {
-      job.progress({ done: new Set([1]) })
-      await job.ack({ total: Promise.resolve(1) })
+      await job.reject(new Error('invalid') as never)
       break
     }
-    expectWarnings('job.progress does not store', 'an instance of Promise')
+    await expect(queue.result(receipt)).rejects.toThrow('invalid')
+  })
+
+  it('every write of JSON refuses a nested Map, Set or promise, and keeps a 64-bit integer', async () => {
+    const [codec, id] = [json(), 2n ** 63n - 1n]
+    const to = topic(name, { key: codec, value: codec })
+    for (const record of [{ key: [new Set([1])], value: 1 }, { value: { map: new Map([[1, 2]]) } }])
+      await expect(tm.producer().send(to, record)).rejects.toMatchObject(UNSERIALIZABLE)
+    const receipt = await tm.producer().send(to, { value: { id } })
+    expect(receipt.offset).toBe(0n)
+    const queue = tm.queue(to, { group: name, results: codec })
+    for await (const job of queue.receive()) {
+      expect(() => job.progress({ done: new Set([1]) })).toThrow('an instance of Set in "done"')
+      await expect(job.ack({ total: Promise.resolve(1) })).rejects.toMatchObject(UNSERIALIZABLE)
+      await job.ack(job.value)
+      break
+    }
+    expect(await queue.result(receipt)).toEqual({ id })
     await using table = await tm.table(topic('flags', { key: 'string', value: codec }))
-    await table.set(name, { at: null, users: new Set([1]) })
-    await tm.admin.diff({ schedules: { [name]: { cron: '0 0 * * *', to: 'flags', key: 'k', value: { map: new Map([[1, 2]]) } } } })
-    expectWarnings('an instance of Set', 'an instance of Map')
+    await expect(table.set(name, { at: null, users: new Set([1]) })).rejects.toMatchObject(UNSERIALIZABLE)
+    const schedule = { cron: '0 0 * * *', to: 'flags', key: 'k', value: { map: new Map([[1, 2]]) } }
+    await expect(tm.admin.diff({ schedules: { [name]: schedule } })).rejects.toThrow('an instance of Map')
   })
 
   it('admin calls refuse a misnamed option or an empty selection, and change nothing', async () => {

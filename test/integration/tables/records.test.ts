@@ -30,6 +30,16 @@ describe('keys and values', () => {
     expect([...objects]).toEqual([[{ a: 1, b: 2 }, 2n ** 64n]])
   })
 
+  it('does not merge string keys that are not UTF-8', async () => {
+    await compactedTopic(cluster, 'latin-keys')
+    await cluster.tm.producer().send(
+      'latin-keys',
+      [0xe4, 0xf6, 0x61].map((byte) => ({ key: Buffer.of(byte), value: 'x' })),
+    )
+    await using table = await cluster.tm.table(topic('latin-keys', { key: 'string', value: 'string' }))
+    expect([...table.keys()]).toEqual(['a'])
+  })
+
   it('ignores records without a key, and distinguishes a JSON null from a tombstone', async () => {
     await cluster.createTopic('keyless')
     await cluster.tm.producer().send('keyless', [{ key: 'null', value: 'null' }, { value: '1' }])

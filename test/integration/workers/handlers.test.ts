@@ -1,7 +1,7 @@
 /** The behavior of a handler, which is the same in every kind of worker. */
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { type JobHandler, json, type Queue, TidemarkError, type WorkOptions } from '../../../client/index.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { sharedCluster, start } from './support.ts'
@@ -69,13 +69,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         ["new JsonNumber('7')", 7],
       ] as const)
         expect(await run(code)).toEqual(result)
-      for (const code of ['NaN', 'const a = []; a.push(a); a']) await expect(run(code)).rejects.toThrow('SERIALIZATION_FAILED')
-      const warned = vi.spyOn(process, 'emitWarning')
-      onTestFinished(() => warned.mockRestore())
-      expect(await run('[new Map([[1, 2]])]')).toEqual([{}])
-      expect(JSON.stringify(warned.mock.calls)).toContain('TIDEMARK_LOSSY_VALUE')
-      const id = await jobs.add("job.progress([new URL('https://example.com/b')]); events.once(signal, 'abort')")
-      await expect.poll(() => jobs.status(id)).toMatchObject({ progress: ['https://example.com/b'] })
+      for (const code of ['NaN', 'const a = []; a.push(a); a', '[new Map()]', "[new Error('a')]", '[new Headers()]', '[new Date(NaN)]'])
+        await expect(run(code)).rejects.toThrow('SERIALIZATION_FAILED')
+      const id = await jobs.add("job.progress([new URL('https://example.com/b'), 2n ** 64n]); events.once(signal, 'abort')")
+      await expect.poll(() => jobs.status(id)).toMatchObject({ progress: ['https://example.com/b', 2n ** 64n] })
     })
 
     it('reports errors with their type, stack and causes', async () => {
