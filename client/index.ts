@@ -157,6 +157,7 @@ export type {
   DeadLetterOptions,
   DeadLetterResult,
   DeadLetterSkipReason,
+  RedriveOptions,
   SkippedDeadLetter,
 } from './queue/dead-letter-admin.ts'
 export type { Addable, AddOptions, JobTarget } from './queue/add-types.ts'

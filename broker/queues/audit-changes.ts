@@ -38,8 +38,10 @@ export const COMPLETE_PURGE: ChangeDescriber<
  * can contain a record key.
  */
 export const DEAD_LETTER_CHANGE: ChangeDescriber<PageRequest, Page> = {
-  requested: ({ action, group, topic, isDryRun }) =>
-    isDryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details: `of ${topic}` },
+  requested: ({ action, group, topic, isDryRun, allGroups }) => {
+    const details = `of ${topic}${allGroups === true ? ', for all groups' : ''}`
+    return isDryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details }
+  },
   applied: (requested, { count }) => (count === 0 ? undefined : { ...requested, details: `${count} letters ${requested.details}` }),
 }
 

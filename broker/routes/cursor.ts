@@ -3,6 +3,7 @@ import type { StoredRoute } from '../../controller/metadata/routes.ts'
 import { codecOf, readAttributes } from '../../protocol/records/batch-header.ts'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isForOtherGroup } from '../../protocol/jobs/dead-letters.ts'
 import { totalBytes } from '../../protocol/buffers.ts'
 import { countOffsets } from '../../protocol/offset-gaps.ts'
 import { isCompacted } from '../../protocol/settings/topic-config.ts'
@@ -109,6 +110,10 @@ export class Cursor {
     for (let at = 0; at < records.length; at++) {
       const record = records[at] as RecordView
       const { key, offset } = record
+      if (isForOtherGroup(record, round.route.name)) {
+        filtered++
+        continue
+      }
       const isMatch = filter.test(record) ?? (await filter.decide(record, records))
       if (typeof isMatch !== 'boolean') return { accepted, copied, filtered, refused: { offset, error: inPartition(name, isMatch) } }
       if (isMatch || (key !== null && copiedKeys?.has(key) === true)) {

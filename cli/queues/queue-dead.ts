@@ -1,6 +1,6 @@
 /** `tidemark queue dead …`: lists, redrives and drops the dead letters of a group. */
 import type { Command } from 'commander'
-import type { DeadLetter, DeadLetterOptions, DeadLetterResult, DeadLetterSkipReason, SkippedDeadLetter } from '../../client/index.ts'
+import type { DeadLetter, DeadLetterResult, DeadLetterSkipReason, RedriveOptions, SkippedDeadLetter } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { recordJson } from '../../protocol/json/record-json.ts'
 import { parseTime } from '../../protocol/times.ts'
@@ -19,6 +19,7 @@ interface DeadFlags extends DecodeFlags {
   readonly num?: string
   readonly rate?: string
   readonly dryRun?: boolean
+  readonly allGroups?: boolean
 }
 
 type Change = 'redrive' | 'drop'
@@ -51,9 +52,9 @@ export function addQueueDead(queue: Command): void {
   withDecodeOptions(withFilterOptions(dead.command('list <topic>').description('list dead letters and their failure reasons'))).action(
     (topic: string, flags: DeadFlags, command: Command) => list(topic, flags, command.optsWithGlobals()),
   )
-  withChangeOptions(dead.command('redrive <topic>').description('write dead letters back to their original partitions')).action(
-    (topic: string, flags: DeadFlags, command: Command) => change('redrive', topic, flags, command.optsWithGlobals()),
-  )
+  withChangeOptions(dead.command('redrive <topic>').description('write dead letters back to their original partitions'))
+    .option('--all-groups', 'deliver the records to every queue, consumer group, webhook and route, not only to --group')
+    .action((topic: string, flags: DeadFlags, command: Command) => change('redrive', topic, flags, command.optsWithGlobals()))
   withChangeOptions(dead.command('drop <topic>').description('discard dead letters permanently')).action(
     (topic: string, flags: DeadFlags, command: Command) => change('drop', topic, flags, command.optsWithGlobals()),
   )
@@ -156,7 +157,7 @@ class Report {
   }
 }
 
-function optionsOf({ reason, key, since, num, rate, dryRun }: DeadFlags): DeadLetterOptions {
+function optionsOf({ reason, key, since, num, rate, dryRun, allGroups }: DeadFlags): RedriveOptions {
   const perSecond = Number(rate)
   if (rate !== undefined && !(perSecond > 0))
     throw new TidemarkError('USAGE', `--rate is ${JSON.stringify(rate)}, expected a number above 0`)
@@ -167,5 +168,6 @@ function optionsOf({ reason, key, since, num, rate, dryRun }: DeadFlags): DeadLe
     ...(num !== undefined && { max: wholeNumber(num, '--num') }),
     ...(rate !== undefined && { rate: perSecond }),
     ...(dryRun !== undefined && { dryRun }),
+    ...(allGroups !== undefined && { allGroups }),
   }
 }

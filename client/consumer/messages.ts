@@ -2,6 +2,7 @@
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type RecordPlace, TidemarkError } from '../../protocol/errors.ts'
 import type { Filter } from '../../protocol/filter.ts'
+import { isForOtherGroup } from '../../protocol/jobs/dead-letters.ts'
 import { offsetAsBigInt } from '../../protocol/offset-bigint.ts'
 import { recordJson } from '../../protocol/json/record-json.ts'
 import { RecordScanner } from '../../protocol/records/record-scanner.ts'
@@ -42,6 +43,7 @@ export interface DecodingOptions {
   readonly end: number
   readonly onDecodeError: OnDecodeError
   readonly filter: Filter | undefined
+  readonly group?: string | undefined
   readonly slice: TimeSlice
 }
 
@@ -56,7 +58,7 @@ export function scannerOf(buffer: Buffer, checkCrc: boolean): RecordScanner {
  */
 async function readPart<T>(
   scanner: RecordScanner,
-  { from, end, filter }: DecodingOptions,
+  { from, end, filter, group }: DecodingOptions,
   convert: (record: RecordView) => T,
 ): Promise<{ records: T[]; restOffset?: number }> {
   const records: T[] = []
@@ -69,7 +71,8 @@ async function readPart<T>(
       },
       admit: (bytes) => partBytes === 0 || partBytes + bytes <= PART_BYTES,
       accept: (record, bytes) => {
-        if (filter === undefined || filter.matches(record)) records.push(convert(record))
+        const isSkipped = group !== undefined && isForOtherGroup(record, group)
+        if (!isSkipped && (filter === undefined || filter.matches(record))) records.push(convert(record))
         // Skipped records count too, because the others keep the decompressed data around them in memory.
         partBytes += bytes
       },

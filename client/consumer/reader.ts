@@ -328,13 +328,13 @@ export class Reader<K, V> {
 
   /** Decodes the next part of a batch. */
   async #decode(partition: PartitionFetch, raw: FetchedBatch): Promise<Decoded<K, V>> {
-    const { checkCrc, onDecodeError, filter } = this.#options.settings
+    const { checkCrc, onDecodeError, filter, group } = this.#options.settings
     const ref = this.#options.refOf(partition.topic)
     let scanner = this.#scanners.get(raw.buffer)
     if (scanner !== undefined) this.#scanners.delete(raw.buffer)
     try {
       if (scanner?.isBefore(raw.from) !== true) scanner = scannerOf(raw.buffer, checkCrc)
-      const options = { from: raw.from, end: partition.endOffset, onDecodeError, filter, slice: this.#client.slice }
+      const options = { from: raw.from, end: partition.endOffset, onDecodeError, filter, group, slice: this.#client.slice }
       const decoding = decodeBatch(this.#client, ref, partition.partition, scanner, options)
       const decoded = await (usesContext(ref.key) || usesContext(ref.value) ? untilAborted(decoding, this.#ended.signal) : decoding)
       if (decoded.restOffset !== undefined) this.#scanners.set(raw.buffer, scanner)

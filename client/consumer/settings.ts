@@ -13,6 +13,8 @@ export interface ConsumerSettings extends FetchSettings {
   readonly stallTimeoutMs: number
   /** Undefined if all records are delivered. */
   readonly filter: Filter | undefined
+  /** A group skips the records that were redriven for another one. */
+  readonly group?: string
   readonly checkCrc: boolean
   readonly onOutOfRange: 'error' | 'earliest' | 'latest'
   /** What to do with an undecodable record. Mutable because `GroupConsumer.run` replaces it when `onFailure` is `dead-letter`. */

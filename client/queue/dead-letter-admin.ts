@@ -61,6 +61,12 @@ export interface DeadLetterOptions {
   readonly signal?: AbortSignal
 }
 
+/** The options for redriving dead letters. */
+export interface RedriveOptions extends DeadLetterOptions {
+  /** Delivers the records to every queue, consumer group, webhook and route of the topic, instead of only to the group that failed. */
+  readonly allGroups?: boolean
+}
+
 /** The totals of a list, redrive or drop. */
 export interface DeadLetterResult {
   /** The number of dead letters that were listed, redriven or dropped. */
@@ -83,6 +89,8 @@ const KNOWN: KnownOptions<DeadLetterOptions> = {
   onProgress: true,
   signal: true,
 }
+
+const KNOWN_REDRIVE: KnownOptions<RedriveOptions> = { ...KNOWN, allGroups: true }
 
 const PAGE_SIZE = 1000
 
@@ -108,15 +116,15 @@ export class DeadLetterAdmin {
 
   /** Counts the dead letters that have not been redriven or dropped, and calls `onLetter` for each. Changes nothing. */
   async list(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
-    checkOptions(options)
+    checkOptions(options, 'listDeadLetters')
     return new Pager(this.#client, 'listDeadLetters', queue, { ...options, dryRun: true }).run()
   }
 
   /**
-   * Writes dead letters back to their original partitions, each one only once. If the call is interrupted, calling it again continues with
-   * the remaining letters.
+   * Writes dead letters back to their original partitions, each one only once. Other groups skip the copies. If the call is interrupted,
+   * calling it again continues with the remaining letters.
    */
-  async redrive(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
+  async redrive(queue: QueueName, options: RedriveOptions = {}): Promise<DeadLetterResult> {
     return new Pager(this.#client, 'redriveDeadLetters', queue, options).run()
   }
 
@@ -134,7 +142,7 @@ class Pager {
   readonly #client: ClusterClient
   readonly #rpc: PageRpc
   readonly #queue: QueueName
-  readonly #options: DeadLetterOptions
+  readonly #options: RedriveOptions
   readonly #skipped = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<SkipReason, number>
   /** Spans all pages, so that an error after the first page is `indeterminate`. */
   readonly #attempts = new Attempts()
@@ -143,8 +151,8 @@ class Pager {
   #nextMs = 0
   #lastReported: wire.DeadLetter | undefined
 
-  constructor(client: ClusterClient, call: PageRpc, queue: QueueName, options: DeadLetterOptions) {
-    checkOptions(options)
+  constructor(client: ClusterClient, call: PageRpc, queue: QueueName, options: RedriveOptions) {
+    checkOptions(options, call)
     this.#client = client
     this.#rpc = call
     this.#queue = checkQueueName(queue)
@@ -201,7 +209,7 @@ class Pager {
   }
 
   async #request(pageToken: string, pageSize: number, dryRun: boolean): Promise<Page> {
-    const { reason = '', key, since = 0, onLetter, signal } = this.#options
+    const { reason = '', key, since = 0, allGroups, onLetter, signal } = this.#options
     const { topic, group } = this.#queue
     const includeLetters = dryRun && onLetter !== undefined
     const filter = { reasonContains: reason, key: key === undefined ? undefined : Buffer.from(key), sinceMs: Math.max(0, Math.ceil(since)) }
@@ -217,6 +225,7 @@ class Pager {
       countOnly: !includeLetters,
       keysOnly: false,
       requestId,
+      allGroups,
     }
     try {
       const control = { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS, ...(!dryRun && { onAttempt: this.#attempts.onAttempt }) }
@@ -249,9 +258,10 @@ class Pager {
   }
 }
 
-function checkOptions(options: DeadLetterOptions): void {
-  checkKnown(options, KNOWN, 'a dead-letter operation')
-  const { rate, max, since } = options
+function checkOptions(options: RedriveOptions, rpc: PageRpc): void {
+  checkKnown<DeadLetterOptions>(options, rpc === 'redriveDeadLetters' ? KNOWN_REDRIVE : KNOWN, 'a dead-letter operation')
+  const { rate, max, since, allGroups = false } = options
+  if (typeof allGroups !== 'boolean') throw new TidemarkError('USAGE', `allGroups is ${JSON.stringify(allGroups)}, expected true or false`)
   if (rate !== undefined && !(rate > 0)) throw new TidemarkError('USAGE', `rate is ${rate}, expected more than 0 letters per second`)
   if (max !== undefined && !(max >= 0 && Math.floor(max) === max))
     throw new TidemarkError('USAGE', `max is ${showNumber(max)}, expected a whole number of 0 or more`)

@@ -73,6 +73,8 @@ export interface DeadLetterChange extends QueueName {
   readonly action: 'redrive' | 'drop'
   /** Selects only the dead letters with exactly this failure reason. Undefined selects all. */
   readonly reason: string | undefined
+  /** Whether every group of the topic receives the redriven records. */
+  readonly allGroups?: true
 }
 
 export interface ChangeProgress {

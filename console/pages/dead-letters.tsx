@@ -149,9 +149,11 @@ function ChangeDialog({ selection, onClose, onDone }: ChangeProps) {
   const { topic, group, action, reason } = selection
   const isRedrive = action === 'redrive'
   const [progress, setProgress] = useState<ChangeProgress>()
+  const [allGroups, setAllGroups] = useState(false)
   const [closed] = useState(() => new AbortController())
   useEffect(() => () => closed.abort(), [closed])
-  const run = async (): Promise<void> => onDone(await changeDeadLetters({ topic, group, action, reason }, closed.signal, setProgress))
+  const run = async (): Promise<void> =>
+    onDone(await changeDeadLetters({ topic, group, action, reason, ...(allGroups && { allGroups }) }, closed.signal, setProgress))
   return (
     <Dialog
       title={isRedrive ? `Redrive to ${topic}` : 'Drop dead letters'}
@@ -166,9 +168,15 @@ function ChangeDialog({ selection, onClose, onDone }: ChangeProps) {
         {plural(selection.count, 'record')}
         {reason !== undefined && <> with the reason “{reason}”</>}{' '}
         {isRedrive
-          ? `will be written to ${topic} again, for the workers of ${group} and for every other consumer. Records that were redriven three times are skipped.`
+          ? `will be written to ${topic} again, for ${allGroups ? 'all of its groups' : `the group ${group}`}. Records that were redriven three times are skipped.`
           : 'will be dropped. This cannot be undone.'}
       </p>
+      {isRedrive && (
+        <label class="check">
+          <input type="checkbox" checked={allGroups} disabled={progress !== undefined} onChange={() => setAllGroups(!allGroups)} /> Also
+          deliver them to the other queues, groups, webhooks and routes
+        </label>
+      )}
       {progress !== undefined && (
         <>
           <p role="status">

@@ -86,7 +86,7 @@ export function Redrive({ name, letter }: { readonly name: QueueName; readonly l
       {isOpen && (
         <Dialog title={`Redrive to ${name.topic}`} action="Redrive" onAction={redrive} onClose={() => setOpen(false)}>
           <p>
-            The record will be written to {name.topic} again, for the workers of {name.group} and for every other consumer.
+            The record will be written to {name.topic} again, for the group {name.group}.
           </p>
         </Dialog>
       )}

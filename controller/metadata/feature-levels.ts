@@ -65,6 +65,7 @@ const FEATURES = {
   'required-schemas': { level: 8, title: 'schema.required' },
   mirrors: { level: 8, title: 'mirrors' },
   exchanges: { level: 8, title: 'AMQP and its exchanges' },
+  'group-redrives': { level: 9, title: 'a redrive for one group' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

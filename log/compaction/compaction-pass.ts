@@ -11,6 +11,7 @@
  * Every checksum is verified. A corrupt batch aborts the pass and is left in place.
  */
 import {
+  hasNodeProducerId,
   isControl,
   readAttributes,
   readBaseOffset,
@@ -18,7 +19,9 @@ import {
   readLeaderEpoch,
   readProducerId,
 } from '../../protocol/records/batch-header.ts'
+import { readRecords } from '../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { redrivenFor } from '../../protocol/jobs/dead-letters.ts'
 import { RecordCursor } from '../../protocol/records/record-cursor.ts'
 import type { TopicConfig } from '../../protocol/settings/topic-config.ts'
 import type { FileHandle, Runtime } from '../../runtime/runtime.ts'
@@ -81,6 +84,7 @@ export interface PassTask {
 }
 
 interface CommittedBatch {
+  readonly batch: Buffer
   readonly record: RecordCursor
   readonly plain: Buffer
   readonly baseOffset: number
@@ -137,17 +141,19 @@ export class CompactionPass {
     const { cleanOffset, endOffset } = this.#plan
     const { pace } = this.#limits
     let firstBatchEnd: BatchEnd | undefined
-    for await (const { record, plain, baseOffset, end } of this.#committedBatches(cleanOffset, endOffset))
+    for await (const { batch, record, plain, baseOffset, end } of this.#committedBatches(cleanOffset, endOffset)) {
+      const repeats = hasNodeProducerId(batch) ? await groupCopiesIn(batch) : undefined
       for (let index = 1; record.next(); index++) {
         if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(this.#signal)
         const offset = baseOffset + record.offsetDelta
-        if (record.keyStart < 0 || offset < cleanOffset) continue
+        if (record.keyStart < 0 || offset < cleanOffset || repeats?.has(offset) === true) continue
         while (!keys.put(plain, record.keyStart, record.keyEnd, offset, superseded)) {
           if (superseded === undefined || !(await this.#markSuperseded(keys, superseded, firstBatchEnd))) return offset
           keys.clear()
           firstBatchEnd = end
         }
       }
+    }
     return endOffset
   }
 
@@ -178,7 +184,7 @@ export class CompactionPass {
         if (readLastOffset(batch) < from || isAborted || isControl(readAttributes(batch))) continue
         const plain = await readPlain(batch, this.#limits.pace, this.#signal)
         if (plain !== undefined)
-          yield { record: new RecordCursor(batch, plain), plain, baseOffset, end: { sealed, position: position + batch.length } }
+          yield { batch, record: new RecordCursor(batch, plain), plain, baseOffset, end: { sealed, position: position + batch.length } }
       }
     }
   }
@@ -322,4 +328,10 @@ export class CompactionPass {
       throw new TidemarkError('CANCELLED', `${segment.path} was removed during compaction`, { cause: error })
     }
   }
+}
+
+/** The offsets of the records that were redriven for one group. They supersede nothing, because the other groups read only the original. */
+async function groupCopiesIn(batch: Buffer): Promise<ReadonlySet<number>> {
+  const records = await readRecords(batch, { checkCrc: false })
+  return new Set(records.filter((record) => redrivenFor(record) !== undefined).map(({ offset }) => offset))
 }

@@ -10,6 +10,7 @@ export const DEAD_HEADERS = {
   topic: 'tidemark-dead-topic',
   partition: 'tidemark-dead-partition',
   offset: 'tidemark-dead-offset',
+  /** On a redriven record, the only group that processes it. */
   group: 'tidemark-dead-group',
   /** Delivery attempts. */
   attempts: 'tidemark-dead-attempts',
@@ -28,7 +29,7 @@ export const DEAD_HEADERS = {
 const DEAD_HEADER_NAMES: ReadonlySet<string> = new Set(Object.values(DEAD_HEADERS))
 
 /** The dead-letter headers that remain on a redriven record. */
-export const KEPT_HEADERS: readonly string[] = [DEAD_HEADERS.count, DEAD_HEADERS.first]
+export const KEPT_HEADERS: readonly string[] = [DEAD_HEADERS.count, DEAD_HEADERS.first, DEAD_HEADERS.group]
 
 /** The reasons why a redrive or drop can skip a dead letter. */
 export const SKIP_REASONS = [
@@ -138,6 +139,19 @@ export function verifiedHistory({ headers, isFromNode }: Pick<RecordView, 'heade
   return isFromNode === true && textOf(headers, 'topic') === undefined ? claimedHistory(headers) : NO_HISTORY
 }
 
+/**
+ * The group for which a node has redriven the record. Undefined for any other record, including one that was redriven for all groups.
+ * Compaction keeps the original of such a copy, because the other groups skip the copy.
+ */
+export function redrivenFor({ headers, isFromNode }: Pick<RecordView, 'headers' | 'isFromNode'>): string | undefined {
+  return isFromNode === true && textOf(headers, 'topic') === undefined ? textOf(headers, 'group') : undefined
+}
+
+/** Whether `group` must skip the record, because it was redriven for another group. */
+export function isForOtherGroup(record: Pick<RecordView, 'headers' | 'isFromNode'>, group: string): boolean {
+  return record.isFromNode === true && (redrivenFor(record) ?? group) !== group
+}
+
 /** Reads the redrive history from a record's headers without verification. A producer may have copied or forged them. */
 export function claimedHistory(headers: Headers): RedriveHistory {
   return { first: textOf(headers, 'first'), redriven: countOf(headers, 'count') }
@@ -170,11 +184,12 @@ export function deadHeaders(
   return all
 }
 
-/** The headers with which a dead letter is redriven. `history` is that of the record before this redrive. */
-export function redrivenHeaders(headers: Headers, { first, redriven }: RedriveHistory): HeaderEntry[] {
+/** The headers with which a dead letter is redriven. The history is that of the record before this redrive. See `redrivenFor`. */
+export function redrivenHeaders(headers: Headers, { first, redriven }: RedriveHistory, group: string | undefined): HeaderEntry[] {
   const all = applicationHeaders(headers)
   all.push([DEAD_HEADERS.count, Buffer.from(String(redriven + 1))])
   if (first !== undefined) all.push([DEAD_HEADERS.first, Buffer.from(first)])
+  if (group !== undefined) all.push([DEAD_HEADERS.group, Buffer.from(group)])
   return all
 }
 

@@ -9,6 +9,7 @@
  * In a partition with transactions, an index ends at the last stable offset, because a later record may still be aborted.
  */
 import { KeyOffsets } from '../../../log/compaction/key-offsets.ts'
+import { redrivenFor } from '../../../protocol/jobs/dead-letters.ts'
 import { readLastOffset } from '../../../protocol/records/batch-header.ts'
 import { countOffsets, stepBack } from '../../../protocol/offset-gaps.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
@@ -119,10 +120,13 @@ export class KeyIndex {
 
   async #add(batch: Buffer): Promise<void> {
     for await (const records of decodablePortions(this.#runtime.readMemory, batch, { from: this.#next })) {
-      for (const { key, offset } of records) {
+      for (const record of records) {
+        const { key, offset } = record
         // Skip records without a key, and records that a concurrent call has already indexed.
         if (key === null || offset < this.#next) continue
-        if (!this.#keys.put(key, 0, key.length, offset)) this.#windowEnd = Math.min(this.#windowEnd, offset)
+        // A copy for one group does not supersede its original, whose letters in other groups still need their own copies.
+        const isRepeat = redrivenFor(record) !== undefined && this.newestOf(key) >= 0
+        if (!isRepeat && !this.#keys.put(key, 0, key.length, offset)) this.#windowEnd = Math.min(this.#windowEnd, offset)
         this.#next = offset + 1
       }
     }

@@ -101,7 +101,7 @@ export class Originals {
     const found = await this.#read(partition, offsets, this.#deadline(), (record) => ({
       digest: digestOf(record),
       history: verifiedHistory(record),
-      isNewest: index === undefined || record.key === null || index.newestOf(record.key) === record.offset,
+      isNewest: index === undefined || record.key === null || index.newestOf(record.key) <= record.offset,
     }))
     const originals: Original[] = []
     for (const { offset, digest } of claims) {
@@ -137,7 +137,7 @@ export class Originals {
           next = await this.#checkUnindexed(partition, next, keys)
         }
         // Nothing is awaited between this check and the append, so no producer can write one of the keys in between.
-        for (const [offset, key] of keys) if (!key || !index.covers(offset) || index.newestOf(key) !== offset) throw keysChanged(request)
+        for (const [offset, key] of keys) if (!key || !index.covers(offset) || index.newestOf(key) > offset) throw keysChanged(request)
       }
     } catch (error) {
       throw withOutcome(TidemarkError.from(error), 'failed')

@@ -25,6 +25,8 @@ export interface PageRequest {
   readonly pageSize: number
   /** If true, nothing is changed. Always true for `list`. */
   readonly isDryRun: boolean
+  /** Whether every group of the topic receives the redriven records. */
+  readonly allGroups?: boolean | undefined
   /** How much of each dead letter the response includes: nothing, the record without its value and headers, or the full record. */
   readonly detail: 'none' | 'keys' | 'full'
   /** Idempotency key. Empty if the caller never retries. */

@@ -136,7 +136,7 @@ export class DeadLetterPages {
     const selection = { letters: scan.letters, limit, isLeased: (letter: Letter) => action !== 'list' && queue.isLeased(letter) }
     const plan =
       action === 'redrive'
-        ? await planRedrive(this, required(source, name.topic), selection)
+        ? await planRedrive(this, required(source, name.topic), { ...selection, group: request.allGroups ? undefined : name.group })
         : await planSelection(this, detail === 'none' ? undefined : source, selection)
     if (!isDryRun) await this.#apply(context, queue, request, { source, scan, plan })
     const letters = detail === 'none' ? [] : plan.accepted.map((letter) => listed(name, letter, detail))

@@ -2,12 +2,13 @@
  * Plans one page of a dead-letter request: which dead letters to process, which to skip, and which batches a redrive writes. Planning
  * changes nothing.
  */
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { BatchBuilder } from '../../../protocol/records/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../../protocol/records/batch-header.ts'
 import { compressToFit } from '../../../protocol/records/batch-rewrite.ts'
 import { NO_HISTORY, type RedriveHistory, redrivenHeaders, type SkipReason } from '../../../protocol/jobs/dead-letters.ts'
-import { isCompacted, type TopicConfig } from '../../../protocol/settings/topic-config.ts'
+import { isCompacted } from '../../../protocol/settings/topic-config.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import type { Router } from '../../records/router.ts'
@@ -44,6 +45,8 @@ export interface PlannedBatch {
   /** The partition's high watermark before the batch is sent. Recovery after a crash searches for the batch from this offset. */
   readonly searchFrom: number
   readonly letters: readonly Letter[]
+  /** See `PlanRequest.group`. */
+  readonly group: string | undefined
   /** The encoded record batch. Its producer id and sequence number are not set yet. */
   readonly batch: Buffer
 }
@@ -63,6 +66,8 @@ export interface PlanRequest {
   readonly isLeased: (letter: Letter) => boolean
   /** Also accepts letters that were already redriven `REDRIVES_MAX` times. */
   readonly ignoresRedriveLimit?: boolean
+  /** The letters that this group got from the destination topic are redriven for it alone. Any other letter reaches all groups. */
+  readonly group?: string | undefined
 }
 
 /**
@@ -92,7 +97,9 @@ export async function planRedrive(parts: PlanParts, source: TopicMetadata, reque
   const { originals, highWatermarks } = await inspect(parts, source, placed, { needsOriginal, checkKeys })
   const records = placed.map(({ record }) => record)
   const invalid = new Set((await findInvalid(parts.broker, source, records)).map(({ index }) => placed[index]))
-  const packer = new Packer(source.config, parts.broker.time.atMost())
+  // An earlier node drops `all_groups` from a request that it forwards, and its compaction would remove the original.
+  const group = allNodesSupport(parts.broker.view.image, 'group-redrives') ? request.group : undefined
+  const packer = new Packer(source, group, parts.broker.time.atMost())
   const decide = async (letter: Letter): Promise<SkipReason | 'accepted' | 'cut'> => {
     const { record, origin } = letter
     if (request.isLeased(letter)) return 'leased'
@@ -132,21 +139,26 @@ interface OpenBatch {
 
 /** Packs letters into batches for their original partitions, in order. */
 class Packer {
+  readonly #topic: string
+  readonly #group: string | undefined
   readonly #maxMessageBytes: number
   readonly #maxDecompressedBytes: number
   readonly #nowMs: number
   readonly #batches: OpenBatch[] = []
 
-  constructor({ maxMessageBytes, maxDecompressedBytes }: TopicConfig, nowMs: number) {
-    this.#maxMessageBytes = maxMessageBytes
-    this.#maxDecompressedBytes = maxDecompressedBytes
+  constructor({ name, config }: TopicMetadata, group: string | undefined, nowMs: number) {
+    this.#topic = name
+    this.#group = group
+    this.#maxMessageBytes = config.maxMessageBytes
+    this.#maxDecompressedBytes = config.maxDecompressedBytes
     this.#nowMs = nowMs
   }
 
   async add(letter: AcceptedLetter, searchFrom: number): Promise<'accepted' | 'too-large' | 'cut'> {
     const { key, value } = letter.record
-    const { partition } = letter.origin
-    const headers = redrivenHeaders(letter.record.headers, letter.history)
+    const { topic, partition, group } = letter.origin
+    const isForGroup = topic === this.#topic && group === this.#group
+    const headers = redrivenHeaders(letter.record.headers, letter.history, isForGroup ? group : undefined)
     const bytes = BatchBuilder.sizeBoundBytes(key, value, headers)
     const open = this.#batches.findLast((batch) => batch.partition === partition)
     if (open !== undefined && open.builder.sizeBytes + bytes <= Math.min(BATCH_BYTES, this.#maxMessageBytes)) {
@@ -166,7 +178,11 @@ class Packer {
   }
 
   finish(): PlannedBatch[] {
-    return this.#batches.map(({ builder, compressed, ...planned }) => ({ ...planned, batch: compressed ?? builder.buildSync() }))
+    return this.#batches.map(({ builder, compressed, ...planned }) => ({
+      ...planned,
+      group: this.#group,
+      batch: compressed ?? builder.buildSync(),
+    }))
   }
 }
 

@@ -69,12 +69,12 @@ export class Redrive {
 
   /** Writes the batch with the caller's permissions, and marks its dead letters as resolved. */
   async write(context: RequestContext, source: TopicMetadata, requestId: string, planned: PlannedBatch): Promise<void> {
-    const { partition, searchFrom, letters } = planned
+    const { partition, searchFrom, letters, group } = planned
     const { topicId } = source
     const offsets = letters.map(({ record }) => record.offset)
     let appendError: TidemarkError | undefined
     await withNodeStamp(this.#parts.broker, { topicId, partition }, letters.length, async ({ id: producerId, baseSequence }) => {
-      const pending = { requestId, topicId, partition, producerId, baseSequence, searchFrom, offsets }
+      const pending = { requestId, topicId, partition, producerId, baseSequence, searchFrom, offsets, group }
       try {
         await this.#begin(pending)
         const error = await this.#append(context, source, pending, planned)
@@ -233,6 +233,7 @@ export class Redrive {
       limit: offsets.length,
       isLeased: () => false,
       ignoresRedriveLimit: true,
+      group: pending.group,
     })
     if (plan.cutOffset === offsets[0]) return undefined
     const [planned] = plan.batches

@@ -5,6 +5,7 @@
 import {
   BATCH_HEADER_BYTES,
   codecOf,
+  hasNodeProducerId,
   readBaseOffset,
   readBatchHeader,
   readLastOffset,
@@ -35,12 +36,12 @@ export class BatchReader {
 
   /**
    * Returns the offsets of at least `count` records starting at `from`. Returns fewer if the scan reaches the last stable offset or has read
-   * `AHEAD_BYTES`. If a record may have job options, the caller must decode the records instead.
+   * `AHEAD_BYTES`. If a record may have job options or be redriven, the caller must decode the records instead.
    */
   async ahead(
     from: number,
     count: number,
-  ): Promise<{ readonly upTo: number; readonly offsets: readonly number[]; readonly mayHaveOptions: boolean }> {
+  ): Promise<{ readonly upTo: number; readonly offsets: readonly number[]; readonly needsDecoding: boolean }> {
     const { stableOffset } = this.#partition
     const offsets: number[] = []
     let upTo = from
@@ -51,13 +52,13 @@ export class BatchReader {
       for (const batch of batches) {
         // Include trailing markers and aborted batches, so that the queue does not stop just before them.
         if (offsets.length >= count && readRecordCount(batch) > 0) break
-        if (await this.#mayHaveOptions(batch)) return { upTo, offsets, mayHaveOptions: true }
+        if (hasNodeProducerId(batch) || (await this.#mayHaveOptions(batch))) return { upTo, offsets, needsDecoding: true }
         upTo = await this.#addOffsets(batch, upTo, offsets, count + REST_RECORDS_MAX)
         readBytes += batch.length
         if (upTo <= readLastOffset(batch)) break
       }
     }
-    return { upTo, offsets, mayHaveOptions: false }
+    return { upTo, offsets, needsDecoding: false }
   }
 
   /** Searches the bytes for the names of job options, which is much faster than decoding the records. */

@@ -1,6 +1,7 @@
-/** Scans a partition for the records that match the filter of a queue. */
+/** Scans a partition for the records that are jobs of a queue: they match its filter, and were not redriven for another group. */
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
+import { isForOtherGroup } from '../../../protocol/jobs/dead-letters.ts'
 import { memoryOf } from '../../../protocol/records/record-scanner.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
@@ -15,7 +16,8 @@ const SCAN_RECORDS_MAX = 20_000
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
 
 export interface FilteredScan<Match> {
-  readonly filter: DecodingFilter
+  readonly group: string
+  readonly filter: DecodingFilter | undefined
   readonly from: number
   /** The scan ends at this number of matches. */
   readonly count: number
@@ -36,7 +38,7 @@ export interface FilteredRange<Match> {
 }
 
 export async function scanFiltered<Match>(reader: RecordReader, scan: FilteredScan<Match>): Promise<FilteredRange<Match>> {
-  const { filter, count, convert, mayContinue, timers } = scan
+  const { group, filter, count, convert, mayContinue, timers } = scan
   const matches: Match[] = []
   const filtered: number[] = []
   let [upTo, recordCount, bytes] = [scan.from, 0, 0]
@@ -46,7 +48,8 @@ export async function scanFiltered<Match>(reader: RecordReader, scan: FilteredSc
       const { offset } = record
       if (matches.length >= count) return { upTo: offset, matches, filtered }
       bytes += memoryOf(record)
-      const verdict = filter.test(record) ?? (await filter.decide(record, range.records))
+      const verdict =
+        !isForOtherGroup(record, group) && (filter === undefined || (filter.test(record) ?? (await filter.decide(record, range.records))))
       if (typeof verdict !== 'boolean') return { upTo: offset, matches, filtered, blocked: verdict }
       if (verdict) matches.push(convert(record))
       else if (filtered.at(-1) === offset) filtered[filtered.length - 1] = offset + 1

@@ -4,7 +4,7 @@
  */
 import { hash } from 'node:crypto'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
-import { verifiedHistory } from '../../../protocol/jobs/dead-letters.ts'
+import { isForOtherGroup, verifiedHistory } from '../../../protocol/jobs/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { murmur2 } from '../../../protocol/partitioner.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
@@ -56,6 +56,7 @@ export interface LeasedRecords {
 
 export class JobReader {
   readonly #partition: Partition
+  readonly #group: string
   readonly #mayWaitForMemory: () => boolean
   readonly #records: RecordReader
   /** A separate reader for rescanning the backlogs of keys. Those records are at lower offsets than the ones that `#records` has cached. */
@@ -66,9 +67,10 @@ export class JobReader {
   /** The end of the last scan for new jobs. */
   #scannedUpTo = 0
 
-  constructor(partition: Partition, memory: ReadMemory, mayWaitForMemory: () => boolean, timers: Pick<Timers, 'nextTurn'>) {
+  constructor(partition: Partition, group: string, memory: ReadMemory, mayWaitForMemory: () => boolean, timers: Pick<Timers, 'nextTurn'>) {
     this.#timers = timers
     this.#partition = partition
+    this.#group = group
     this.#mayWaitForMemory = mayWaitForMemory
     this.#records = new RecordReader(partition, memory)
     this.#rescanner = new RecordReader(partition, memory)
@@ -90,8 +92,8 @@ export class JobReader {
     if (missingCount <= 0) return { from, upTo: from, jobs: [] }
     missingCount = Math.max(missingCount, demand.aheadCount)
     if (!isOrdered && filter === undefined && requests.every(({ takesBatches, wanted }) => takesBatches === true || wanted.max === 0)) {
-      const { upTo, offsets, mayHaveOptions } = await this.#batches.ahead(from, missingCount)
-      if (!mayHaveOptions) return { from, upTo, jobs: offsets.map((offset) => ({ offset, key: 0 })) }
+      const { upTo, offsets, needsDecoding } = await this.#batches.ahead(from, missingCount)
+      if (!needsDecoding) return { from, upTo, jobs: offsets.map((offset) => ({ offset, key: 0 })) }
     }
     const range = await this.#scanRecords(
       this.#records,
@@ -142,9 +144,9 @@ export class JobReader {
     }
     if (filter === undefined) {
       const { upTo, records } = await reader.ahead(from, count, this.#mayWaitForMemory())
-      return { from, upTo, jobs: records.map(convert) }
+      if (!records.some((record) => isForOtherGroup(record, this.#group))) return { from, upTo, jobs: records.map(convert) }
     }
-    const scan = { filter, from, count, convert, mayContinue: this.#mayWaitForMemory, timers: this.#timers }
+    const scan = { group: this.#group, filter, from, count, convert, mayContinue: this.#mayWaitForMemory, timers: this.#timers }
     const { matches, ...range } = await scanFiltered(reader, scan)
     return { from, jobs: matches, ...range }
   }

@@ -132,7 +132,7 @@ export class PartitionQueue {
     this.#parts = parts
     this.#isPaused = parts.isPaused
     this.#view = new CoordinatorView(parts.partition, parts.clock)
-    this.#reader = new JobReader(parts.partition, parts.readMemory, () => this.#mayWaitForMemory, parts.timers)
+    this.#reader = new JobReader(parts.partition, parts.options.name.group, parts.readMemory, () => this.#mayWaitForMemory, parts.timers)
     this.#policies = new LeaderPolicies(parts.shared, parts.clock, parts.createFilter)
     this.#options = new LeaderOptions(parts.options, parts.clock, parts.log)
     this.#ordering = new OrderingMonitor(parts.clock)

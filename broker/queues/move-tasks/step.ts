@@ -103,6 +103,7 @@ class Step {
       limit: batchRecordsMax(destination.config.backlogMaxRecords),
       isLeased: () => false,
       ignoresRedriveLimit: true,
+      group: sqsGroupOf(name),
     })
     if (skipped[0] !== undefined) this.#failure = `some messages cannot be moved to ${name}: ${skipped[0].reason}`
     for (const batch of batches) await this.#redrive.write(this.#context, destination, stepIdOf(this.#task), batch)

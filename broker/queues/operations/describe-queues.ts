@@ -1,6 +1,7 @@
 /**
  * Describes and peeks at queues, combining the state from the coordinators with the offsets and records from the partition leaders.
  */
+import { isForOtherGroup } from '../../../protocol/jobs/dead-letters.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { NODE_ACCESS } from '../../access/access.ts'
@@ -186,8 +187,12 @@ export async function peekJobs(
     if (!includesUnread) return []
     const conditions = hasPolicies(broker) ? (await callShared(broker, { ...queueId, topic }, {})).filter : []
     const filter = new DecodingFilter(broker, conditions, { access: NODE_ACCESS })
-    if (filter.isEmpty) return (await reader.ahead(from, count, mayWait)).records
+    if (filter.isEmpty) {
+      const { records } = await reader.ahead(from, count, mayWait)
+      if (!records.some((record) => isForOtherGroup(record, group))) return records
+    }
     const scan = {
+      group,
       filter,
       from,
       count,

@@ -35,7 +35,7 @@ export interface ScannedRange {
   /** The end offset of the range (exclusive). */
   readonly upTo: number
   readonly jobs: readonly ScannedJob[]
-  /** The runs of records that do not match the queue's filter, as pairs of a start offset and an end offset (exclusive). */
+  /** The runs of records that the queue's filter or a redrive for another group excludes, as pairs of a start offset and an end offset (exclusive). */
   readonly filtered?: readonly number[] | undefined
 }
 

@@ -7,6 +7,7 @@ import { fallbackCompanionTopic } from '../../../protocol/jobs/companion-topics.
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { call } from '../http/http-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
+import { ALLOW_RECEIVERS, Receiver } from '../webhooks/push-support.ts'
 import { forgedLetter, lettersOf, numbered, rejectAll, valuesOf } from './support.ts'
 
 const COMPACTED = { configs: { 'cleanup.policy': 'compact' } }
@@ -19,7 +20,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let tm: Tidemark
   let letters: DeadLetterAdmin
   beforeAll(async () => {
-    cluster = await deploy({ shared: true, settings: { compactionCheckMs: 100 } })
+    cluster = await deploy({ shared: true, settings: { ...ALLOW_RECEIVERS, compactionCheckMs: 100 } })
     tm = cluster.tm
     letters = tm.admin.queues.deadLetters
     return () => cluster.close()
@@ -48,6 +49,62 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(progress.at(-1)).toBe(results[0].count)
     expect((await valuesOf(tm, 'many')).slice(1100).sort()).toEqual(all.map(({ value }) => String(value)).sort())
     expect(await letters.list(queue)).toMatchObject({ count: 0 })
+  })
+
+  /** The offsets of the topic's only partition that a new queue and a new consumer group process, up to its current end. */
+  async function processedBy(topic: string, group: string): Promise<{ queue: number[]; consumer: number[] }> {
+    const end = (await tm.admin.offsets(topic))[0]!.highWatermark
+    const [queue, consumer, stop] = [new Set<number>(), new Set<number>(), new AbortController()]
+    const running = [
+      tm.queue(topic, { group }).work(({ offset }) => void queue.add(Number(offset)), { signal: stop.signal }),
+      tm
+        .consumer(topic, { group: `${group}-readers`, start: 'earliest' })
+        .run(({ offset }) => void consumer.add(Number(offset)), { signal: stop.signal }),
+    ]
+    await expect.poll(() => tm.admin.queues.describe({ topic, group })).toMatchObject([{ startOffset: end }])
+    await expect.poll(() => tm.admin.groups.offsets(`${group}-readers`)).toMatchObject([{ offset: end }])
+    stop.abort()
+    await Promise.all(running)
+    return { queue: [...queue].sort((a, b) => a - b), consumer: [...consumer] }
+  }
+
+  it('delivers a redriven record only to its group, unless it is for all groups or a producer has set the header', async () => {
+    const queue = await failed('scoped', 2)
+    await letters.redrive(queue, { key: 'k0' })
+    await letters.redrive(queue, { key: 'k1', allGroups: true })
+    await tm.producer().send('scoped', { value: 'forged', headers: { 'tidemark-dead-group': 'g', 'tidemark-dead-count': '1' } })
+    const offsets = [0, 1, 3, 4]
+    const peeked = await tm.admin.queues.peek({ topic: 'scoped', group: 'others' }, 0)
+    expect(peeked.map(({ offset }) => Number(offset))).toEqual(offsets)
+    expect(await processedBy('scoped', 'others')).toEqual({ queue: offsets, consumer: offsets })
+    expect((await processedBy('scoped', 'g')).queue).toEqual([2, 3, 4])
+
+    await cluster.createTopic('scoped-copies', { partitions: 1 })
+    await tm.admin.routes.create('scoped-route', { from: 'scoped', to: 'scoped-copies', start: 'earliest' })
+    await expect.poll(() => valuesOf(tm, 'scoped-copies')).toEqual(['0', '1', '1', 'forged'])
+    const receiver = await Receiver.start()
+    await call(cluster, 'Push/CreateSubscription', { subscription: { name: 'hook', topic: 'scoped', url: receiver.url }, fromStart: true })
+    await expect.poll(() => tm.admin.queues.describe({ topic: 'scoped', group: 'hook' })).toMatchObject([{ startOffset: 5n }])
+    expect(new Set(receiver.received.map(({ headers }) => Number(headers['tidemark-offset'])))).toEqual(new Set(offsets))
+  })
+
+  it('in a compacted topic, redrives the letters of each group, and keeps the original for a group that starts later', async () => {
+    const configs = { ...COMPACTED.configs, 'segment.bytes': '64KiB', 'min.cleanable.dirty.ratio': '0' }
+    const queues = [await failed('prices', 1, { configs }), { topic: 'prices', group: 'h' }] as const
+    await rejectAll(tm, queues[1])
+    for (const queue of [...queues, queues[0]]) {
+      expect(await letters.redrive(queue)).toMatchObject({ count: 1 })
+      await rejectAll(tm, queue)
+    }
+    const offsets = async (): Promise<number[]> => {
+      await tm.producer().send('prices', { key: 'filler', value: Buffer.alloc(40_000) })
+      return Array.fromAsync(tm.consumer('prices', { start: 'earliest', end: 'now' }), ({ offset }) => Number(offset))
+    }
+    await expect.poll(offsets, { interval: 100 }).not.toContain(4)
+    const { queue, consumer } = await processedBy('prices', 'late')
+    expect([queue, consumer].map((all) => all.filter((offset) => offset < 4))).toEqual([[0], [0]])
+    await using table = await tm.table('prices')
+    expect(String(table.get('k0'))).toBe('0')
   })
 
   it('honours max and rate, and an interrupted redrive resumes', async () => {
@@ -92,6 +149,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await letters.redrive(queue)).toMatchObject({ count: 3 })
     expect(await valuesOf(tm, queue.topic)).toHaveLength(6)
     expect(spy).toHaveBeenCalledTimes(appends)
+    expect(await tm.admin.queues.peek({ ...queue, group: 'others' }, 0)).toHaveLength(3)
   })
 
   it('redrives to the original partition after the topic has grown, also with more partitions than the dead-letter topic', async () => {

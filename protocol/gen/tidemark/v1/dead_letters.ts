@@ -67,6 +67,8 @@ export interface RedriveDeadLettersRequest {
    * redrove are included in `count` and count towards `page_size`.
    */
   requestId: string;
+  /** Deliver the records to every queue, consumer group, webhook and route of the topic, instead of only to `group`. */
+  allGroups?: boolean | undefined;
 }
 
 /** The result of one page. */
@@ -82,7 +84,7 @@ export interface RedriveDeadLettersResponse {
   samePageToken: string;
 }
 
-/** Drops one page of dead letters. The fields are those of RedriveDeadLettersRequest. */
+/** Drops one page of dead letters. See RedriveDeadLettersRequest for the fields. */
 export interface DropDeadLettersRequest {
   topic: string;
   group: string;
@@ -425,6 +427,7 @@ function createBaseRedriveDeadLettersRequest(): RedriveDeadLettersRequest {
     dryRun: false,
     includeLetters: false,
     requestId: "",
+    allGroups: undefined,
   };
 }
 
@@ -453,6 +456,9 @@ export const RedriveDeadLettersRequest: MessageFns<RedriveDeadLettersRequest> = 
     }
     if (message.requestId !== "") {
       writer.uint32(66).string(message.requestId);
+    }
+    if (message.allGroups !== undefined) {
+      writer.uint32(72).bool(message.allGroups);
     }
     return writer;
   },
@@ -532,6 +538,14 @@ export const RedriveDeadLettersRequest: MessageFns<RedriveDeadLettersRequest> = 
             }
 
             message.requestId = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.allGroups = reader.bool();
             continue;
           }
         }

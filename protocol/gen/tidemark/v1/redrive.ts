@@ -98,6 +98,8 @@ export interface PendingRedrive {
   searchFrom: number;
   /** The offsets of its letters in the dead-letter partition, in the order of the batch. */
   offsets: number[];
+  /** The letters of this group are redriven for it alone. Absent if the records reach all groups. */
+  group?: string | undefined;
 }
 
 /** How many dead letters the request with this idempotency key has redriven or dropped. */
@@ -691,7 +693,16 @@ export const RedriveJournal: MessageFns<RedriveJournal> = {
 };
 
 function createBasePendingRedrive(): PendingRedrive {
-  return { requestId: "", topicId: "", partition: 0, producerId: 0, baseSequence: 0, searchFrom: 0, offsets: [] };
+  return {
+    requestId: "",
+    topicId: "",
+    partition: 0,
+    producerId: 0,
+    baseSequence: 0,
+    searchFrom: 0,
+    offsets: [],
+    group: undefined,
+  };
 }
 
 export const PendingRedrive: MessageFns<PendingRedrive> = {
@@ -720,6 +731,9 @@ export const PendingRedrive: MessageFns<PendingRedrive> = {
         writer.uint64(v);
       }
       writer.join();
+    }
+    if (message.group !== undefined) {
+      writer.uint32(66).string(message.group);
     }
     return writer;
   },
@@ -802,6 +816,14 @@ export const PendingRedrive: MessageFns<PendingRedrive> = {
             }
 
             break;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
