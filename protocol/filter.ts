@@ -19,8 +19,14 @@ const PARSED_BYTES_MAX = 1024 * 1024
 const SCHEMA_ID_PREFIX_BYTES = 5
 const BYTE_ORDER_MARK = Buffer.from('\ufeff')
 
-/** Completes the warnings about values for which `onUndecodable` was called. */
-export const NOT_JSON = 'are not JSON objects or arrays, which a condition on a field needs; filter such records by key or header'
+/** Why a filter cannot decide about a record whose verdict is `malformed`. */
+export const MALFORMED = 'its value is malformed JSON or does not fit its schema'
+
+/**
+ * Whether a record matches. If that depends on the fields of a value that has none, the verdict is `text`, which does not match, or
+ * `malformed` if the value starts like a JSON object or array. Such a record may be meant to match, so it must not be skipped silently.
+ */
+export type Verdict = boolean | 'text' | 'malformed'
 
 type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
 
@@ -56,19 +62,15 @@ export class Filter {
   /** One test per field, for the key, the headers and the whole value. They run first, because they need no JSON parsing. */
   readonly #textTests: ((record: Content) => boolean)[] = []
   readonly #jsonTests: JsonTest[] = []
-  readonly #onUndecodable: () => void
 
   /**
    * Parses stored conditions. Throws `INVALID_REQUEST` if one is invalid or there are too many. Use `from` for user input: this constructor
    * must keep accepting every filter that an earlier version has stored.
-   *
-   * `matches` calls `onUndecodable` for a record that it rejects only because its value is not a JSON object or array.
    */
-  constructor(conditions: readonly string[], onUndecodable: () => void = () => {}) {
+  constructor(conditions: readonly string[]) {
     if (conditions.length > CONDITIONS_MAX)
       throw invalidFilter(`the filter has ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
     this.conditions = conditions
-    this.#onUndecodable = onUndecodable
     for (const [field, group] of Map.groupBy(conditions.flatMap(parseCondition), (condition) => condition.field)) {
       if (field.startsWith('value.')) this.#jsonTests.push(jsonTest(field, group))
       else this.#textTests.push(textTest(field, group))
@@ -79,11 +81,11 @@ export class Filter {
    * Parses user input: one condition, a list of conditions, or nothing. Unlike the constructor, it also rejects the syntax of other query
    * languages, which would silently match nothing.
    */
-  static from(option: string | readonly string[] | undefined, onUndecodable?: () => void): Filter {
+  static from(option: string | readonly string[] | undefined): Filter {
     const conditions: unknown = typeof option === 'string' ? [option] : (option ?? [])
     if (!Array.isArray(conditions) || !conditions.every((condition) => typeof condition === 'string'))
       throw invalidFilter('filter must be a string such as "header.type=order.*", or an array of such strings')
-    const filter = new Filter([...conditions], onUndecodable)
+    const filter = new Filter([...conditions])
     for (const text of filter.conditions) {
       const mistake = MISTAKES.find(([pattern]) => pattern.test(text))
       if (mistake !== undefined) throw invalidCondition(text, mistake[1])
@@ -105,19 +107,20 @@ export class Filter {
     return new Filter(this.conditions.filter((condition) => !condition.startsWith('value.')))
   }
 
-  /** `json` is the value as decoded with its schema. Only the conditions on fields use it. */
-  matches(record: Content, json?: string): boolean {
-    return this.evaluate(record, json) === true
+  /** False for a malformed value too, so a reader with conditions on fields must use `evaluate`. */
+  matches(record: Content): boolean {
+    return this.evaluate(record) === true
   }
 
-  /** Like `matches`, but returns undefined if the result depends on the fields of a value that is not JSON. */
-  evaluate(record: Content, json?: string): boolean | undefined {
+  /** `json` is the value as decoded with its schema. Only the conditions on fields use it. */
+  evaluate(record: Content, json?: string): Verdict {
     for (const test of this.#textTests) if (!test(record)) return false
     if (this.#jsonTests.length === 0) return true
     if (record.value === null) return false
-    const document = documentOf(json === undefined ? withoutPrefix(record.value) : Buffer.from(json))
-    if (document === undefined) this.#onUndecodable()
-    return document && this.#jsonTests.every((test) => document.matches(test))
+    const value = json === undefined ? withoutPrefix(record.value) : Buffer.from(json)
+    if (!startsLikeContainer(value)) return 'text'
+    const document = documentOf(value)
+    return document === undefined ? 'malformed' : this.#jsonTests.every((test) => document.matches(test))
   }
 }
 
@@ -220,9 +223,8 @@ function withoutPrefix(value: Buffer): Buffer {
   return value[0] === BYTE_ORDER_MARK[0] && BYTE_ORDER_MARK.equals(value.subarray(0, 3)) ? value.subarray(3) : value
 }
 
-/** Returns undefined if the value is not a JSON object or array. */
+/** Returns undefined if the value is not valid JSON. */
 function documentOf(value: Buffer): JsonDocument | undefined {
-  if (!startsLikeContainer(value)) return undefined
   if (value.length <= PARSED_BYTES_MAX) return ParsedDocument.parse(value)
   if (!isJson(value)) return undefined
   return {
@@ -235,7 +237,7 @@ function documentOf(value: Buffer): JsonDocument | undefined {
   }
 }
 
-/** Only objects and arrays have fields. This check spares text and binary values the cost of an exception from `JSON.parse`. */
+/** Only objects and arrays have fields. */
 function startsLikeContainer(value: Buffer): boolean {
   const start = skipSpace(value, 0)
   return isObjectAt(value, start) || isArrayAt(value, start)

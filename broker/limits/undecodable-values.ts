@@ -1,14 +1,7 @@
-/** Counts the records that the filters of routes, queues and webhooks skip because they cannot decode their values. */
-import type { Clock } from '../../runtime/runtime.ts'
+/** Counts the records that the filters of routes, queues and webhooks skip because their values have no fields. */
 
 /** When more filters have a count, the one that was added first is forgotten. */
 const FILTERS_MAX = 1000
-
-/** How long a node warns after such a record. */
-const RECENT_MS = 3_600_000
-
-/** Completes the warnings about such values. */
-export const UNDECODABLE = 'are not JSON objects or arrays and do not match a schema of the registry; filter such records by key or header'
 
 /** Identifies a filter. Routes and webhooks have a group with their name. */
 export interface FilterOwner {
@@ -19,8 +12,6 @@ export interface FilterOwner {
 
 export interface UndecodableCount extends FilterOwner {
   count: number
-  /** The time of the last such record (monotonic). */
-  lastAtMs: number
 }
 
 export class UndecodableValues {
@@ -30,20 +21,15 @@ export class UndecodableValues {
     return [...this.#counts.values()]
   }
 
-  recent(nowMs: number): readonly UndecodableCount[] {
-    return this.all.filter(({ lastAtMs }) => nowMs - lastAtMs < RECENT_MS)
-  }
-
   /** Returns the `onUndecodable` callback for a filter. */
-  counterOf(owner: FilterOwner, clock: Pick<Clock, 'monotonic'>): () => void {
+  counterOf(owner: FilterOwner): () => void {
     const key = `${owner.kind} ${owner.topic} ${owner.group}`
-    return () => this.#add(key, owner, clock.monotonic())
+    return () => this.#add(key, owner)
   }
 
-  #add(key: string, owner: FilterOwner, nowMs: number): void {
-    const entry = this.#counts.get(key) ?? { ...owner, count: 0, lastAtMs: nowMs }
+  #add(key: string, owner: FilterOwner): void {
+    const entry = this.#counts.get(key) ?? { ...owner, count: 0 }
     entry.count++
-    entry.lastAtMs = nowMs
     if (this.#counts.set(key, entry).size > FILTERS_MAX) this.#counts.delete(this.#counts.keys().next().value as string)
   }
 }

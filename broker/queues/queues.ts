@@ -184,7 +184,7 @@ export class Queues {
     if (known?.partition === partition) return known.queue
     known?.queue.dropRecords()
     const { runtime, purgatory, view, readMemory, controller, counters, failingTasks } = this.#broker
-    const onUndecodable = counters.undecodable.counterOf({ kind: 'queue', group, topic: partition.topic }, runtime.clock)
+    const onUndecodable = counters.undecodable.counterOf({ kind: 'queue', group, topic: partition.topic })
     const isCurrent = (): boolean => partition.isLeader && this.#queues.has(key)
     const subject = { name: `queue ${group} of ${partition.name}`, key, topic: partition.topic, group, isCurrent }
     const queue = new PartitionQueue({

@@ -5,7 +5,7 @@
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { RecordView } from '../../protocol/records/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { Filter } from '../../protocol/filter.ts'
+import { Filter, MALFORMED, type Verdict } from '../../protocol/filter.ts'
 import { type Frame, SCHEMA_ID_HEADERS } from '../../schemas/framing.ts'
 import type { Access } from '../access/access.ts'
 import type { NodeServices } from '../membership/services.ts'
@@ -20,6 +20,7 @@ const REMEDIES: Partial<Record<ErrorCode, string>> = {
   REGISTRY_UNAVAILABLE: 'restore access to the registry',
   SUBJECT_AUTHORIZATION_FAILED: 'grant that permission',
   INVALID_SCHEMA: BYPASS,
+  SERIALIZATION_FAILED: BYPASS,
   LIMIT_EXCEEDED: BYPASS,
 }
 
@@ -30,12 +31,13 @@ export interface DecodingFilterOptions {
   readonly access: Access
   /** See `DecodeOptions`. */
   readonly waitMs?: number
-  /** Called for a record that is rejected because its value has no fields, or does not match its schema. */
+  /** Whether a malformed value does not match, instead of being an error. */
+  readonly skipsMalformed?: boolean
+  /** Called for a record that is rejected because its value has no fields. */
   readonly onUndecodable?: () => void
 }
 
 type Content = Pick<RecordView, 'key' | 'value' | 'headers' | 'offset'>
-type Verdict = boolean | 'undecodable'
 
 export class DecodingFilter {
   readonly conditions: readonly string[]
@@ -46,14 +48,13 @@ export class DecodingFilter {
   readonly #withoutFields: Filter
   /** The verdicts on records that were decoded ahead. A queue takes only a few records of a batch in each round. */
   readonly #verdicts = new WeakMap<Content, Verdict>()
-  #undecodableCount = 0
   #support: { readonly nodes: object; readonly isComplete: boolean } | undefined
 
   constructor(node: DecodingFilterDeps, conditions: readonly string[], options: DecodingFilterOptions) {
     this.conditions = conditions
     this.#node = node
     this.#options = options
-    this.#filter = new Filter(conditions, () => this.#undecodableCount++)
+    this.#filter = new Filter(conditions)
     this.#withoutFields = this.#filter.withoutFields()
   }
 
@@ -61,25 +62,23 @@ export class DecodingFilter {
     return this.#filter.isEmpty
   }
 
-  /** Whether the record matches. Undefined if it must be decoded first. */
-  test(record: Content): boolean | undefined {
-    const verdict = this.#frameOf(record) === undefined ? this.#evaluate(record) : this.#verdicts.get(record)
-    if (verdict !== 'undecodable') return verdict
+  /** Whether the record matches. Undefined if it must be decoded first. See `isMalformed` for the error. */
+  test(record: Content): boolean | TidemarkError | undefined {
+    const verdict = this.#frameOf(record) === undefined ? this.#filter.evaluate(record) : this.#verdicts.get(record)
+    if (typeof verdict !== 'string') return verdict
+    if (verdict === 'malformed' && this.#options.skipsMalformed !== true)
+      return cannotDecode(record, { code: 'SERIALIZATION_FAILED', message: MALFORMED })
     this.#options.onUndecodable?.()
     return false
   }
 
   /**
    * Decodes the record and those after it in `batch`, and returns whether it matches. Never rejects. If it returns an error, the caller must
-   * stop before the record.
+   * stop before the record, or dead-letter it if it `isMalformed`.
    */
   async decide(record: Content, batch: readonly Content[]): Promise<boolean | TidemarkError> {
     const error = await this.#decode(batch.slice(batch.indexOf(record))).catch((caught: unknown) => TidemarkError.from(caught))
-    const isMatch = this.test(record)
-    if (isMatch !== undefined) return isMatch
-    const { code, message } = error ?? new TidemarkError('REGISTRY_UNAVAILABLE')
-    const remedy = code in REMEDIES ? `; to continue, ${REMEDIES[code]}` : ''
-    return new TidemarkError(code, `the filter cannot decode the record at offset ${record.offset}: ${message}${remedy}`)
+    return this.test(record) ?? cannotDecode(record, error ?? new TidemarkError('REGISTRY_UNAVAILABLE'))
   }
 
   /** Stores verdicts up to the first record that cannot be decided now, and returns the error of that record. */
@@ -92,14 +91,10 @@ export class DecodingFilter {
     for await (const decoded of (await this.#node.lazyDecoder.load()).decode(frames, { access, waitMs })) {
       if ('error' in decoded && decoded.error.code !== 'SERIALIZATION_FAILED') return decoded.error
       const record = framed[at++] as Content
-      this.#verdicts.set(record, this.#evaluate(record, 'json' in decoded ? decoded.json : undefined))
+      const verdict = this.#filter.evaluate(record, 'json' in decoded ? decoded.json : undefined)
+      this.#verdicts.set(record, verdict === 'text' && 'error' in decoded ? 'malformed' : verdict)
     }
     return undefined
-  }
-
-  #evaluate(record: Content, json?: string): Verdict {
-    const before = this.#undecodableCount
-    return this.#filter.matches(record, json) || (this.#undecodableCount > before && 'undecodable')
   }
 
   /** The frame of the value, if the verdict depends on decoding it. */
@@ -116,6 +111,19 @@ export class DecodingFilter {
     return this.#support.isComplete
   }
 }
+
+function cannotDecode({ offset }: Content, { code, message }: Pick<TidemarkError, 'code' | 'message'>): TidemarkError {
+  const remedy = code in REMEDIES ? `; to continue, ${REMEDIES[code]}` : ''
+  return new TidemarkError(code, `the filter cannot decode the record at offset ${offset}: ${message}${remedy}`)
+}
+
+/** Whether the error of a filter is caused by the value itself, so that waiting does not help. */
+export function isMalformed({ code }: TidemarkError): boolean {
+  return code === 'SERIALIZATION_FAILED'
+}
+
+/** The reason in the dead letter of such a record. */
+export const MALFORMED_REASON: string = `the filter cannot decode the record: ${MALFORMED}`
 
 function namesSchema(header: Content['headers'][number]): boolean {
   return header[0] === SCHEMA_ID_HEADERS.value

@@ -1,10 +1,6 @@
-/** The metrics of produce and fetch requests, and the metric and health warning of filters that cannot decode values. */
-import type { Access } from '../access/access.ts'
-import { mayDescribeReader } from '../access/topic-visibility.ts'
-import { UNDECODABLE, type UndecodableCount } from '../limits/undecodable-values.ts'
+/** The metrics of produce and fetch requests, and of filters that cannot decode values. */
 import type { PartitionServices } from '../partitions/services.ts'
 import { labelled, type Metrics, unlabelled, unlessEmpty } from '../telemetry/metrics.ts'
-import { type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
 
 export const METRICS: Metrics<PartitionServices> = [
   unlabelled([
@@ -109,22 +105,10 @@ export const METRICS: Metrics<PartitionServices> = [
     [
       {
         name: 'tidemark_filter_undecodable_total',
-        help: 'Records that a filter skipped because it cannot decode their values',
+        help: 'Records that a filter skipped because their values are not JSON objects or arrays',
         type: 'counter',
         read: ({ count }) => count,
       },
     ],
   ),
 ]
-
-const FILTERS: ResourceType<UndecodableCount> = {
-  plural: 'filters',
-  subjectOf: ({ kind, group }) => `the filter of ${kind} ${group}`,
-  mayDescribe: mayDescribeReader,
-}
-
-export function healthWarnings(access: Access, { counters, runtime }: Pick<PartitionServices, 'counters' | 'runtime'>): HealthReason[] {
-  return resourceWarnings(access, FILTERS, counters.undecodable.recent(runtime.clock.monotonic()), {
-    FILTER_UNDECODABLE: ({ topic, count }) => `has skipped ${count} records of ${topic} whose values ${UNDECODABLE}`,
-  })
-}

@@ -70,7 +70,7 @@ export class Copier {
     this.#broker = broker
     this.#onCommitted = onCommitted
     const owner = { kind: 'route', group: route.name, topic: route.source } as const
-    const onUndecodable = broker.counters.undecodable.counterOf(owner, broker.runtime.clock)
+    const onUndecodable = broker.counters.undecodable.counterOf(owner)
     this.#context = nodeContext(broker, PURPOSE, { access: accessOfOwner(broker.guard, route), signal: this.#stopped.signal })
     this.#filter = new DecodingFilter(broker, route.filter, { access: this.#context.access, onUndecodable })
     this.finished = this.#run()

@@ -5,7 +5,6 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { waitAtMost } from '../../protocol/retry.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import { KEYS_MAX } from './copied-keys.ts'
-import { UNDECODABLE } from '../limits/undecodable-values.ts'
 import { Copier } from './copier.ts'
 import { blockedReason } from './permissions.ts'
 import { NO_COUNTS, type RouteCounts } from './position.ts'
@@ -59,7 +58,7 @@ export class Routes {
       const { name } = route
       const error =
         blockedReason(guard, view.image, route) ?? this.#startErrors.get(route) ?? this.#copiers.get(name)?.errors.blocked[0]?.message
-      const [tableHazard] = [...tableHazards(view.image, route), ...this.#untrackedKeys(name)]
+      const [tableHazard] = [...tableHazards(view.image, route), ...this.warningsOf(name)]
       const { paused } = groupConfigOf(view.image, name)
       return { ...(this.#totals.get(name) ?? NO_TOTALS), route, tableHazard, error: paused ? undefined : error }
     })
@@ -71,15 +70,6 @@ export class Routes {
 
   /** The warnings about a route that only this node knows. */
   warningsOf(name: string): string[] {
-    const { counters, runtime } = this.#broker
-    const undecodable = counters.undecodable
-      .recent(runtime.clock.monotonic())
-      .filter(({ kind, group }) => kind === 'route' && group === name)
-    const skipped = undecodable.map(({ topic }) => `records of ${topic} were skipped in the last hour because their values ${UNDECODABLE}`)
-    return [...this.#untrackedKeys(name), ...skipped]
-  }
-
-  #untrackedKeys(name: string): string[] {
     if (this.#copiers.get(name)?.hasUntrackedKeys !== true) return []
     return [`the target has more than ${KEYS_MAX} keys, so some remain there after they are deleted or stop matching; split the route`]
   }

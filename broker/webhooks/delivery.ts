@@ -17,7 +17,7 @@ import type { JobsDeps } from '../queues/operations/jobs.ts'
 import { type ReceivedJob, receiveJobs, settleJobs, type Worker } from '../queues/operations/jobs.ts'
 import type { Settlement, SettlementOutcome } from '../queues/state/round.ts'
 import { webhookWorkerId } from '../queues/webhook-queues.ts'
-import { DecodingFilter, type DecodingFilterDeps, inPartition } from '../records/decoding-filter.ts'
+import { DecodingFilter, type DecodingFilterDeps, inPartition, isMalformed, MALFORMED_REASON } from '../records/decoding-filter.ts'
 import { nodeContext } from '../records/node-context.ts'
 import { retryAfterMs, retryDelayMs } from './backoff.ts'
 import { BLOCKED_BACKOFF_MS, BlockedPartitions } from './blocked-partitions.ts'
@@ -150,7 +150,7 @@ export class Delivery {
     this.#memory = new ReadLease(broker.readMemory)
     this.#worker = { topic, group: name, worker: webhookWorkerId(broker.config.nodeId, broker.runtime.random) }
     this.#access = accessOfOwner(broker.guard, webhook)
-    const onUndecodable = broker.counters.undecodable.counterOf({ kind: 'webhook', group: name, topic }, broker.runtime.clock)
+    const onUndecodable = broker.counters.undecodable.counterOf({ kind: 'webhook', group: name, topic })
     this.#filter = new DecodingFilter(broker, filter, { access: this.#access, onUndecodable })
     this.#blocked = new BlockedPartitions(broker.runtime.clock, broker.router.failoverMs)
     this.#ownerDeleted = ownerDeletedError(broker, webhook)
@@ -322,28 +322,32 @@ export class Delivery {
   }
 
   /**
-   * Returns the records that match the filter, and acknowledges those that do not. A record that cannot be decoded yet is released, together
-   * with the later ones of its partition.
+   * Returns the records that match the filter, acknowledges those that do not, and dead-letters malformed ones. A record that cannot be
+   * decoded yet is released, together with the later ones of its partition.
    */
   async #applyFilter(jobs: readonly ReceivedJob[]): Promise<readonly ReceivedJob[]> {
     const matching: ReceivedJob[] = []
     const skipped: ReceivedJob[] = []
+    const malformed: ReceivedJob[] = []
     for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) {
       const records = own.map(({ record }) => record)
       for (const [at, job] of own.entries()) {
         const verdict = this.#filter.test(job.record) ?? (await this.#filter.decide(job.record, records))
-        if (typeof verdict !== 'boolean') {
+        if (typeof verdict !== 'boolean' && !isMalformed(verdict)) {
           this.#blocked.block(partition, job.record.offset, inPartition(`${this.webhook.topic}-${partition}`, verdict))
           this.#release(own.slice(at))
           break
         }
         this.#blocked.pass(partition, job.record.offset)
-        if (verdict) matching.push(job)
-        else skipped.push(job)
+        if (verdict === true) matching.push(job)
+        else if (verdict === false) skipped.push(job)
+        else malformed.push(job)
       }
     }
     this.#history.filteredOut += skipped.length
     this.#settle(skipped, { kind: 'done' })
+    this.#history.deadLettered += malformed.length
+    this.#settle(malformed, { kind: 'reject', reason: MALFORMED_REASON })
     return matching
   }
 

@@ -3,7 +3,7 @@ import { StoredMessage } from '../../client/consumer/messages.ts'
 import type { Message, Tidemark } from '../../client/index.ts'
 import { registryOf } from '../../client/schemas/registry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { Filter, NOT_JSON } from '../../protocol/filter.ts'
+import { Filter, MALFORMED } from '../../protocol/filter.ts'
 import { compactJson } from '../../protocol/json/json-source.ts'
 import { parseExact } from '../../schemas/exact-json.ts'
 import { decodingError } from '../../schemas/formats.ts'
@@ -22,6 +22,7 @@ export interface DecodeOptions {
   readonly registry: string | undefined
   /** The conditions on fields of the value. */
   readonly conditions: readonly string[]
+  readonly skipsMalformed?: boolean
   /** False if only the conditions need the decoded value. */
   readonly printsDecoded: boolean
 }
@@ -29,13 +30,14 @@ export interface DecodeOptions {
 export class RecordDecoder {
   readonly #lookUp: SchemaLookup
   readonly #filter: Filter
+  readonly #skipsMalformed: boolean
   readonly #printsDecoded: boolean
   readonly #status = startStatusLine()
 
-  constructor(tm: Tidemark, { registry: url, conditions, printsDecoded }: DecodeOptions) {
+  constructor(tm: Tidemark, { registry: url, conditions, skipsMalformed = false, printsDecoded }: DecodeOptions) {
     this.#lookUp = schemaLookup(registryOf(tm, url === undefined ? undefined : { url }))
-    const warning = `warning: the filter skips records whose values ${NOT_JSON} [TIDEMARK_FILTER_UNDECODABLE]`
-    this.#filter = new Filter(conditions, () => this.#status.noteOnce('filter', warning))
+    this.#filter = new Filter(conditions)
+    this.#skipsMalformed = skipsMalformed
     this.#printsDecoded = printsDecoded
   }
 
@@ -43,7 +45,13 @@ export class RecordDecoder {
   async select(message: Bytes): Promise<DecodedParts | undefined> {
     const value = this.#filter.needsFields ? await this.decode(message, 'value', 'decodeForFilter') : undefined
     const content = { key: message.key, value: message.value, headers: StoredMessage.headersOf(message) }
-    if (!this.#filter.matches(content, value?.json)) return undefined
+    const verdict = this.#filter.evaluate(content, value?.json)
+    const isMalformed = verdict === 'malformed' || (verdict === 'text' && value !== undefined && value.json === undefined)
+    if (isMalformed && !this.#skipsMalformed) {
+      const place = `offset ${message.offset} of ${message.topic}-${message.partition}`
+      throw new TidemarkError('SERIALIZATION_FAILED', `cannot filter the record at ${place}: ${MALFORMED}; --skip-malformed skips it`)
+    }
+    if (verdict !== true) return undefined
     return this.#printsDecoded ? { key: await this.decode(message, 'key'), value: await this.decode(message, 'value') } : {}
   }
 

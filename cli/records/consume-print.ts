@@ -8,6 +8,7 @@ type Bytes = Message<Buffer, Buffer>
 
 export interface PrintFlags {
   readonly filter?: readonly string[]
+  readonly skipMalformed?: boolean
   readonly decode?: boolean
   readonly registry?: string
 }
@@ -22,12 +23,13 @@ export interface Printer {
 /** Decoded records can be much larger than their batch. */
 const BUFFERED_BYTES_MAX = 1024 * 1024
 
-export async function printerOf(tm: Tidemark, { filter = [], decode = false, registry }: PrintFlags, render: Render): Promise<Printer> {
+export async function printerOf(tm: Tidemark, flags: PrintFlags, render: Render): Promise<Printer> {
+  const { filter = [], skipMalformed = false, decode = false, registry } = flags
   const others = new Filter(filter).withoutFields().conditions
   const conditions = filter.filter((condition) => !others.includes(condition))
   if (!decode && conditions.length === 0) return { filter, print: (messages, most) => printAll(messages.slice(0, most), render) }
   const { RecordDecoder } = await import('./consume-decode.ts')
-  const decoder = new RecordDecoder(tm, { registry, conditions, printsDecoded: decode })
+  const decoder = new RecordDecoder(tm, { registry, conditions, skipsMalformed: skipMalformed, printsDecoded: decode })
   const print: Printer['print'] = async (messages, most) => {
     const printed: Bytes[] = []
     const output: Buffer[] = []

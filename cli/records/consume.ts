@@ -52,6 +52,7 @@ With --group, --offset applies only to partitions without a committed offset, an
       'print only matching records, such as header.type=order.*, key=c1 or value.country=DE; may be repeated',
       collect,
     )
+    .option('--skip-malformed', 'with a filter on fields, skip malformed values instead of stopping at them')
     .option(
       '-f, --format <format>',
       "output format, such as '%t %p %o %k %v\\n' (topic, partition, offset, key, value); also %T timestamp, %h headers, %K and %S key and value length, %%",

@@ -43,7 +43,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     this.#client = client
     this.#refs = refsOf(topics)
     this.#options = options
-    this.#settings = consumerSettings(options, client.warnings)
+    this.#settings = consumerSettings(options)
     this.#reader = new Reader(client, {
       refOf: (topic) => this.#refs.get(topic) as TopicRef<K, V, never, never>,
       settings: this.#settings,

@@ -1,12 +1,11 @@
 /** Parses and validates consumer options. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Filter } from '../../protocol/filter.ts'
+import { Filter } from '../../protocol/filter.ts'
 import { type Duration, parseDuration, parseSize, UINT32_MAX } from '../../protocol/units.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
-import { recordFilter } from '../record-filter.ts'
 import type { ConsumerOptions, OnDecodeError, ReadingOptions, StartPosition } from '../types.ts'
 import type { FetchSettings } from './fetch-stream.ts'
-import { argumentError, checkFunction, type Warner } from '../arguments.ts'
+import { argumentError, checkFunction } from '../arguments.ts'
 
 export interface ConsumerSettings extends FetchSettings {
   /** How long the consumer may make no progress before it fails with `STALLED`. Infinity if stall detection is disabled. */
@@ -51,7 +50,7 @@ const KNOWN_OPTIONS: KnownOptions<ConsumerOptions> = {
 }
 
 /** Validates the options of a consumer without a group and applies defaults. Throws `USAGE` for an invalid option. */
-export function consumerSettings(options: ConsumerOptions, warnings: Warner): ConsumerSettings {
+export function consumerSettings(options: ConsumerOptions): ConsumerSettings {
   if (options?.start === undefined) throw new TidemarkError('USAGE', 'a consumer needs `start`, for example "earliest" or "latest"')
   checkKnown(options, KNOWN_OPTIONS, 'a consumer')
   checkStart(options.start)
@@ -63,7 +62,7 @@ export function consumerSettings(options: ConsumerOptions, warnings: Warner): Co
   const { uncommitted = false } = options
   if (typeof uncommitted !== 'boolean')
     throw new TidemarkError('USAGE', `uncommitted is ${JSON.stringify(uncommitted)}; expected true or false`)
-  return { ...readingSettings(options, '5m', warnings), isUncommitted: uncommitted }
+  return { ...readingSettings(options, '5m'), isUncommitted: uncommitted }
 }
 
 /** Throws `USAGE` if `start` is neither a start position nor one of the keywords in `others`. */
@@ -78,12 +77,12 @@ export function checkStart(start: StartPosition | 'committed', others: readonly 
  * Validates the options that consumers with and without a group share, and applies defaults. Throws `USAGE` for an invalid option, and
  * `INVALID_REQUEST` for an invalid filter.
  */
-export function readingSettings(options: ReadingOptions, stallTimeoutDefault: Duration, warnings?: Warner): ConsumerSettings {
+export function readingSettings(options: ReadingOptions, stallTimeoutDefault: Duration): ConsumerSettings {
   const { stallTimeout, onOutOfRange = 'error', onDecodeError = 'fail' } = options
   checkChoice(onOutOfRange, ['error', 'earliest', 'latest'], 'onOutOfRange')
   if (typeof onDecodeError !== 'function') checkChoice(onDecodeError, ['fail', 'skip'], 'onDecodeError')
   const minBytes = Math.min(parseSize(options.minBytes ?? 1, 'minBytes'), UINT32_MAX)
-  const filter = recordFilter(options.filter, warnings)
+  const filter = Filter.from(options.filter)
   return {
     filter: filter.isEmpty ? undefined : filter,
     prefetchBytes: parseSize(options.prefetchBytes ?? '16MiB', 'prefetchBytes'),

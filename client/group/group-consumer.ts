@@ -64,7 +64,7 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     options: GroupConsumerOptions | TransactionalConsumerOptions,
   ) {
     this.#client = client
-    this.#settings = groupSettings(options, client.warnings)
+    this.#settings = groupSettings(options)
     this.#session = new GroupSession(client, subscriptionTo(topics), this.#settings, this.#emitter)
     const { signal } = options
     const abort = (): void => {

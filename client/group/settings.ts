@@ -2,7 +2,6 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import { parseDuration, UINT32_MAX } from '../../protocol/units.ts'
-import type { Warner } from '../arguments.ts'
 import { checkStart, type ConsumerSettings, KNOWN_READING, readingSettings } from '../consumer/settings.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { type DatabaseOffsetStore, type OffsetTable, TABLE } from '../offset-stores/table.ts'
@@ -51,7 +50,7 @@ const KNOWN_OPTIONS: KnownOptions<GroupConsumerOptions> = {
 }
 
 /** Validates the options of a group consumer and applies defaults. Throws `USAGE` or `INVALID_GROUP_ID` for an invalid option. */
-export function groupSettings(options: GroupConsumerOptions | TransactionalConsumerOptions, warnings: Warner): GroupSettings {
+export function groupSettings(options: GroupConsumerOptions | TransactionalConsumerOptions): GroupSettings {
   validateGroupId(options.group)
   checkKnown(options, KNOWN_OPTIONS, 'a group consumer')
   if (options.start === undefined)
@@ -66,7 +65,7 @@ export function groupSettings(options: GroupConsumerOptions | TransactionalConsu
   if (delivery === 'at-most-once' && options.commit !== undefined)
     throw new TidemarkError('USAGE', '`commit` is not allowed with at-most-once delivery, which always commits before handling')
   return {
-    ...readingSettings(options, STALL_TIMEOUT_DEFAULT, warnings),
+    ...readingSettings(options, STALL_TIMEOUT_DEFAULT),
     group: options.group,
     start: options.start,
     instanceId: options.instanceId ?? '',

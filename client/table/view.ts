@@ -5,7 +5,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { Filter } from '../../protocol/filter.ts'
 import { parseSize } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { recordFilter, type SchemaFilter } from '../record-filter.ts'
+import type { SchemaFilter } from '../record-filter.ts'
 import { placeOf } from '../serialization.ts'
 import { ABSENT, Contents, Hidden, type Version } from './contents.ts'
 import type { TableEmitter } from './events.ts'
@@ -36,7 +36,7 @@ export class TableView<K, V, KeyWritten> {
     format: TableFormat<K, V, KeyWritten, never>,
     events: TableEmitter<K, V>,
     options: TableOptions<KeyWritten>,
-    { runtime: { random }, warnings }: Pick<ClusterClient, 'runtime' | 'warnings'>,
+    { runtime: { random } }: Pick<ClusterClient, 'runtime'>,
   ) {
     const { keys } = options
     const { conditions } = Filter.from(options.filter)
@@ -47,10 +47,7 @@ export class TableView<K, V, KeyWritten> {
     this.#newContents = () => new Contents(format.topic, maxBytes, random.bytes(4).readInt32LE())
     this.#ids = keys && new Set(keys.map((key: KeyWritten) => format.idOf(key)))
     this.#keyFilter = new Filter(conditions.filter((condition) => condition.startsWith('key=')))
-    const contentFilter = recordFilter(
-      conditions.filter((condition) => !condition.startsWith('key=')),
-      warnings,
-    )
+    const contentFilter = new Filter(conditions.filter((condition) => !condition.startsWith('key=')))
     this.#matchesContent = format.schemaFilter(contentFilter) ?? ((_, record) => contentFilter.matches(record))
     this.#contents = this.#target = this.#newContents()
   }

@@ -126,6 +126,8 @@ export async function readPage(
 ): Promise<Page> {
   const parameters = new URLSearchParams({ decode: String(!topic.startsWith('__')), ...query })
   for (const condition of filter) parameters.append('filter', condition)
+  // The page shows how many messages were skipped.
+  if (filter.length > 0) parameters.set('skipMalformed', 'true')
   const init = { headers: { accept: 'application/json' }, ...(signal && { signal }) }
   const response = await httpRequest(`${recordsOf(topic)}?${parameters}`, init)
   const page: { readonly records: readonly RecordJson[]; readonly next: string; readonly undecodable?: number } = await response.json()

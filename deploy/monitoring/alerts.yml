@@ -480,14 +480,6 @@ groups:
           summary: "The writers of a compacted topic use different partitioners."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#mixed-partitioners"
 
-      - alert: TidemarkFilterUndecodable
-        expr: max by (cluster) (tidemark_node_warning{code="FILTER_UNDECODABLE"}) == 1
-        labels:
-          severity: warning
-        annotations:
-          summary: "A filter skipped records whose values are not JSON."
-          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#filter-that-cannot-decode-values"
-
       - alert: TidemarkGroupFilterMismatch
         expr: max by (cluster) (tidemark_node_warning{code="GROUP_FILTER_MISMATCH"}) == 1
         for: 5m

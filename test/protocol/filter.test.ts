@@ -109,13 +109,18 @@ it('the filter option is a string or an array of strings', () => {
   for (const option of [() => true, { key: 'a' }, [1]]) expect(() => Filter.from(option as never)).toThrow('filter must be a string')
 })
 
+it('a value that starts like JSON but is not valid is malformed, unless another condition excludes its record', () => {
+  const verdictOf = (value: string, ...others: string[]) =>
+    new Filter(['value.a=1', ...others]).evaluate({ key: null, value: Buffer.from(value), headers: [] })
+  for (const value of ['{"a":1,"b":NaN}', ' [{"a":1}', '\ufeff{', `{"a":1,"b":"${'x'.repeat(1_100_000)}`]) {
+    expect(verdictOf(value)).toBe('malformed')
+    expect(verdictOf(value, 'key=k')).toBe(false)
+  }
+})
+
 it('reports a value that is not JSON only if a condition on a field decides about its record', () => {
   const undecodableOf = (...conditions: string[]) =>
-    RECORD_NAMES.filter((name) => {
-      let count = 0
-      new Filter(conditions, () => count++).matches(RECORDS[name])
-      return count > 0
-    })
+    RECORD_NAMES.filter((name) => new Filter(conditions).evaluate(RECORDS[name]) === 'text')
   expect(undecodableOf('value.city=Berlin')).toEqual(['repeated', 'empty', 'binary'])
   expect(undecodableOf('value.city=Berlin', 'key=c*')).toEqual(['repeated'])
   expect(undecodableOf('value=*Berlin*')).toEqual([])

@@ -5,7 +5,7 @@ import { isForOtherGroup } from '../../../protocol/jobs/dead-letters.ts'
 import { memoryOf } from '../../../protocol/records/record-scanner.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
-import type { DecodingFilter } from '../../records/decoding-filter.ts'
+import { type DecodingFilter, isMalformed } from '../../records/decoding-filter.ts'
 import type { RecordReader } from './record-reader.ts'
 
 /** The number of records that are matched without yielding to the event loop. */
@@ -21,8 +21,8 @@ export interface FilteredScan<Match> {
   readonly from: number
   /** The scan ends at this number of matches. */
   readonly count: number
-  /** Converts a matching record. The reader's memory reservation covers a record only until the next step. */
-  readonly convert: (record: RecordView) => Match
+  /** Converts a record that matches, or is malformed and so may match. The reader's memory reservation covers it only until the next step. */
+  readonly convert: (record: RecordView, isMalformed: boolean) => Match
   /** Whether the scan may wait for memory or take another step. */
   readonly mayContinue: () => boolean
   readonly timers: Pick<Timers, 'nextTurn'>
@@ -50,8 +50,8 @@ export async function scanFiltered<Match>(reader: RecordReader, scan: FilteredSc
       bytes += memoryOf(record)
       const verdict =
         !isForOtherGroup(record, group) && (filter === undefined || (filter.test(record) ?? (await filter.decide(record, range.records))))
-      if (typeof verdict !== 'boolean') return { upTo: offset, matches, filtered, blocked: verdict }
-      if (verdict) matches.push(convert(record))
+      if (typeof verdict !== 'boolean' && !isMalformed(verdict)) return { upTo: offset, matches, filtered, blocked: verdict }
+      if (verdict !== false) matches.push(convert(record, verdict !== true))
       else if (filtered.at(-1) === offset) filtered[filtered.length - 1] = offset + 1
       else filtered.push(offset, offset + 1)
     }

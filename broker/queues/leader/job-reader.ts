@@ -10,11 +10,11 @@ import { murmur2 } from '../../../protocol/partitioner.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'
 import type { Partition } from '../../partitions/partition.ts'
-import type { DecodingFilter } from '../../records/decoding-filter.ts'
+import { type DecodingFilter, MALFORMED_REASON } from '../../records/decoding-filter.ts'
 import { BatchReader } from './batch-reader.ts'
 import type { ScannedJob, ScannedRange } from '../state/intake.ts'
 import type { JobRequest } from './job-request.ts'
-import { optionsOf } from './record-options.ts'
+import { failingOptions, optionsOf } from './record-options.ts'
 import { scanFiltered } from './filtered-scan.ts'
 import { type FoundRecords, RecordReader } from './record-reader.ts'
 import type { QueueStatus, RoundPolicy, WorkerResponse } from '../state/round.ts'
@@ -138,13 +138,16 @@ export class JobReader {
     filter: DecodingFilter | undefined,
     keyed: (record: RecordView) => ScannedJob,
   ): Promise<Scan> {
-    const convert = (record: RecordView): ScannedJob => {
+    const convert = (record: RecordView, isMalformed = false): ScannedJob => {
+      // The job never runs, so it needs no key. With one, it could wait for other jobs or supersede them.
+      if (isMalformed) return { ...withoutKey(record), options: failingOptions(record, this.#partition.topic, MALFORMED_REASON) }
       const options = record.headers.length === 0 ? undefined : optionsOf(record, this.#partition)
       return options === undefined ? keyed(record) : { ...keyed(record), options }
     }
     if (filter === undefined) {
       const { upTo, records } = await reader.ahead(from, count, this.#mayWaitForMemory())
-      if (!records.some((record) => isForOtherGroup(record, this.#group))) return { from, upTo, jobs: records.map(convert) }
+      if (!records.some((record) => isForOtherGroup(record, this.#group)))
+        return { from, upTo, jobs: records.map((record) => convert(record)) }
     }
     const scan = { group: this.#group, filter, from, count, convert, mayContinue: this.#mayWaitForMemory, timers: this.#timers }
     const { matches, ...range } = await scanFiltered(reader, scan)

@@ -1,6 +1,6 @@
 /** Reads the job options of a record that the partition leader scans. Pure. */
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
-import { type JobHeaders, parseJobHeaders, tokenOf } from '../../../protocol/jobs/job-headers.ts'
+import { type JobHeaders, parseJobHeaders, tokenOf, validJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { type JobRef, parseJobId, queueOfId } from '../../../protocol/jobs/job-ids.ts'
 import { murmur2 } from '../../../protocol/partitioner.ts'
 import type { Partition } from '../../partitions/partition.ts'
@@ -36,9 +36,18 @@ export function optionsOf(
       dependencyQueues: after.length > 0 ? queuesOf(after) : undefined,
     }
   } catch (error) {
-    const [token, problem] = [tokenOf(headers, partition.topic) ?? '', (error as Error).message.toWellFormed()]
-    return { token, expiresMs: 0, dropsOverdue: false, hasDependencies: false, duplicateOf: undefined, problem }
+    return failingOptions({ headers, timestampMs }, partition.topic, (error as Error).message.toWellFormed())
   }
+}
+
+/** The options of a job that is dead-lettered without running. */
+export function failingOptions(
+  { headers, timestampMs }: Pick<RecordView, 'headers' | 'timestampMs'>,
+  topic: string,
+  problem: string,
+): RecordOptions {
+  const token = tokenOf(headers, topic) ?? storedTokenOf(validJobHeaders(headers, topic), timestampMs)
+  return { token, expiresMs: 0, dropsOverdue: false, hasDependencies: false, duplicateOf: undefined, problem }
 }
 
 /**

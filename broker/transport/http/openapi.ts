@@ -248,6 +248,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
         { ...list(text), maxItems: 50 },
         'Returns only matching records. Each condition is key=…, header.NAME=…, value=… or value.FIELD=…, where * matches any text. Conditions on the same field are combined with OR, and different fields with AND.',
       ),
+      skipMalformed: described({ type: 'boolean' }, 'With a filter on fields, skip malformed values instead of failing at them.'),
       scan: described(
         { type: 'integer', minimum: 1, maximum: 100_000 },
         'With a filter, the maximum number of records to examine. Default: 100000. A long poll continues beyond it until a record matches.',

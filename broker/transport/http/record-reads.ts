@@ -27,11 +27,16 @@ const PREVIEW_MAX = 1024 ** 3
 
 export async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
   const { request, response } = exchange
-  const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted', 'scan', 'decode'], ['filter'])
+  const params = queryOf(
+    request,
+    ['partition', 'from', 'limit', 'wait', 'preview', 'uncommitted', 'scan', 'decode', 'skipMalformed'],
+    ['filter'],
+  )
   let undecodableCount = 0
   const decoding = { access: caller.access, waitMs: READ_SCHEMA_WAIT_MS }
   const { conditions } = Filter.from(valuesOf(request, 'filter'))
-  const filter = new DecodingFilter(broker, conditions, { ...decoding, onUndecodable: () => undecodableCount++ })
+  const skipsMalformed = flagOf(params.skipMalformed, 'skipMalformed')
+  const filter = new DecodingFilter(broker, conditions, { ...decoding, skipsMalformed, onUndecodable: () => undecodableCount++ })
   const isUncommitted = flagOf(params.uncommitted, 'uncommitted')
   const decoder = flagOf(params.decode, 'decode') ? await import('./decoded-records.ts') : undefined
   const isStream = wantsEvents(request)

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { NO_CONTEXTS, runCli } from '../../cli/support.ts'
 import { FILTER_CASES, INVALID_FILTERS, RECORD_NAMES } from '../../support/filter-cases.ts'
-import { captureWarnings } from '../../support/warnings.ts'
+import { lettersOf, valuesOf } from '../dead-letters/support.ts'
 import { call } from '../http/http-support.ts'
 import { authority } from '../tls-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
@@ -120,14 +120,18 @@ async function readWithRoute({ tm }: Deployment, filter: readonly string[], name
   return copies
 }
 
-async function consume(cluster: Deployment, filter: readonly string[], ...flags: string[]): Promise<Place[]> {
+function consume(cluster: Deployment, filter: readonly string[], ...flags: string[]): Promise<Place[]> {
+  return consumeTopic(cluster, TOPIC, filter, ...flags)
+}
+
+async function consumeTopic(cluster: Deployment, topic: string, filter: readonly string[], ...flags: string[]): Promise<Place[]> {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-filters-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const ca = join(directory, 'ca.pem')
   writeFileSync(ca, authority.cert)
   const env = { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: cluster.entry.address, ...(cluster.user && { TIDEMARK_TOKEN: cluster.user.token }) }
   const conditions = filter.flatMap((condition) => ['--filter', condition])
-  const args = ['consume', TOPIC, '-f', '%p %o\\n', ...conditions, ...flags, ...(cluster.isSecured ? ['--tls-ca', ca] : [])]
+  const args = ['consume', topic, '-f', '%p %o\\n', ...conditions, ...flags, ...(cluster.isSecured ? ['--tls-ca', ca] : [])]
   const { code, stdout, stderr } = await runCli(args, { env })
   if (code !== 0) throw Object.assign(new Error(stderr), { code: /\[([A-Z_]+)\]/.exec(stderr)?.[1] })
   return [...stdout.matchAll(/(\d+) (\d+)\n/g)].map(([, partition, offset]) => ({ partition: Number(partition), offset: Number(offset) }))
@@ -149,22 +153,71 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await Promise.all(results)).toEqual(cases.map(({ filter, matches }) => ({ filter, matches })))
   })
 
-  it('every reader reports the values that a condition on a field cannot decode', async () => {
-    // No other test uses this field, so the client does not suppress the warning as a repetition.
+  it('nodes count the values without fields, which do not match', async () => {
     const filter = ['value.country=DE']
-    const warnings = captureWarnings()
     await Promise.all(READERS.filter(({ isExpensive }) => !isExpensive).map(({ read }, at) => read(cluster, filter, `undecodable-${at}`)))
-    expect(warnings).toEqual([expect.stringMatching(/^TIDEMARK_FILTER_UNDECODABLE the filter on value.country: it skips records/)])
     expect(await (await cluster.fetch(recordsPath(TOPIC, filter, { preview: '0' }))).json()).toMatchObject({ undecodable: 3 })
     const fromNodes = async (path: string): Promise<string> => {
       const responses = cluster.nodes.map((node) => fetch(cluster.url(path, node), { headers: { ...cluster.user?.headers } }))
       return (await Promise.all(responses.map(async (response) => (await response).text()))).join('\n')
     }
-    expect(await fromNodes('/healthz')).toMatch(/FILTER_UNDECODABLE.*has skipped \d+ records of/)
     const counts = { route: 0, queue: 0, webhook: 0 }
     const series = /^tidemark_filter_undecodable_total\{kind="(\w+)",group="undecodable-\d+".* (\d+)$/gm
     for (const [, kind, count] of (await fromNodes('/metrics')).matchAll(series)) counts[kind as keyof typeof counts] += Number(count)
     expect(counts).toEqual({ route: 3, queue: 3, webhook: 3 })
+  })
+
+  describe('malformed JSON', () => {
+    const [topic, filter] = ['malformed', ['value.country=DE']]
+    const values = ['{"country":"DE"}', '{"country":"DE","discount":NaN}', 'plain text', '{"country":"DE","last":true}']
+    const FAILED = { code: 'SERIALIZATION_FAILED' }
+    const matches = [{ offset: 0 }, { offset: 3 }]
+    beforeAll(async () => {
+      await cluster.createTopic(topic, { partitions: 1 })
+      await cluster.tm.producer().send(
+        topic,
+        values.map((value, at) => ({ key: `k${at}`, value })),
+      )
+    })
+
+    it('stops a consumer, an HTTP read and tidemark consume, unless they are told to skip it', async () => {
+      const read = (onDecodeError: 'fail' | 'skip') =>
+        Array.fromAsync(cluster.tm.consumer(topic, { start: 'earliest', end: 'now', filter, onDecodeError }), ({ offset }) => offset)
+      await expect(read('fail')).rejects.toMatchObject({ ...FAILED, offset: 1n })
+      expect(await read('skip')).toEqual([0n, 3n])
+      await expect(pagesFrom(cluster, recordsPath(topic, filter))).rejects.toMatchObject(FAILED)
+      const pages = await pagesFrom(cluster, recordsPath(topic, filter, { skipMalformed: 'true' }))
+      expect(pages[0]).toMatchObject({ records: matches, undecodable: 2 })
+      if (isSecured) return
+      await expect(consumeTopic(cluster, topic, filter, '-e')).rejects.toMatchObject(FAILED)
+      expect(await consumeTopic(cluster, topic, filter, '-e', '--skip-malformed')).toMatchObject(matches)
+    })
+
+    it('becomes a dead letter of a queue and of a webhook', async () => {
+      const [jobs, stop, receiver] = [new Set<bigint>(), new AbortController(), await Receiver.start()]
+      const queue = cluster.tm.queue(topic, { group: 'workers', filter })
+      const work = queue.work(({ offset }) => void jobs.add(offset), { signal: stop.signal })
+      await call(cluster, 'Push/CreateSubscription', { subscription: { name: 'hook', topic, url: receiver.url, filter }, fromStart: true })
+      for (const group of ['workers', 'hook']) {
+        await eventually(async () => expect(await cluster.tm.admin.queues.describe({ topic, group })).toMatchObject([{ startOffset: 4n }]))
+        const letter = { origin: { offset: 1n }, reason: expect.stringContaining('malformed') }
+        expect(await lettersOf(cluster.tm, { topic, group })).toMatchObject([letter])
+      }
+      stop.abort()
+      await work
+      expect(jobs).toEqual(new Set([0n, 3n]))
+      expect(new Set(receiver.received.map(({ headers }) => headers['tidemark-offset']))).toEqual(new Set(['0', '3']))
+    })
+
+    it('blocks a route until its filter excludes the record', async () => {
+      const { tm } = cluster
+      await cluster.createTopic('german', { partitions: 1 })
+      await tm.admin.routes.create('germany', { from: topic, to: 'german', filter, start: 'earliest' })
+      await eventually(async () => expect(JSON.stringify(await tm.admin.routes.describe('germany'))).toMatch(/offset 1: .*malformed/))
+      await eventually(async () => expect(await valuesOf(tm, 'german')).toEqual([values[0]]))
+      await tm.admin.routes.update('germany', { filter: [...filter, 'key=k3'] })
+      await eventually(async () => expect(await valuesOf(tm, 'german')).toEqual([values[0], values[3]]))
+    })
   })
 
   it.for(READERS)('$name rejects invalid filters', async ({ read, isExpensive, isLenient }) => {

@@ -741,23 +741,6 @@ tests:
               summary: A route cannot keep its compacted target equal to its source.
               runbook_url: docs/operations/application-alerts.md#table-that-differs-from-its-source
 
-  - name: a filter skips values that it cannot decode
-    interval: 1m
-    input_series:
-      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="FILTER_UNDECODABLE"}'
-        values: _ 1x9
-      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
-        values: 1x9
-    alert_rule_test:
-      - { alertname: TidemarkFilterUndecodable, eval_time: 0m, exp_alerts: [] }
-      - alertname: TidemarkFilterUndecodable
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: { severity: warning, cluster: a }
-            exp_annotations:
-              summary: A filter skipped records whose values are not JSON.
-              runbook_url: docs/operations/application-alerts.md#filter-that-cannot-decode-values
-
   - name: the members of a group have different filters for longer than a deployment
     interval: 1m
     input_series:
