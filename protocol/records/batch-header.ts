@@ -76,9 +76,9 @@ const PRODUCED_HEADERS_MAX = 100_000
 const INT31_MAX = 0x7fffffff
 
 /**
- * Producer ids at or above this value mark batches built by a node: dead letters and redriven records. The controller never allocates such
- * ids and leaders reject them from clients, so the record headers in these batches can be trusted. Kafka clients and older nodes see an
- * ordinary producer id, and compaction preserves it.
+ * Producer ids at or above this value mark batches built by a node: dead letters, redriven records and results. The controller never
+ * allocates such ids and leaders reject them from clients, so the record headers in these batches can be trusted. Kafka clients and older
+ * nodes see an ordinary producer id, and compaction preserves it.
  */
 export const NODE_PRODUCER_ID_MIN: number = 2 ** 52
 

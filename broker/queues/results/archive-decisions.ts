@@ -52,7 +52,8 @@ function isValid({ results }: QueueState, outcome: JobOutcome): boolean {
 
 /**
  * Replaces the outcomes of a step with their `positions` in the results topic. An outcome without a position stays in its slot. Returns at
- * most `STEP_PAGES` pages at a time, and frees the slots with the last ones, so call it until it returns no records.
+ * most `STEP_PAGES` pages at a time, and frees the slots and ends the pending step with the last ones, so call it until it returns no
+ * records.
  */
 export function indexStep(state: QueueState, step: ArchiveStep, positions: readonly (number | undefined)[]): QueueRecord[] {
   const { results } = state
@@ -92,6 +93,8 @@ export function indexStep(state: QueueState, step: ArchiveStep, positions: reado
     // Two rewritten slots may not fit into one batch.
     if (kept.length > 0) break
   }
+  if (results.location?.pending !== undefined && byPage.length <= STEP_PAGES)
+    records.push({ kind: 'results', value: { ...results.location, pending: undefined } })
   return withQueueId(state, records)
 }
 
@@ -112,7 +115,9 @@ export function relocate(state: QueueState, target: Pick<ResultsLocation, 'topic
   const { location, pages } = state.results
   if (location === undefined || location.topicId === target.topicId) return []
   if (pages.size > 0) return dropExpiredPages(state, Number.POSITIVE_INFINITY)
-  return withQueueId(state, [{ kind: 'results', value: { ...location, topicId: target.topicId, partition: target.partition } }])
+  return withQueueId(state, [
+    { kind: 'results', value: { ...location, topicId: target.topicId, partition: target.partition, pending: undefined } },
+  ])
 }
 
 function withQueueId({ queueId }: QueueState, records: readonly ResultRecord[]): QueueRecord[] {

@@ -1,8 +1,8 @@
 /**
  * Moves the outcomes of a coordinator's queues from the state log to their results topics, and drops the index entries of expired ones.
  *
- * Outcomes are removed from the state only after their copies are durable. A failover between the two steps writes second copies, to which
- * the index then points.
+ * Outcomes are removed from the state only after their copies are durable. A step that is interrupted in between is repeated without
+ * writing second copies (`pending-step.ts`).
  */
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
@@ -13,7 +13,9 @@ import type { LiveQueue } from '../coordinator/live-queue.ts'
 import { queueKey } from '../state/queue-records.ts'
 import type { QueueRecord, QueueState } from '../state/queue-state.ts'
 import { dropExpiredPages, indexStep, nextStep, relocate } from './archive-decisions.ts'
-import type { ResultsTopic, WriteResults } from './results-topic.ts'
+import { beginStep, type PendingStep, pendingStep } from './pending-step.ts'
+import type { ResultsLocation } from './result-state.ts'
+import type { ResultsTopic } from './results-topic.ts'
 
 type QueueShard = Shard<LiveQueue, QueueRecord>
 
@@ -46,6 +48,15 @@ interface Schedule {
   isRunning: boolean
   archiveAtMs: number
   expireAtMs: number
+}
+
+/** One run of the archiver on a queue. */
+interface Run {
+  readonly shard: QueueShard
+  readonly key: string
+  readonly queue: LiveQueue
+  /** The offsets of the outcomes that were refused in a batch with others. Writing them one by one shows which of them are the cause. */
+  readonly suspects: Set<number>
 }
 
 export function isArchiveBehind({ results }: QueueState): boolean {
@@ -109,8 +120,9 @@ export class Archiver {
     const { state, resultFailures: failures } = queue
     const wasBlocked = failures.problem !== undefined
     try {
+      const run = { shard, key, queue, suspects: new Set<number>() }
       let hasMore = true
-      while (hasMore) hasMore = (await this.#archiveStep(shard, key, queue)) && state.results.unarchivedBytes >= COLLECT_BYTES
+      while (hasMore) hasMore = await this.#archiveStep(run)
       failures.succeeded()
       schedule.archiveAtMs = clock.monotonic() + COLLECT_MS
     } catch (caught) {
@@ -123,8 +135,10 @@ export class Archiver {
     if (!wasBlocked && failures.problem !== undefined) log.warn('queue.results-unwritten', { ...state.queueId, error: failures.problem })
   }
 
-  /** Returns false if nothing could be archived. */
-  async #archiveStep(shard: QueueShard, key: string, { state, resultFailures: failures }: LiveQueue): Promise<boolean> {
+  /** Returns whether another step should follow at once. */
+  async #archiveStep(run: Run): Promise<boolean> {
+    const { shard, key, suspects } = run
+    const { state, resultFailures: failures } = run.queue
     const { view, resultsTopic, runtime } = this.#parts
     const source = topicById(view.image, state.queueId.topicId)
     // The queue of a deleted topic is about to be removed.
@@ -135,21 +149,53 @@ export class Archiver {
     }
     const nowMs = runtime.clock.monotonic()
     // Read through `change`, which waits until the selected outcomes are committed.
-    const { step, location } = await shard.change(key, ({ state: current }) => ({
+    const { pending, step, location } = await shard.change(key, ({ state: current }) => ({
       records: [],
-      respond: () => ({ step: nextStep(current, (offset) => failures.isInBackoff(offset, nowMs)), location: current.results.location }),
+      respond: () => ({
+        pending: pendingStep(current),
+        step: nextStep(current, (offset) => failures.isInBackoff(offset, nowMs)),
+        location: current.results.location,
+      }),
     }))
-    if (location === undefined || step.slots.size === 0) return false
-    const results: WriteResults = new Map()
-    try {
-      await resultsTopic.write(location, state.queueId, step.outcomes, results)
-    } finally {
-      // Index the written outcomes even after an error, so that the retry does not write them again.
-      for (const [offset, result] of results) if (typeof result !== 'number') failures.refused(offset, result, runtime.clock.monotonic())
-      const positions = step.outcomes.map(({ offset }) => results.get(offset)).map((one) => (typeof one === 'number' ? one : undefined))
-      await changeUntilDone(shard, key, (current) => indexStep(current, step, positions))
+    if (location === undefined) return false
+    if (pending !== undefined) {
+      await this.#complete(run, location, pending)
+      return true
     }
-    return true
+    const { slots, outcomes } = step
+    if (slots.size === 0) return false
+    const planned = resultsTopic.plan(location, state.queueId, outcomes, (offset) => suspects.has(offset) || failures.isRefused(offset))
+    await resultsTopic.withStamps(location, planned, async (batches) => {
+      if (batches.length > 0)
+        await shard.change(key, ({ state: current }) => ({
+          records: beginStep(current, { slots, batches }),
+          respond: () => {},
+          isProgress: true,
+        }))
+      return this.#complete(run, location, { slots, batches })
+    })
+    const hasSuspects = outcomes.some(({ offset }) => suspects.has(offset))
+    return hasSuspects || planned.flat().length < outcomes.length || state.results.unarchivedBytes >= COLLECT_BYTES
+  }
+
+  /** Writes the batches of a step that has begun, and indexes their outcomes. Returns whether all were written. */
+  async #complete({ shard, key, queue, suspects }: Run, location: ResultsLocation, { slots, batches }: PendingStep): Promise<boolean> {
+    const { resultsTopic, runtime } = this.#parts
+    const results = await resultsTopic.write(location, queue.state.queueId, batches)
+    const positions: (number | undefined)[] = []
+    for (const [index, { members }] of batches.entries()) {
+      const result = results[index]
+      for (const [at, { offset }] of members.entries()) {
+        positions.push(typeof result === 'number' ? result + at : undefined)
+        suspects.delete(offset)
+        if (typeof result !== 'object') continue
+        if (members.length > 1) suspects.add(offset)
+        else queue.resultFailures.refused(offset, result, runtime.clock.monotonic())
+      }
+    }
+    const step = { slots, outcomes: batches.flatMap(({ members }) => members) }
+    await changeUntilDone(shard, key, (current) => indexStep(current, step, positions))
+    return !positions.includes(undefined)
   }
 
   /** Never rejects. */

@@ -29,7 +29,7 @@ export function encodeResultRecord(record: ResultRecord): { readonly subject: Su
     case 'results':
       return {
         subject: { $case: 'results', value: true },
-        value: record.value && asBuffer(QueueResultsValue.encode(record.value).finish()),
+        value: record.value && asBuffer(QueueResultsValue.encode({ ...record.value, pending: record.value.pending }).finish()),
       }
     case 'outcomes': {
       const outcomes = record.value?.map((outcome) => ({ ...outcome, state: STATES[outcome.state], result: outcome.result ?? undefined }))

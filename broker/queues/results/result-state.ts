@@ -4,6 +4,7 @@
  * An outcome is first stored in the state log, in the same batch as the change that finishes its job, so neither can be lost without the
  * other. `archiver.ts` then moves it to the queue's results topic, and only its position remains here, in an index page.
  */
+import type { QueuePendingResults } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { isTimedToken } from '../../../protocol/jobs/job-ids.ts'
 import { endIndexOf, type IndexPage, PAGE_OFFSETS, pageOf, positionIn, truncatePage } from './index-page.ts'
 
@@ -31,6 +32,8 @@ export interface ResultsLocation {
   readonly partition: number
   /** The index has lost the outcomes of jobs below this offset to retention, except those that it still lists. */
   readonly expiredUpTo: number
+  /** See `pending-step.ts`. */
+  readonly pending?: QueuePendingResults | undefined
 }
 
 export const NO_LOCATION: ResultsLocation = { topicId: '', partition: 0, expiredUpTo: 0 }

@@ -2,14 +2,14 @@
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { topicById } from '../../../controller/metadata/lookup.ts'
 import { BatchBuilder, type HeaderEntry } from '../../../protocol/records/batch-builder.ts'
-import { readLastOffset } from '../../../protocol/records/batch-header.ts'
+import { BATCH_HEADER_BYTES, readLastOffset } from '../../../protocol/records/batch-header.ts'
 import type { RecordView } from '../../../protocol/records/batch-reader.ts'
 import { utf8Bytes } from '../../../protocol/buffers.ts'
 import { deadLetterTopicOptions } from '../../../protocol/jobs/dead-letters.ts'
-import type { TidemarkError } from '../../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { RESULT_HEADERS, resultsTopics } from '../../../protocol/jobs/job-results.ts'
 import { allOf } from '../../../runtime/concurrently.ts'
-import { writeAsNode } from '../../records/append.ts'
+import { withNodeStamp, writeAsNode } from '../../records/append.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { logRangeOf, recordPortions } from '../../records/read-batches.ts'
 import { batchAt } from '../batch-at.ts'
@@ -17,6 +17,7 @@ import { type CompanionTopicDeps, companionTopic } from '../companion-topic.ts'
 import type { DeadLettersDeps } from '../dead-letters/writer.ts'
 import type { QueueId } from '../state/queue-state.ts'
 import { refusalOf } from '../coordinator/write-failures.ts'
+import type { StampedBatch } from './pending-step.ts'
 import type { JobOutcome, ResultsLocation } from './result-state.ts'
 
 export type ResultsTopicDeps = CompanionTopicDeps & DeadLettersDeps & LogPositionsDeps
@@ -39,13 +40,14 @@ const CONFIGS = {
 
 const STORED_STATES = ['completed', 'failed', 'cancelled', 'superseded', 'duplicate'] as const
 
-/** By job offset: the position of the outcome in the results topic, or the error with which the topic has refused it. */
-export type WriteResults = Map<number, number | TidemarkError>
+/** Each batch of a step needs its own producer id, so the number is limited. */
+const STEP_BATCHES_MAX = 256
 
-interface OutcomeBatch {
-  readonly builder: BatchBuilder
-  readonly members: JobOutcome[]
-}
+/** Keeps the producer pool from using the ids of a step again. */
+const UNUSED_SEQUENCES = new TidemarkError('UNAVAILABLE', 'some batches of results were not written', { outcome: 'indeterminate' })
+
+/** The offset of a batch in the results topic, or the error with which the topic has refused it. Undefined if it needs a new producer id. */
+export type BatchResult = number | TidemarkError | undefined
 
 export class ResultsTopic {
   readonly #broker: ResultsTopicDeps
@@ -62,27 +64,74 @@ export class ResultsTopic {
     return { topicId, partition: partition % partitions.length }
   }
 
-  /**
-   * Appends outcomes. Adds each job to `results` once its outcome is durable or was refused, so that the caller knows the progress if this
-   * rejects.
-   */
-  async write(location: ResultsLocation, queueId: QueueId, outcomes: readonly JobOutcome[], results: WriteResults): Promise<void> {
-    const { topicId, partition } = location
-    const metadata = topicById(this.#broker.view.image, topicId)
-    const topic = metadata?.name ?? ''
-    const suspects: JobOutcome[] = []
-    const append = async ({ builder, members }: OutcomeBatch): Promise<void> => {
-      const base = await writeAsNode(this.#broker, 'job results', { topic, topicId, partition, batch: builder.buildSync() }).catch(
-        refusalOf,
-      )
-      for (const [at, outcome] of members.entries())
-        if (typeof base === 'number') results.set(outcome.offset, base + at)
-        else if (members.length === 1) results.set(outcome.offset, base)
-        else suspects.push(outcome)
+  /** Divides the first outcomes into batches. Those for which `isAlone` is true get a batch of their own. */
+  plan(
+    { topicId }: ResultsLocation,
+    queueId: QueueId,
+    outcomes: readonly JobOutcome[],
+    isAlone: (offset: number) => boolean,
+  ): JobOutcome[][] {
+    const bytesMax = Math.min(BATCH_BYTES, topicById(this.#broker.view.image, topicId)?.config.maxMessageBytes ?? BATCH_BYTES)
+    const batches: JobOutcome[][] = []
+    let freeBytes = 0
+    for (const outcome of outcomes) {
+      const { offset, result } = outcome
+      const bytes = isAlone(offset) ? bytesMax : BatchBuilder.sizeBoundBytes(utf8Bytes(keyOf(queueId, offset)), result, headersOf(outcome))
+      if (bytes > freeBytes) {
+        if (batches.length === STEP_BATCHES_MAX) break
+        batches.push([])
+        freeBytes = bytesMax - BATCH_HEADER_BYTES
+      }
+      batches.at(-1)?.push(outcome)
+      freeBytes -= bytes
     }
-    await inGroups(this.#batchesOf(queueId, outcomes, Math.min(BATCH_BYTES, metadata?.config.maxMessageBytes ?? BATCH_BYTES)), append)
-    // A batch is refused as a whole. Writing its outcomes one by one shows which of them are the cause.
-    await inGroups(this.#batchesOf(queueId, suspects, 0), append)
+    return batches
+  }
+
+  /**
+   * Gives each batch a producer id and sequence, which nothing else uses until `run` ends. `run` resolves with whether all batches were
+   * written. Otherwise the ids are never used again, because they may be stored in a pending step.
+   */
+  async withStamps(
+    location: ResultsLocation,
+    planned: readonly (readonly JobOutcome[])[],
+    run: (batches: readonly StampedBatch[]) => Promise<boolean>,
+  ): Promise<void> {
+    const stampNext = async (batches: readonly StampedBatch[]): Promise<void> => {
+      const members = planned[batches.length]
+      if (members !== undefined)
+        return withNodeStamp(this.#broker, location, members.length, ({ id: producerId, baseSequence }) =>
+          stampNext([...batches, { producerId, baseSequence, members }]),
+        )
+      const isWritten = await run(batches).catch((error: unknown) => {
+        throw withOutcome(TidemarkError.from(error), 'indeterminate')
+      })
+      if (!isWritten) throw UNUSED_SEQUENCES
+    }
+    await stampNext([]).catch((error: unknown) => {
+      if (error !== UNUSED_SEQUENCES) throw error
+    })
+  }
+
+  /** Appends `CONCURRENT_WRITES` batches at a time. Rejects only after the appends in flight have ended. */
+  async write({ topicId, partition }: ResultsLocation, queueId: QueueId, batches: readonly StampedBatch[]): Promise<BatchResult[]> {
+    const { view, time } = this.#broker
+    const topic = view.image.topicNamesById.get(topicId) ?? ''
+    const append = ({ producerId: id, baseSequence, members }: StampedBatch): Promise<BatchResult> => {
+      const [builder, nowMs] = [new BatchBuilder(), time.atMost()]
+      for (const outcome of members) builder.append(utf8Bytes(keyOf(queueId, outcome.offset)), outcome.result, nowMs, headersOf(outcome))
+      const batch = builder.buildSync('none', { id, epoch: 0, baseSequence })
+      return writeAsNode(this.#broker, 'job results', { topic, topicId, partition, batch }).catch((error: unknown) =>
+        TidemarkError.from(error).code === 'OUT_OF_ORDER_SEQUENCE' ? undefined : refusalOf(error),
+      )
+    }
+    const results: BatchResult[] = []
+    for (let at = 0; at < batches.length; at += CONCURRENT_WRITES) {
+      const appends = batches.slice(at, at + CONCURRENT_WRITES).map(append)
+      await allOf(appends)
+      results.push(...(await Promise.all(appends)))
+    }
+    return results
   }
 
   /** Yields each job's offset and outcome, in the order of their positions. The outcome is undefined if its record has been deleted. */
@@ -118,25 +167,6 @@ export class ResultsTopic {
     if (topicId !== '' && !view.image.topicNamesById.has(topicId)) await catchUp.requireSync()
     return view.image.topicNamesById.get(topicId)
   }
-
-  #batchesOf(queueId: QueueId, outcomes: readonly JobOutcome[], bytesMax: number): OutcomeBatch[] {
-    const nowMs = this.#broker.time.atMost()
-    const batches: OutcomeBatch[] = []
-    for (const outcome of outcomes) {
-      const [key, headers] = [utf8Bytes(keyOf(queueId, outcome.offset)), headersOf(outcome)]
-      const bytes = BatchBuilder.sizeBoundBytes(key, outcome.result, headers)
-      if ((batches.at(-1)?.builder.sizeBytes ?? bytesMax) + bytes > bytesMax) batches.push({ builder: new BatchBuilder(), members: [] })
-      const { builder, members } = batches.at(-1) as OutcomeBatch
-      builder.append(key, outcome.result, nowMs, headers)
-      members.push(outcome)
-    }
-    return batches
-  }
-}
-
-/** Appends `CONCURRENT_WRITES` batches at a time. Rejects only after the appends in flight have ended. */
-async function inGroups(batches: readonly OutcomeBatch[], append: (batch: OutcomeBatch) => Promise<void>): Promise<void> {
-  for (let at = 0; at < batches.length; at += CONCURRENT_WRITES) await allOf(batches.slice(at, at + CONCURRENT_WRITES).map(append))
 }
 
 function keyOf({ partition }: QueueId, offset: number): string {

@@ -428,6 +428,25 @@ export interface QueueResultsValue {
   partition: number;
   /** The index has lost the outcomes of jobs below this offset to retention, except those that it still lists. */
   expiredUpTo: number;
+  /** The outcomes that are being written to the results topic. Earlier versions ignore it. */
+  pending: QueuePendingResults | undefined;
+}
+
+/** The batches of one archiving step, stored before they are sent. */
+export interface QueuePendingResults {
+  /** The slots that the step frees. */
+  slots: number[];
+  /** A hash of the outcomes in those slots. If they have changed, the entry is obsolete. */
+  digest: string;
+  batches: QueuePendingResultBatch[];
+}
+
+/** A batch of outcomes that may have been written. */
+export interface QueuePendingResultBatch {
+  producerId: number;
+  baseSequence: number;
+  /** The position of each outcome among all outcomes in the slots. */
+  indexes: number[];
 }
 
 /** The outcomes of one state change, until they are archived in the results topic. */
@@ -3051,7 +3070,7 @@ export const QueuePendingAcks: MessageFns<QueuePendingAcks> = {
 };
 
 function createBaseQueueResultsValue(): QueueResultsValue {
-  return { topicId: "", partition: 0, expiredUpTo: 0 };
+  return { topicId: "", partition: 0, expiredUpTo: 0, pending: undefined };
 }
 
 export const QueueResultsValue: MessageFns<QueueResultsValue> = {
@@ -3064,6 +3083,9 @@ export const QueueResultsValue: MessageFns<QueueResultsValue> = {
     }
     if (message.expiredUpTo !== 0) {
       writer.uint32(24).uint64(message.expiredUpTo);
+    }
+    if (message.pending !== undefined) {
+      QueuePendingResults.encode(message.pending, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -3104,6 +3126,178 @@ export const QueueResultsValue: MessageFns<QueueResultsValue> = {
 
             message.expiredUpTo = longToNumber(reader.uint64());
             continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.pending = QueuePendingResults.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseQueuePendingResults(): QueuePendingResults {
+  return { slots: [], digest: "", batches: [] };
+}
+
+export const QueuePendingResults: MessageFns<QueuePendingResults> = {
+  encode(message: QueuePendingResults, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.slots.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.slots) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.digest !== "") {
+      writer.uint32(18).string(message.digest);
+    }
+    for (const v of message.batches) {
+      QueuePendingResultBatch.encode(v!, writer.uint32(26).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueuePendingResults {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueuePendingResults();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.slots.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.slots.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.digest = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.batches.push(QueuePendingResultBatch.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseQueuePendingResultBatch(): QueuePendingResultBatch {
+  return { producerId: 0, baseSequence: 0, indexes: [] };
+}
+
+export const QueuePendingResultBatch: MessageFns<QueuePendingResultBatch> = {
+  encode(message: QueuePendingResultBatch, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.producerId !== 0) {
+      writer.uint32(8).uint64(message.producerId);
+    }
+    if (message.baseSequence !== 0) {
+      writer.uint32(16).uint32(message.baseSequence);
+    }
+    if (message.indexes.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.indexes) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueuePendingResultBatch {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueuePendingResultBatch();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.producerId = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.baseSequence = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.indexes.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.indexes.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
