@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { deleteState, purge, restart } from '../../../broker/queues/state/finish-jobs.ts'
 import { endAcks } from '../../../broker/queues/state/pending-acks.ts'
 import { Archiver } from '../../../broker/queues/results/archiver.ts'
+import { beginStep, pendingStep } from '../../../broker/queues/results/pending-step.ts'
 import { dropExpiredPages, indexStep, nextStep, relocate } from '../../../broker/queues/results/archive-decisions.ts'
 import { type IndexPage, PAGE_OFFSETS, positionIn, withEntries } from '../../../broker/queues/results/index-page.ts'
 import { cancelJob, lookUpJob } from '../../../broker/queues/status/job-status.ts'
@@ -201,6 +202,31 @@ it('a reset keeps the results of jobs that do not run again, and a deletion leav
   expect([0, 1, 2].map((offset) => queue.show(offset))).toEqual(['result 0', 'again', 'again'])
   queue.write(deleteState(queue.state))
   expect([...queue.log.values()].filter(({ value }) => value !== null)).toEqual([])
+})
+
+describe('a pending archiving step', () => {
+  function begun() {
+    const tasks = new Tasks(6)
+    tasks.run(3)
+    const step = nextStep(tasks.state)
+    const pending = { slots: step.slots, batches: [{ producerId: 2 ** 52 + 1, baseSequence: 7, members: step.outcomes }] }
+    tasks.write(beginStep(tasks.state, pending))
+    return { tasks, step, pending }
+  }
+
+  it('keeps its batches while more jobs finish, and ends when they are indexed', () => {
+    const { tasks, step, pending } = begun()
+    tasks.run(3)
+    expect(pendingStep(tasks.state)).toEqual(pending)
+    tasks.write(indexStep(tasks.state, step, [0, 1, 2]))
+    expect(tasks.state.results.location?.pending).toBeUndefined()
+  })
+
+  it('is obsolete once a reset has changed its outcomes', () => {
+    const { tasks } = begun()
+    tasks.write(restart(tasks.state, 2, 1))
+    expect(pendingStep(tasks.state)).toBeUndefined()
+  })
 })
 
 describe('an outcome that the results topic refuses', () => {

@@ -4,8 +4,7 @@ import { type Codec, json, topic } from '../../../client/index.ts'
 import { TableEmitter } from '../../../client/table/events.ts'
 import { TableFormat } from '../../../client/table/format.ts'
 import { TableView } from '../../../client/table/view.ts'
-import { Warnings } from '../../../client/warnings.ts'
-import { nodeClock, nodeRuntime } from '../../../runtime/node.ts'
+import { nodeRuntime } from '../../../runtime/node.ts'
 import { collectGarbage } from '../../support/garbage.ts'
 
 const slices: Codec<{ body: Buffer }> = { encode: ({ body }) => body, decode: (bytes) => ({ body: bytes.subarray(1) }) }
@@ -31,7 +30,7 @@ async function usedBytes(): Promise<number> {
 
 it.each(CASES)('the estimate for %s is close to the real memory usage', async (_name, count, codec, valueOf) => {
   const format = new TableFormat(topic('t', { key: 'string', value: codec }), { warnings: { warn() {} } })
-  const view = new TableView(format, new TableEmitter(() => {}), {}, { runtime: nodeRuntime(), warnings: new Warnings(nodeClock) })
+  const view = new TableView(format, new TableEmitter(() => {}), {}, { runtime: nodeRuntime() })
   const before = await usedBytes()
   for (let offset = 0; offset < count; offset++) {
     const [key, value] = [Buffer.from(`user-${offset}`), Buffer.from(valueOf(offset))]

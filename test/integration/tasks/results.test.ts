@@ -1,7 +1,9 @@
 /** Results, progress and cancellation of jobs through the library. */
 import { setTimeout } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { ResultsTopic } from '../../../broker/queues/results/results-topic.ts'
 import { json, Reject } from '../../../client/index.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { RESULT_BYTES_MAX } from '../../../protocol/jobs/job-results.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { aborted, newQueue, shareCluster } from './support.ts'
@@ -112,6 +114,26 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     })
     stop.abort()
     await working
+  })
+
+  it('writes each result once if the archiver is interrupted after its append', async () => {
+    const { queue, topic, send, work, archivedCount } = await newQueue(cluster())
+    const { write } = ResultsTopic.prototype
+    const { topicId } = await cluster().admin.admin.describeTopic(topic)
+    let writeCount = 0
+    const spy = vi.spyOn(ResultsTopic.prototype, 'write').mockImplementation(async function (this: ResultsTopic, ...call) {
+      const results = await write.apply(this, call)
+      if (call[1].topicId === topicId && ++writeCount === 1) throw new TidemarkError('UNAVAILABLE', 'connection lost')
+      return results
+    })
+    onTestFinished(() => spy.mockRestore())
+    work(({ value }) => String(value))
+    const first = await send('first')
+    await expect.poll(() => writeCount).toBeGreaterThan(0)
+    const second = await send('second')
+    await expect.poll(() => writeCount).toBeGreaterThan(2)
+    expect(await archivedCount()).toBe(2)
+    expect([await queue.result(first), await queue.result(second)]).toEqual(['first', 'second'])
   })
 
   it('reports a result as expired once its record or its topic is deleted, and continues in a new topic', async () => {

@@ -30,7 +30,7 @@ function textsOf(field: string, { key, value, headers }: Content): string[] {
 }
 
 /** Parses a value, which may have a five-byte schema prefix. Returns undefined if it is not a JSON object. */
-export function jsonOf(value: string): unknown {
+function jsonOf(value: string): unknown {
   const text = value.startsWith('\0') ? value.slice(5) : value
   return text.startsWith('{') ? JSON.parse(text) : undefined
 }

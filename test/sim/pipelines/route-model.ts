@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Entry, Offsets, Outcome, Phase, RouteOutcome, RouteSample, TopicOutcome } from './outcome.ts'
-import { expiredMs, jsonOf, keyConditions, matches, splitKeys, supersededMs, tableOf } from './reference.ts'
+import { expiredMs, keyConditions, matches, splitKeys, supersededMs, tableOf } from './reference.ts'
 import { describeEntry, differences, type Verdict } from './verdict.ts'
 
 export const ORIGIN = 'tidemark-route-origin'
@@ -150,12 +150,8 @@ class Hop {
   checkReports(route: RouteOutcome): void {
     const [cause] = this.#causes(route, 'certain')
     if (cause !== undefined && !hasTableWarning(route)) this.#fail('warning-missing', `has no warning (${cause})`, route)
-    const readsFields = route.phases.some(({ filter }) => filter.some((condition) => condition.startsWith('value.')))
-    const mayFailToDecode = readsFields && this.#source.history.some(({ value }) => value !== null && jsonOf(value) === undefined)
-    for (const warning of new Set(route.samples.flatMap(({ warnings }) => warnings))) {
-      const hasCause = isAboutDecoding(warning) ? mayFailToDecode : this.#causes(route, 'possible').length > 0
-      if (!hasCause) this.#fail('warning-without-cause', `warns: ${warning}`, route)
-    }
+    for (const warning of new Set(route.samples.flatMap(({ warnings }) => warnings)))
+      if (this.#causes(route, 'possible').length === 0) this.#fail('warning-without-cause', `warns: ${warning}`, route)
     const lost = Math.max(...route.samples.map((sample) => sample.lost))
     if (lost > 0 && !this.#source.history.some((entry) => this.#mayHaveExpired(route, entry)))
       this.#fail('loss-without-cause', `has lost = ${lost}, but no unread tombstone can have expired`, route)
@@ -219,13 +215,8 @@ function lastOf({ samples }: RouteOutcome): RouteSample {
   return samples.at(-1) as RouteSample
 }
 
-/** The warning about values that a filter cannot decode excuses no difference. */
-function isAboutDecoding(warning: string): boolean {
-  return warning.includes('JSON')
-}
-
 function hasTableWarning(route: RouteOutcome): boolean {
-  return !lastOf(route).warnings.every(isAboutDecoding)
+  return lastOf(route).warnings.length > 0
 }
 
 /** A time by which the route had committed a position beyond the record. */

@@ -61,6 +61,8 @@ it.for([1, 2])('every finished job keeps one outcome, which its waiter has seen 
     for (const [at, { state, attempts }] of statuses.entries()) if (state === 'completed') expect(results[at].attempt).toBe(attempts)
 
     await s.advance(5000)
+    const stored = await settle(s, Array.fromAsync(tm.consumer('jobs.g.results', { start: 'earliest', end: 'now' })))
+    expect(stored.map(({ key }) => String(key)).sort()).toEqual(receipts.map(({ partition, offset }) => `${partition}-${offset}`).sort())
     for (const node of s.cluster.nodes) node.kill()
     for (const node of s.cluster.nodes) node.start()
     expect(await settle(s, outcomes(open('later').queue))).toEqual(results)

@@ -184,6 +184,7 @@ export class JobsDriver {
       job.hasLetter = letters.has(job.name)
       job.record = { partition, offset: Number(offset), timestamp }
     }
+    await this.#checkResultsTopic(`${topic}.g.results`)
     const queue = openQueue(this.#tm, topic)
     const describe = async (job: Submission): Promise<void> => {
       const named = job.id ?? job.record
@@ -191,6 +192,17 @@ export class JobsDriver {
       if (typeof status === 'object') job.status = status
     }
     await Promise.all([...submissions.values()].filter(({ plan }) => plan.topic === topic).map(describe))
+  }
+
+  /** A retried job has several outcomes, but none is written twice. */
+  async #checkResultsTopic(topic: string): Promise<void> {
+    if (!this.#cluster.image.topics.has(topic)) return
+    const seen = new Set<string>()
+    for await (const { key, headers } of this.#tm.consumer(topic, { start: 'earliest', end: 'now' })) {
+      const outcome = [key, ...headers.values()].join(' ')
+      if (seen.has(outcome)) this.#verdict.fail('result-written-twice', `${topic} has ${outcome} twice`)
+      seen.add(outcome)
+    }
   }
 
   #inBackground(work: readonly Promise<unknown>[]): void {
