@@ -1,11 +1,13 @@
 /**
  * Runs the active controller's periodic tasks: fencing nodes with expired sessions, bypassing degraded nodes, preferred leader election,
- * draining nodes, filling new nodes (reassigning replicas to them until they hold their share), and spreading replicas across racks.
+ * draining nodes, filling new nodes (reassigning replicas to them until they hold their share), raising replication factors, and spreading
+ * replicas across racks.
  *
  * `metadata/balancing.ts` computes each step from the image. The balancer holds the remaining state: which nodes are being filled, and
  * whether any work is left.
  */
 import { TidemarkError } from '../protocol/errors.ts'
+import type { SpaceReport } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Log } from '../runtime/runtime.ts'
 import { machineOf } from './machines.ts'
@@ -16,6 +18,7 @@ import { cancelMovesOnFullDisks } from './metadata/local-moves.ts'
 import { allBrokers } from './metadata/lookup.ts'
 import { endFillThrottle, fenceNodes, hasFillThrottle } from './metadata/node-states.ts'
 import { awaitedByInternalTopics, raiseInternal } from './metadata/raise-internal.ts'
+import { raiseReplicas } from './metadata/raise-replicas.ts'
 import { spreadRacks } from './metadata/spread-racks.ts'
 import { REPLICAS_USUAL } from './metadata/topic-defaults.ts'
 import type { NodeSessions } from './node-sessions.ts'
@@ -38,6 +41,7 @@ export class Balancer {
   /** True if the last round found no work. Balancing is skipped until more than archive states changes. */
   #isSettled = false
   #isRunning = false
+  readonly #spaceReports = new Map<number, SpaceReport>()
 
   constructor(sessions: NodeSessions, log: Log) {
     this.#sessions = sessions
@@ -47,6 +51,7 @@ export class Balancer {
   /** Called when this node becomes the active controller. Marks nodes for filling if they hold no replicas or are receiving some. */
   restart(image: MetadataImage): void {
     this.#filling.clear()
+    this.#spaceReports.clear()
     this.#isSettled = false
     this.#isSpreading = false
     const [held, receiving] = [new Set<number>(), new Set<number>()]
@@ -65,6 +70,13 @@ export class Balancer {
     for (const nodeId of members.keys()) if (!this.#members.has(nodeId)) this.#filling.add(nodeId)
     this.#isSpreading ||= members.size !== this.#members.size || [...members].some(([nodeId, rack]) => this.#members.get(nodeId) !== rack)
     this.#members = members
+  }
+
+  /** Called for each heartbeat. A report may show that a partition can now be copied. */
+  recordSpace(nodeId: number, report: SpaceReport | undefined): void {
+    if (report === undefined) return void this.#spaceReports.delete(nodeId)
+    this.#spaceReports.set(nodeId, report)
+    this.#isSettled = false
   }
 
   /** Runs each periodic task once, unless the previous run is still in progress. `decide` commits a step's records. Never rejects. */
@@ -141,11 +153,13 @@ export class Balancer {
     // Only this method removes the throttle on a node that is being filled. Track every node that has such a throttle, so that the throttle
     // is removed even after a controller failover.
     for (const node of image.nodes.values()) if (hasFillThrottle(node)) this.#filling.add(node.nodeId)
-    if (this.#filling.size === 0) return this.#spread(image)
-    this.#isSpreading = true
+    const isFilling = this.#filling.size > 0
+    this.#isSpreading ||= isFilling
     // Add replicas to internal topics only while a node is being filled. Otherwise a replica that an operator removes would be added back.
-    const raised = raiseInternal(image)
+    const internal = isFilling ? raiseInternal(image) : []
+    const raised = internal.length > 0 ? internal : raiseReplicas(image, this.#spaceReports)
     if (raised.length > 0) return raised
+    if (!isFilling) return this.#spread(image)
     // `raiseInternal` must run again when these nodes have caught up, to raise `min.insync.replicas`.
     for (const nodeId of awaitedByInternalTopics(image)) this.#filling.add(nodeId)
     const spread = this.#spread(image)

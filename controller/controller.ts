@@ -255,6 +255,7 @@ export class Controller implements requests.ControllerCalls {
       this.#observerTimes.recordContact(nodeId, metadataVersion, this.image.version)
       this.#clocks.recordClock(nodeId, request.clockMs)
       this.#firstReleaseNodes.observe(request)
+      this.#balancer.recordSpace(nodeId, request.space)
       this.#conditions.recordHeartbeat(this.image, known, request)
       const effective = this.#conditions.isCutOff(known) ? { ...request, wantFence: true } : request
       if (logs.length > 0 || this.#heartbeats.isDeciding(nodeId) || heartbeatChange(known, effective) !== undefined)

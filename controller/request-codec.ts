@@ -190,8 +190,8 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
   },
   reassign: {
     ...PASS_THROUGH,
-    encodeResponse: ({ partitions }) => ({ partitions: partitions.map(encodeEntry) }),
-    decodeResponse: ({ partitions }) => ({ partitions: partitions.map(decodeEntry) }),
+    encodeResponse: ({ partitions, ...rest }) => ({ ...rest, partitions: partitions.map(encodeEntry) }),
+    decodeResponse: ({ partitions, ...rest }) => ({ ...rest, partitions: partitions.map(decodeEntry) }),
   },
   alterNodes: {
     encodeRequest: ({ nodes, ...request }) => ({

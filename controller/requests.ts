@@ -5,7 +5,7 @@
  * response. Responses list entries in request order.
  */
 import type { TidemarkError } from '../protocol/errors.ts'
-import type { FinalUploads, SettingsOwner } from '../protocol/gen/tidemark/v1/cluster.ts'
+import type { ChosenTopics, FinalUploads, ReplicaChoice, SettingsOwner } from '../protocol/gen/tidemark/v1/cluster.ts'
 import type {
   AlterMirrorRequest,
   AlterTopologyRequest,
@@ -13,10 +13,11 @@ import type {
   ArchiveCommit,
   LogReport,
   RestoreMetadataRequest,
+  SpaceReport,
 } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { AccessRecord, PartitionRecord, StoredRoute, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
 
-export type { LogReport }
+export type { LogReport, SpaceReport }
 
 export interface ControllerCalls {
   /** Registers a starting node and returns its new node epoch. */
@@ -152,6 +153,8 @@ export interface HeartbeatRequest extends NodeIncarnation {
   readonly syncMs?: number | undefined
   /** The brokers that have not responded to this broker for some seconds. */
   readonly unreachable?: readonly ReplicaState[]
+  /** Set while topics are due to be raised to the standard replication factor. */
+  readonly space?: SpaceReport | undefined
 }
 
 export interface HeartbeatResponse {
@@ -385,6 +388,7 @@ export interface ElectLeaderResult extends Outcome {
 
 export interface ReassignRequest extends AsOf {
   readonly partitions: readonly ReassignPartition[]
+  readonly choice?: ReplicaChoice | undefined
 }
 
 export interface ReassignPartition {
@@ -398,6 +402,7 @@ export interface ReassignPartition {
 
 export interface ReassignResponse {
   readonly partitions: readonly ReassignResult[]
+  readonly chosen?: ChosenTopics | undefined
 }
 
 export interface ReassignResult extends Outcome {

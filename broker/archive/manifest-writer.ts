@@ -210,7 +210,7 @@ export class ManifestWriter {
 
 export function describeTopic(image: MetadataImage, topic: TopicMetadata): ManifestTopic {
   const { own, cluster } = configLayers(image.clusterConfigs, topic)
-  const { name, partitions, hasGrown } = topic
+  const { name, partitions, hasGrown, hasDefaultReplicas } = topic
   return {
     name,
     partitions: partitions.length,
@@ -218,5 +218,6 @@ export function describeTopic(image: MetadataImage, topic: TopicMetadata): Manif
     configs: { ...cluster, ...own },
     metadataVersion: image.version,
     ...(hasGrown && { hasGrown }),
+    ...(hasDefaultReplicas !== undefined && { hasDefaultReplicas }),
   }
 }

@@ -194,7 +194,7 @@ const ROWS = {
     field: 'defaultReplicas',
     type: integer(0, 100),
     defaultText: '0',
-    text: 'Default replication factor for new topics. With 0, topics get three replicas if the cluster has at least three nodes, and otherwise one. The nodes that one machine runs with `cores` count as one.',
+    text: 'Default replication factor for new topics. With 0, topics get three replicas if the cluster has at least three nodes, and otherwise one until it has. The nodes that one machine runs with `cores` count as one.',
   },
   schema_registry_url: {
     field: 'schemaRegistryUrl',

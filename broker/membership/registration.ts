@@ -8,7 +8,7 @@
  */
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { HeartbeatResponse, LogReport, RegisterNodeRequest, ReplicaState } from '../../controller/requests.ts'
+import type { HeartbeatResponse, LogReport, RegisterNodeRequest, ReplicaState, SpaceReport } from '../../controller/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { ClusterTime } from './cluster-time.ts'
@@ -51,6 +51,8 @@ export interface RegistrationParts {
   readonly onHeartbeat: (metadataVersion: number | undefined) => void
   /** Describes the logs that the controller needs to compare. */
   readonly logReports: () => readonly LogReport[]
+  /** See `HeartbeatRequest.space`. */
+  readonly spaceReport: () => SpaceReport | undefined
   /** Updated with the cluster time from each heartbeat response. */
   readonly time: Pick<ClusterTime, 'update'>
 }
@@ -255,6 +257,7 @@ export class Registration {
         syncMs: takeSyncMs(),
         unreachable: this.#parts.unreachable(),
         clockMs: Math.max(0, runtime.clock.now()),
+        space: this.#parts.spaceReport(),
         logs: wantFence() ? [] : logReports(),
       }
       const response = await controller.send('heartbeat', request, { signal: this.#cancelHeartbeat.signal })

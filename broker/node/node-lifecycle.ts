@@ -19,7 +19,7 @@ import { MetadataObserver } from '../../controller/metadata-observer.ts'
 import { MetadataView } from '../../controller/metadata-view.ts'
 import type { PeerAddress, PeerChannels, ProbeResult } from '../../controller/peer-channels.ts'
 import type { RaftStore } from '../../controller/quorum/raft-store.ts'
-import type { LogReport } from '../../controller/requests.ts'
+import type { LogReport, SpaceReport } from '../../controller/requests.ts'
 import { StallDetector } from '../../controller/stall-detector.ts'
 import type { DataDirIdentity } from '../../log/directory/directory-owner.ts'
 import { formatAddress } from '../../protocol/addresses.ts'
@@ -250,6 +250,7 @@ export class NodeLifecycle {
     readonly diskMissingBytes: () => number | undefined
     readonly takeSyncMs: () => number | undefined
     readonly logReports: () => readonly LogReport[]
+    readonly spaceReport: () => SpaceReport | undefined
   }): Promise<void> {
     const { nodeId, rack, machine, roles, join, heartbeatIntervalMs, sessionTimeoutMs } = this.#config
     const address = this.#ownAddress(node.listening)
@@ -266,6 +267,7 @@ export class NodeLifecycle {
       unreachable: () => this.#links?.unreachable(this.controllerId) ?? [],
       onHeartbeat: (version) => void this.#observer?.expect(version).catch(() => {}),
       logReports: node.logReports,
+      spaceReport: node.spaceReport,
       time: this.#options.time,
       node: {
         nodeId,

@@ -11,7 +11,7 @@ import { MemoryRaftStore } from '../../controller/quorum/memory-raft-store.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { allBrokers, isAvailable } from '../../controller/metadata/lookup.ts'
 import type { RaftStore } from '../../controller/quorum/raft-store.ts'
-import type { LogReport } from '../../controller/requests.ts'
+import type { LogReport, SpaceReport } from '../../controller/requests.ts'
 import { DataDir } from '../../log/directory/data-dir.ts'
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -35,6 +35,7 @@ import type { NodeAudit } from '../monitoring/node-audit.ts'
 import type { NodeStatus, PortStats } from '../monitoring/node-status.ts'
 import { Traffic } from '../monitoring/traffic.ts'
 import { CompactionLoop } from '../partitions/compaction-loop.ts'
+import { spaceReportOf } from '../partitions/few-replicas.ts'
 import type { ArchiveLink, Partition } from '../partitions/partition.ts'
 import { PartitionRegistry } from '../partitions/partition-registry.ts'
 import { NetworkReplicaChannel } from '../partitions/replication/replica-channel.ts'
@@ -371,9 +372,18 @@ class Node implements RunningNode {
     const diskMissingBytes = (): number | undefined => dataDir.health.missingBytes
     const takeSyncMs = (): number | undefined => dataDir.health.latency.takeSampleMs()
     const logReports = (): LogReport[] => this.#replication?.reporter.reports() ?? []
+    const spaceReport = (): SpaceReport | undefined => this.#broker && spaceReportOf(this.#broker, dataDir.health.spareBytes)
     try {
       const { cleanShutdownEpoch } = owner
-      await cluster.join({ listening: this.#addresses, cleanShutdownEpoch, wantFence, diskMissingBytes, takeSyncMs, logReports })
+      await cluster.join({
+        listening: this.#addresses,
+        cleanShutdownEpoch,
+        wantFence,
+        diskMissingBytes,
+        takeSyncMs,
+        logReports,
+        spaceReport,
+      })
     } catch (error) {
       if (TidemarkError.is(error) && error.code === 'DATA_DIR_OUTDATED') {
         await owner.renew()

@@ -1,11 +1,12 @@
-/** The metrics of replicas, compaction, scrubbing and replication throttles, and the health warning for mixed partitioners. */
+/** The metrics of replicas, compaction, scrubbing and replication throttles, and the health warnings about partitions. */
 import { machinesIn } from '../../controller/machines.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { requiredIsrSize } from '../../controller/metadata/lookup.ts'
+import { establishedReplicas, requiredIsrSize } from '../../controller/metadata/lookup.ts'
 import type { ThrottleDirection } from '../../controller/metadata/throttles.ts'
 import type { Access } from '../access/access.ts'
 import { labelled, type Metrics, unlabelled } from '../telemetry/metrics.ts'
 import { type HealthReason, listedWarnings } from '../telemetry/warnings.ts'
+import { fewReplicasWarnings } from './few-replicas.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionServices } from './services.ts'
 
@@ -133,7 +134,7 @@ export function underReplicated(broker: Pick<PartitionServices, 'partitions'>): 
 function underMinIsr(broker: PartitionServices): Partition[] {
   const machineOf = machinesIn(broker.view.image)
   return underReplicated(broker).filter(
-    ({ config, metadata: { replicas, isr } }) => isr.length < requiredIsrSize(config, replicas, isr, machineOf),
+    ({ config, metadata }) => metadata.isr.length < requiredIsrSize(config, establishedReplicas(metadata), metadata.isr, machineOf),
   )
 }
 
@@ -144,8 +145,12 @@ function offlinePartitionCount({ view }: PartitionServices): number {
   return count
 }
 
+export function healthWarnings(access: Access, broker: Pick<PartitionServices, 'config' | 'partitions' | 'view'>): HealthReason[] {
+  return [...partitionerWarnings(access, broker), ...fewReplicasWarnings(access, broker)]
+}
+
 /** One warning for each compacted topic on this node whose writers use different partitioners. */
-export function healthWarnings(access: Access, { partitions, view }: Pick<PartitionServices, 'partitions' | 'view'>): HealthReason[] {
+function partitionerWarnings(access: Access, { partitions, view }: Pick<PartitionServices, 'partitions' | 'view'>): HealthReason[] {
   const mixed = [...Map.groupBy(partitions.open(), ({ topic }) => topic)].flatMap(([name, replicas]) => {
     const topic = view.image.topics.get(name)
     if (topic === undefined || topic.topicId !== replicas[0]?.topicId) return []

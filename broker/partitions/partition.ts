@@ -8,7 +8,7 @@
 
 import { type ArchiveState, isTiered } from '../../controller/metadata/archives.ts'
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
-import { minInsyncOf, requiredIsrSize } from '../../controller/metadata/lookup.ts'
+import { establishedReplicas, minInsyncOf, requiredIsrSize } from '../../controller/metadata/lookup.ts'
 import type { BatchInspector } from '../../log/append-checks.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
 import { isTransactionalBatch, patchBatch, readBaseOffset } from '../../protocol/records/batch-header.ts'
@@ -524,7 +524,8 @@ export class Partition implements LogListener, ParkingPlace {
     const isr = this.#leader?.isr ?? this.#metadata.isr
     // This runs for every append, and only a reassignment can put two replicas on one machine.
     if (addingReplicas.length === 0) return { isr, minIsr: minInsyncOf(this.#config, replicas.length) }
-    return { isr, minIsr: requiredIsrSize(this.#config, replicas, isr, (nodeId) => this.#host.machineOf(nodeId)) }
+    const established = establishedReplicas(this.#metadata, isr)
+    return { isr, minIsr: requiredIsrSize(this.#config, established, isr, (nodeId) => this.#host.machineOf(nodeId)) }
   }
 
   #failPending(reason: TidemarkError): void {

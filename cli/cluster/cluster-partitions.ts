@@ -1,4 +1,4 @@
-/** `tidemark cluster leaders | reassign | quorum`: leader elections, partition reassignments and the state of the controller quorum. */
+/** `tidemark cluster leaders | reassign | raise-replicas | quorum`: leader elections, reassignments and the state of the quorum. */
 import type { Command } from 'commander'
 import type { Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -44,6 +44,13 @@ export function addPartitionCommands(cluster: Command): void {
     .description('cancel a reassignment and restore the original replicas')
     .action((topic: string, partition: string, _flags: object, command: Command) =>
       move(topic, wholeNumber(partition, 'the partition'), undefined, command.optsWithGlobals()),
+    )
+  cluster
+    .command('raise-replicas [topics...]')
+    .description('raise topics to three replicas; by default, all that have one replica and are not known to have requested that')
+    .option('--keep', 'keep the replication factor of these topics instead, and end their health warning')
+    .action((topics: string[], flags: { keep?: boolean }, command: Command) =>
+      raise(topics, flags.keep ?? false, command.optsWithGlobals()),
     )
   cluster
     .command('quorum')
@@ -134,6 +141,18 @@ function move(
         ? `cancelled the reassignment of ${topic}-${partition}; restoring the original replicas`
         : `reassigning ${topic}-${partition} to ${replicas.join(', ')}${throttleNote(throttle)}`,
     )
+  })
+}
+
+function raise(topics: readonly string[], keep: boolean, options: GlobalOptions): Promise<void> {
+  return withClient(options, async ({ admin }) => {
+    const names = await admin.cluster.raiseReplicas({ ...(topics.length > 0 && { topics }), keep })
+    await printRows(
+      names.map((topic) => ({ topic })),
+      options.output,
+    )
+    if (names.length === 0) note('nothing to do: no such topic has too few replicas')
+    else if (!keep) note('the topics are copied once three machines have space for them; `tidemark cluster reassign` shows the progress')
   })
 }
 

@@ -4,7 +4,7 @@ import { type ElectLeaderResult, ElectionType, NodeAction, QuorumAction } from '
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { parseSize, type Size } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { Attempts, changeWithVersionCheck, readCurrentVersion } from './changes.ts'
+import { Attempts, change as sendChange, changeWithVersionCheck, readCurrentVersion } from './changes.ts'
 import { wireSelection } from './topic-selection.ts'
 import { checkNames, checkSelection, checkWholeNumbers } from '../arguments.ts'
 import { checkCall, checkKnown } from '../known-options.ts'
@@ -144,6 +144,25 @@ export class ClusterAdmin {
       return (await this.#client.call('reassign', { partitions: [entry], asOfVersion }, attempts)).partitions[0]?.error
     })
     if (!attempts.mayHaveCaused(error, 'NO_REASSIGNMENT_IN_PROGRESS')) attempts.throwIf(error)
+  }
+
+  /**
+   * Raises topics to three replicas, and then to `min.insync.replicas=2`, as soon as the cluster has the machines and the disk space.
+   * Without `topics`, selects every topic with one replica, unless that is known to have been requested. With `keep`, the named topics keep
+   * their replication factor instead. Resolves with the names of the topics, before they are copied.
+   */
+  async raiseReplicas(options: ClusterCall & { readonly topics?: readonly string[]; readonly keep?: boolean } = {}): Promise<string[]> {
+    checkKnown(options, { topics: true, keep: true, signal: true }, 'cluster.raiseReplicas')
+    const { topics, keep = false } = options
+    if (topics?.length === 0) throw new TidemarkError('USAGE', 'cluster.raiseReplicas got an empty list of topics; omit it to select all')
+    const { chosen } = await sendChange(
+      this.#client,
+      'reassign',
+      { partitions: [], choice: { topics: [...(topics ?? [])], keep } },
+      options,
+    )
+    if (chosen === undefined) throw new TidemarkError('UPGRADE_REQUIRED', 'cannot raise replicas until every node is upgraded')
+    return chosen.names
   }
 
   /** Lists the reassignments in progress. */

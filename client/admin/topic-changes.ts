@@ -22,7 +22,7 @@ export interface CreateTopicOptions {
   readonly partitions?: number
   /**
    * The replication factor. Default: the cluster's `default.replication.factor` or `default_replicas`; otherwise 3 if the cluster has at
-   * least three nodes, else 1.
+   * least three nodes, else 1 until it has.
    */
   readonly replicas?: number
   /** How durably a record must be stored before it is acknowledged. Default: the cluster default, initially `fsync`. */

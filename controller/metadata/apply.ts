@@ -292,6 +292,7 @@ class ImageDraft {
     const topic = this.#topicOfId(topicId)
     if (implicit) topic.setImplicitMinIsr(version)
     else if (record.deadLetters !== undefined) topic.setDeadLetters(record.deadLetters)
+    else if (record.hasDefaultReplicas !== undefined) topic.setDefaultReplicas(record.hasDefaultReplicas)
     else if (exactKey !== undefined) topic.setConfig(exactKey, exactValue, version)
     else if (addedKey !== undefined) topic.setConfig(addedKey, addedValue, version)
     else if (keptKey !== undefined) topic.setConfig(keptKey, keptValue, version)

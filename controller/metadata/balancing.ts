@@ -4,7 +4,8 @@
  *
  * - Leadership returns to the preferred replica once it is in sync.
  * - Replicas are reassigned from drained nodes and to new nodes. Only a few run at a time (`move-slots.ts`).
- * - Internal topics get the standard replication factor as nodes are added (`raise-internal.ts`).
+ * - Internal topics get the standard replication factor as nodes are added (`raise-internal.ts`), as do other topics that have not
+ *   chosen a factor (`raise-replicas.ts`).
  * - Replicas that share a rack move to other racks when the nodes or their racks change (`spread-racks.ts`).
  *
  * A reassignment replaces one replica with another. The first target replica becomes the leader once all are in sync.

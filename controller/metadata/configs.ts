@@ -177,7 +177,7 @@ function changed(before: Texts, { set, reset }: Pick<AlterConfig, 'set' | 'reset
  * Appends partition updates to `records` for every topic whose effective `min.insync.replicas` they change, either directly or through the
  * cluster-wide default.
  */
-function withMinIsrEffects(image: MetadataImage, records: MetadataRecord[]): MetadataRecord[] {
+export function withMinIsrEffects(image: MetadataImage, records: MetadataRecord[]): MetadataRecord[] {
   const changesMinIsr = (kind: 'topicConfig' | 'nodeConfig'): boolean =>
     records.some(({ record }) => record?.$case === kind && record.value.key === MIN_ISR_KEY)
   if (!changesMinIsr('topicConfig') && !changesMinIsr('nodeConfig')) return records

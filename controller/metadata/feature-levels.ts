@@ -66,6 +66,7 @@ const FEATURES = {
   mirrors: { level: 8, title: 'mirrors' },
   exchanges: { level: 8, title: 'AMQP and its exchanges' },
   'group-redrives': { level: 9, title: 'a redrive for one group' },
+  'default-replicas': { level: 9, title: 'the automatic raising of replication factors' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

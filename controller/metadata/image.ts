@@ -102,6 +102,11 @@ export interface TopicMetadata {
   readonly configs: Readonly<Record<string, string>>
   /** True if the topic's `min.insync.replicas` defaults to `USUAL_MIN_ISR` (2) instead of 1. False if the topic sets a value explicitly. */
   readonly hasImplicitMinIsr?: boolean
+  /**
+   * True while the topic is to be raised to the standard replication factor. False if a lower factor was chosen, or after it was raised.
+   * Absent if the topic was created with the standard factor, or before feature level 9.
+   */
+  readonly hasDefaultReplicas?: boolean | undefined
   /** The effective settings, including defaults. */
   readonly config: TopicConfig
   /** Indexed by partition number. */

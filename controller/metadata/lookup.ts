@@ -107,6 +107,16 @@ export function requiredIsrSize(config: TopicConfig, replicas: readonly number[]
   return minInsyncOf(config, machinesAmong(replicas, machineOf)) + isr.length - machinesAmong(isr, machineOf)
 }
 
+/**
+ * The replicas that count when a leader caps `min.insync.replicas`. A replica that a reassignment is still copying does not, or a topic
+ * whose minimum exceeds its former replication factor would reject writes until the copy is complete. An eligible leader replica always
+ * counts, so nothing is committed without it.
+ */
+export function establishedReplicas(state: PartitionMetadata, leaderIsr: readonly number[] = state.isr): number[] {
+  const { replicas, addingReplicas, isr, elr } = state
+  return replicas.filter((id) => !addingReplicas.includes(id) || leaderIsr.includes(id) || isr.includes(id) || elr.includes(id))
+}
+
 /** Whether only nodes may write to the topic. An application's topic stays its own if a later version reserves its name. */
 export function isReservedTopic({ topics }: MetadataImage, name: string): boolean {
   return isInternalTopic(name) && topics.get(name)?.internal !== false

@@ -59,7 +59,7 @@ export function awaitedByInternalTopics(image: MetadataImage): number[] {
 }
 
 /** Adds replicas on the available `brokers`, or on other `members` if only those add a rack. */
-function withUsualReplicas(
+export function withUsualReplicas(
   replicas: number[],
   brokers: readonly NodeMetadata[],
   members: readonly NodeMetadata[],

@@ -16,13 +16,16 @@ import type { ListReassignmentsResponse, ReassignPartition, ReassignRequest, Rea
 import { applyBatch } from './apply.ts'
 import { setMinIsr } from './configs.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
+import { chooseReplicas, supportedDefaultReplicas } from './default-replicas.ts'
 import type { MetadataImage, PartitionMetadata, TopicMetadata } from './image.ts'
 import { anyTopic, checkUnchanged, existingPartition, isReassigning, minInsyncOf, targetReplicas } from './lookup.ts'
 import { changePartition, nodeStates, type PartitionUpdate } from './partition-change.ts'
 import { nextMoveThrottle, reassignmentRateOf } from './throttles.ts'
+import { REPLICAS_USUAL } from './topic-defaults.ts'
 
 export function reassign(image: MetadataImage, request: ReassignRequest): Decision<ReassignResponse> {
-  const records: MetadataRecord[] = []
+  const chosen = request.choice && chooseReplicas(image, request.choice)
+  const records: MetadataRecord[] = chosen?.records ?? []
   const nodes = nodeStates(image)
   /** The image including the `min.insync.replicas` changes that earlier entries made to internal topics. */
   let draft = image
@@ -48,13 +51,24 @@ export function reassign(image: MetadataImage, request: ReassignRequest): Decisi
           { ...reassignmentTo(existingPartition(topic, entry.partition), target), moveThrottle, forceRecord: true },
           nodes,
         )
-        records.push(...lowered, ...(record === undefined ? [] : [record]))
+        records.push(...lowered, ...(record === undefined ? [] : [record]), ...chosenFactorRecords(image, topic, before, target))
         return { topic: entry.topic, partition: entry.partition, error: undefined }
       },
       (error) => ({ topic: entry.topic, partition: entry.partition, error }),
     ),
   )
-  return { records, response: { partitions } }
+  return { records, response: { partitions, ...(chosen && { chosen: { names: chosen.names } }) } }
+}
+
+/** An operator who changes a partition to fewer than the standard replicas has chosen that number, so the topic is not raised. */
+function chosenFactorRecords(
+  image: MetadataImage,
+  topic: TopicMetadata,
+  before: PartitionMetadata,
+  target: readonly number[],
+): MetadataRecord[] {
+  const isChosen = target.length < REPLICAS_USUAL && target.length !== targetReplicas(before).length
+  return isChosen && !topic.internal && topic.hasDefaultReplicas !== false ? supportedDefaultReplicas(image, topic.topicId, false) : []
 }
 
 export function listReassignments(image: MetadataImage): ListReassignmentsResponse {

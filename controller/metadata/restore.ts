@@ -8,6 +8,7 @@ import { applyBatch } from './apply.ts'
 import { archiveRecord } from './archives.ts'
 import { deadLetterRecords } from './dead-letter-targets.ts'
 import type { Decision } from './decision.ts'
+import { supportedDefaultReplicas } from './default-replicas.ts'
 import { levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { createTopics } from './topics.ts'
@@ -92,9 +93,10 @@ function topicRecords(image: MetadataImage, topics: readonly RestoredTopic[]): M
   const byId = new Map(topics.map((topic) => [topic.topicId, topic]))
   return records.flatMap(({ record }): MetadataRecord[] => {
     if (record?.$case === 'topic') {
-      const { restoreId, hasGrown, deadLetters, mirror } = byId.get(record.value.topicId) ?? {}
+      const { restoreId, hasGrown, hasDefaultReplicas, deadLetters, mirror } = byId.get(record.value.topicId) ?? {}
       return [
         { record: { ...record, value: { ...record.value, restoreId, hasGrown } } },
+        ...(record.value.internal ? [] : supportedDefaultReplicas(image, record.value.topicId, hasDefaultReplicas)),
         ...deadLetterRecords(record.value.topicId, deadLetters),
         ...(mirror === undefined ? [] : [topicMirrorRecord(record.value.topicId, mirror)]),
       ]

@@ -5,6 +5,7 @@ import { applyBatch } from './apply.ts'
 import { archiveRecord } from './archives.ts'
 import { configRecord, implicitMinIsrRecord } from './config-records.ts'
 import { deadLetterRecords } from './dead-letter-targets.ts'
+import { defaultReplicasRecords } from './default-replicas.ts'
 import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage, type NodeMetadata, partitionRecord, type TopicMetadata } from './image.ts'
 import { nodeConfigRecords } from './node-configs.ts'
 import { routeRecords } from './routes.ts'
@@ -131,6 +132,7 @@ function topicRecords({
   changedVersion,
   configs,
   hasImplicitMinIsr,
+  hasDefaultReplicas,
   partitions,
   archives,
   restoreId,
@@ -145,6 +147,7 @@ function topicRecords({
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([key, value]) => configRecord(topicId, key, value)),
     ...(hasImplicitMinIsr ? [implicitMinIsrRecord(topicId)] : []),
+    ...defaultReplicasRecords(topicId, hasDefaultReplicas),
     ...deadLetterRecords(topicId, deadLetters),
     ...(mirror === undefined ? [] : [topicMirrorRecord(topicId, mirror)]),
     ...partitions.map(

@@ -14,6 +14,7 @@ export class TopicDraft {
   #archives: Map<number, ArchiveState> | undefined
   #hasImplicitMinIsr: boolean
   #hasGrown = false
+  #hasDefaultReplicas: boolean | undefined
   #deadLetters: DeadLetterState | undefined
   #mirror: TopicMirror | undefined
   /** The version of the batch that has created the topic, if this draft has applied it. */
@@ -96,6 +97,10 @@ export class TopicDraft {
     this.#deadLetters = state
   }
 
+  setDefaultReplicas(hasDefaultReplicas: boolean): void {
+    this.#hasDefaultReplicas = hasDefaultReplicas
+  }
+
   setMirror(state: TopicMirror | undefined): void {
     this.#mirror = state
   }
@@ -125,6 +130,7 @@ export class TopicDraft {
       configs: this.#configs === undefined ? base.configs : Object.fromEntries(this.#configs),
       config: base.config,
       hasImplicitMinIsr: this.#hasImplicitMinIsr,
+      hasDefaultReplicas: this.#hasDefaultReplicas ?? base.hasDefaultReplicas,
       changedVersion: this.#changedVersion,
       partitions: this.#partitions ?? base.partitions,
     } satisfies Required<TopicMetadata>

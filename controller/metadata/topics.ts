@@ -23,6 +23,7 @@ import { configRecord, implicitMinIsrRecord, withRequiredLevel } from './config-
 import { checkMinIsrSupported, checkNewSettings } from './configs.ts'
 import { deadLetterRecords, TargetChanges } from './dead-letter-targets.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
+import { inheritedDefaultReplicas, supportedDefaultReplicas } from './default-replicas.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from './image.ts'
 import { checkUnchanged, existingTopic, hasRoom, isAvailable, replicaCount, undrainedBrokers } from './lookup.ts'
 import { checkTarget } from './reassign.ts'
@@ -227,8 +228,9 @@ function createTopic(
   const ownConfigs = INTERNAL_TOPICS.get(requested.name)
   const cluster = ownConfigs === undefined ? image.clusterConfigs : {}
   const partitions = places?.length ?? requested.partitions ?? clusterNumber(cluster, 'num.partitions') ?? context.defaults.partitions
-  const defaultReplicas = clusterNumber(cluster, 'default.replication.factor') ?? (context.defaults.replicas || plan.usualReplicas)
-  const replicas = places?.[0]?.length ?? requested.replicas ?? defaultReplicas
+  const configured = clusterNumber(cluster, 'default.replication.factor') ?? (context.defaults.replicas || undefined)
+  const chosenReplicas = places?.[0]?.length ?? requested.replicas ?? configured
+  const replicas = chosenReplicas ?? plan.usualReplicas
   // Internal topics are created on first use, and routes, groups and queues cannot run without them.
   plan.checkPartitions(partitions, isInternalTopic(requested.name) ? 0 : partitions)
   if (places !== undefined) plan.checkAssignment(requested.name, 0, replicas, places)
@@ -248,6 +250,10 @@ function createTopic(
   plan.records.push(...Object.entries(configs).map(([key, value]) => configRecord(topicId, key, value)))
   if (replicas >= REPLICAS_USUAL && !Object.hasOwn(configs, MIN_ISR_KEY))
     plan.records.push(ownConfigs === undefined ? implicitMinIsrRecord(topicId) : configRecord(topicId, MIN_ISR_KEY, String(USUAL_MIN_ISR)))
+  if (replicas < REPLICAS_USUAL && ownConfigs === undefined && !context.isRestore) {
+    const isDefault = chosenReplicas === undefined || inheritedDefaultReplicas(image, requested.name)
+    plan.records.push(...supportedDefaultReplicas(image, topicId, isDefault))
+  }
   plan.records.push(...deadLetterRecords(topicId, deadLetters))
   plan.addPartitions(topicId, 0, partitions, replicas, places)
   return { name: requested.name, error: undefined, topicId, partitions, replicas }

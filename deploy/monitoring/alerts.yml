@@ -79,6 +79,15 @@ groups:
           summary: "{{ $value }} partitions are under-replicated."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#under-replicated-partitions"
 
+      - alert: TidemarkTooFewReplicas
+        expr: max by (cluster) (tidemark_node_warning{code="TOO_FEW_REPLICAS"}) == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A topic has too few replicas to survive the loss of a disk."
+          runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/cluster-alerts.md#too-few-replicas"
+
       - alert: TidemarkDiskSpaceLow
         expr: tidemark_storage_free_bytes / tidemark_storage_total_bytes < 0.15
         for: 5m

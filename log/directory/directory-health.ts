@@ -85,6 +85,11 @@ export class DirectoryHealth {
     return Math.max(1, this.#resumeBytes - this.#freeBytes)
   }
 
+  /** The free space above the level at which the directory is safely writable, as of the last check. */
+  get spareBytes(): number {
+    return Math.max(0, Math.min(this.#freeBytes - this.#resumeBytes, Number.MAX_SAFE_INTEGER))
+  }
+
   /** Throws if the directory is failed or full. */
   checkWritable(): void {
     if (this.#failure !== undefined) throw this.#failure

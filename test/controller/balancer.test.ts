@@ -2,17 +2,21 @@
  * The controller's background work, on simulated time: it fences nodes that send no heartbeats, reassigns partitions to new nodes, and
  * returns leadership to restarted nodes.
  */
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { Controller } from '../../controller/controller.ts'
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { listReassignments } from '../../controller/metadata/reassign.ts'
+import { RAISE_BYTES_PER_SECOND } from '../../controller/metadata/raise-replicas.ts'
+import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
+import type { CreateTopic } from '../../controller/requests.ts'
 import { MemoryStore } from './memory-store.ts'
 import { createRequest, HeldStore, partsOf, requestOf, settle } from './fixtures.ts'
 import { openSingleVoterLog } from './single-voter-log.ts'
 import { WAITING_MAX } from '../../controller/request-queue.ts'
 
 const SESSION_MS = 6000
+const PARTITION_BYTES = 1000
 
 /**
  * Starts a controller whose clock and periodic balancer rounds the test drives. Nodes send a heartbeat in every round, unless the test
@@ -25,6 +29,7 @@ async function start(store: MemoryStore = new MemoryStore()) {
   const timers = { ...parts.runtime.timers, after: parts.runtime.timers.after.bind(parts.runtime.timers), nextTurn: () => {} }
   const controller = new Controller(await openSingleVoterLog(store), {
     ...parts,
+    defaults: { partitions: 1, replicas: 0 },
     sessionTimeoutMs: SESSION_MS,
     runtime: {
       ...parts.runtime,
@@ -40,14 +45,21 @@ async function start(store: MemoryStore = new MemoryStore()) {
   })
   await controller.bootstrap()
   const epochs = new Map<number, number>()
-  const join = async (nodeId: number): Promise<void> => {
-    epochs.set(nodeId, (await controller.registerNode(requestOf(nodeId, { version: versionWithLevel('0.1.0') }))).nodeEpoch)
+  /** The spare disk space of the nodes that have little. */
+  const spareBytes = new Map<number, number>()
+  const join = async (nodeId: number, version = versionWithLevel('0.1.0')): Promise<void> => {
+    epochs.set(nodeId, (await controller.registerNode(requestOf(nodeId, { version }))).nodeEpoch)
     await beat(nodeId)
   }
   const beat = async (nodeId: number): Promise<void> => {
     const nodeEpoch = epochs.get(nodeId) as number
-    const { version } = controller.image
-    await controller.heartbeat({ clusterId: '', nodeId, nodeEpoch, metadataVersion: version, wantFence: false, wantShutdown: false })
+    const { version: metadataVersion, topics } = controller.image
+    const sizes = [...topics.values()].flatMap(({ topicId, partitions }) =>
+      partitions.flatMap(({ leader }, partition) => (leader === nodeId ? { topicId, partition, sizeBytes: PARTITION_BYTES } : [])),
+    )
+    const isDue = topics.values().some(({ hasDefaultReplicas }) => hasDefaultReplicas)
+    const space = isDue ? { spareBytes: spareBytes.get(nodeId) ?? 2 ** 40, partitions: sizes } : undefined
+    await controller.heartbeat({ clusterId: '', nodeId, nodeEpoch, metadataVersion, wantFence: false, wantShutdown: false, space })
   }
   /** Adds every live replica to the ISR, on behalf of the partition leaders. */
   const catchUp = async (): Promise<void> => {
@@ -93,8 +105,79 @@ async function start(store: MemoryStore = new MemoryStore()) {
   const partitions = (): readonly PartitionMetadata[] => controller.image.topics.get('orders')?.partitions ?? []
   const counts = (): Record<string, number> =>
     Object.fromEntries([...epochs.keys()].map((nodeId) => [nodeId, partitions().filter(({ leader }) => leader === nodeId).length]))
-  return { controller, join, pass, passUnanswered, counts, partitions, throttles }
+  return { controller, join, pass, passUnanswered, counts, partitions, throttles, spareBytes }
 }
+
+describe('topics of a single node', () => {
+  /** Creates the topics on node 1, which runs `version` at that time. Nodes 2 and 3 join afterwards. */
+  async function grown(topics: readonly (Partial<CreateTopic> & { name: string })[], version?: string) {
+    const cluster = await start()
+    const { controller, join } = cluster
+    await join(1, version)
+    for (const topic of topics) await controller.createTopics({ topics: [{ configs: {}, ...topic }], validateOnly: false })
+    if (version !== undefined) await cluster.pass(11, [1])
+    for (const nodeId of version === undefined ? [2, 3] : [1, 2, 3]) await join(nodeId)
+    /** The lowest number of replicas and the minimum ISR of each topic, as they are in a snapshot. */
+    const shapes = (): string[] =>
+      topics.map(({ name }) => {
+        const { partitions = [], config } = imageFromSnapshot(imageToSnapshot(controller.image)).topics.get(name) ?? {}
+        return `${Math.min(...partitions.map(({ replicas }) => replicas.length))}/${config?.minInsyncReplicas}`
+      })
+    return { ...cluster, shapes, [Symbol.asyncDispose]: () => controller.close() }
+  }
+
+  it('are raised with their companions and a throttle, unless they have chosen their replicas', async () => {
+    await using cluster = await grown([
+      { name: 'orders', partitions: 40 },
+      { name: 'orders.billing.dead', replicas: 1 },
+      { name: 'lenient', configs: { 'min.insync.replicas': '1' } },
+      { name: 'scratch', replicas: 1 },
+      { name: 'scratch.billing.dead', replicas: 1 },
+      { name: 'placed', places: [[1]] },
+    ])
+    expect(imageFromSnapshot(imageToSnapshot(cluster.controller.image)).topics.get('orders')?.hasDefaultReplicas).toBe(true)
+    await cluster.pass(1)
+    expect([cluster.shapes()[0], [...cluster.throttles]]).toEqual(['1/1', [RAISE_BYTES_PER_SECOND]])
+    await cluster.pass(12)
+    expect(cluster.shapes()).toEqual(['3/2', '3/2', '3/1', '1/1', '1/1', '1/1'])
+  })
+
+  it('wait for disk space, count the copies in progress against it, and use the throttle of a receiving node', async () => {
+    await using cluster = await grown([{ name: 'orders', partitions: 2 }])
+    const { controller, pass, spareBytes, partitions } = cluster
+    spareBytes.set(3, PARTITION_BYTES)
+    await pass(5)
+    expect(cluster.shapes()).toEqual(['1/1'])
+    await controller.alterNodes({ nodes: [{ nodeId: 3, action: 'undrain', throttleBytesPerSecond: 7 }] })
+    spareBytes.set(3, 2 * PARTITION_BYTES)
+    await pass(1)
+    expect([partitions().map(({ replicas }) => replicas.length), cluster.throttles.has(7)]).toEqual([[3, 1], true])
+    await pass(3)
+    expect(cluster.shapes()).toEqual(['3/2'])
+  })
+
+  it('keep the number of replicas that an operator assigns', async () => {
+    await using cluster = await grown([{ name: 'orders' }])
+    await cluster.controller.reassign({ partitions: [{ topic: 'orders', partition: 0, replicas: [1, 2] }] })
+    await cluster.pass(5)
+    expect(cluster.shapes()).toEqual(['2/1'])
+  })
+
+  it('are raised only on request if an earlier version has created them', async () => {
+    await using cluster = await grown([{ name: 'orders' }, { name: 'scratch' }], '0.4.0+level.8')
+    const choose = async (topics: string[], keep = false) =>
+      (await cluster.controller.reassign({ partitions: [], choice: { topics, keep } })).chosen?.names
+    await cluster.pass(5)
+    expect(cluster.shapes()).toEqual(['1/1', '1/1'])
+    await expect(choose([], true)).rejects.toMatchObject({ code: 'INVALID_REQUEST' })
+    await expect(choose(['orders', 'typo'])).rejects.toMatchObject({ code: 'UNKNOWN_TOPIC' })
+    expect([await choose(['scratch'], true), await choose([]), await choose([])]).toEqual([['scratch'], ['orders'], ['orders']])
+    await cluster.pass(5)
+    expect([cluster.shapes(), await choose([])]).toEqual([['3/2', '1/1'], []])
+    await cluster.join(4, '0.4.0+level.8')
+    await expect(choose(['scratch'])).rejects.toMatchObject({ code: 'UPGRADE_REQUIRED' })
+  })
+})
 
 it('throttles every reassignment of a drain and of the following fill, and removes the throttle when the node is filled', async () => {
   const { controller, join, pass, counts, throttles } = await start()

@@ -8,6 +8,7 @@ import type { StoredSubscription } from '../../../controller/metadata/webhooks.t
 import type { AlterPushRequest, AlterRouteRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
 import { clusterSetting } from '../../../protocol/settings/cluster-config.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
+import type { ReplicaChoice } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { GROUP_SETTINGS } from '../../../protocol/settings/group-config.ts'
 import { keptSetting } from '../../../protocol/settings/kept-settings.ts'
 import { TOPIC_SETTINGS } from '../../../protocol/settings/topic-config.ts'
@@ -36,8 +37,8 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
           const { scope = 'cluster', name = '' } = resource ?? {}
           return { action: 'alter-configs', type: scope === 'cluster' && name !== '' ? 'node' : scope, name, details }
         }),
-  reassign: ({ partitions }) =>
-    partitions.map(({ topic, partition, replicas, throttleBytesPerSecond }) => {
+  reassign: ({ partitions, choice }) => [
+    ...partitions.map(({ topic, partition, replicas, throttleBytesPerSecond }) => {
       return {
         action: 'reassign',
         type: 'topic',
@@ -45,6 +46,8 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
         details: `partition ${partition} to nodes ${replicas.join(', ') || 'as before'}${throttleBytesPerSecond === undefined ? '' : `, ${throttleText(throttleBytesPerSecond)}`}`,
       }
     }),
+    ...(choice === undefined ? [] : changesOfChoice(choice)),
+  ],
   alterNodes: ({ nodes }) =>
     nodes.map(({ nodeId, action = 'alter', throttleBytesPerSecond }) => ({
       action,
@@ -138,6 +141,12 @@ function settings(configs: Readonly<Record<string, string>>): string {
  * Describes the creation, update or deletion of a webhook. Only the origin of its URL is recorded, because many services put a secret into
  * the path or the query string.
  */
+function changesOfChoice({ topics, keep }: ReplicaChoice): Change[] {
+  const details = keep ? 'keep the replication factor' : 'raise the replication factor'
+  if (topics.length === 0) return [{ action: 'reassign', type: 'cluster', name: '', details }]
+  return topics.map((name) => ({ action: 'reassign', type: 'topic', name, details }))
+}
+
 function changeOfWebhook({ name, before, after }: AlterPushRequest): Change | undefined {
   if (after === undefined) return { action: 'delete', type: 'push', name }
   const route = `${after.topic} to ${URL.parse(after.url)?.origin ?? 'an invalid URL'}`

@@ -14,6 +14,7 @@ import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { idAfterLoss } from '../../../controller/metadata/schema-ids.ts'
 import { imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
+import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
 import type { RequestOf } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic, SCHEDULED_TOPIC, SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
@@ -223,7 +224,10 @@ async function restoreTopics(restore: Restore, topics: readonly ArchivedTopic[])
     const { configs = source.configs, deadLetters, mirror: state } = topicById(archived, topicId) ?? {}
     // The archived records can be older than the checkpoints.
     const mirror = state && { ...state, checkpoints: state.checkpoints.map((checkpoint) => ({ ...checkpoint, syncedMs: 0 })) }
-    const target = { name, topicId, replicas: Math.min(source.replicas, replicasMax), configs: { ...configs }, deadLetters, mirror }
+    const replicas = Math.min(source.replicas, replicasMax)
+    // A topic that loses its standard replication factor to a smaller cluster regains it when nodes are added.
+    const hasDefaultReplicas = (replicas < REPLICAS_USUAL && source.replicas >= REPLICAS_USUAL) || source.hasDefaultReplicas
+    const target = { name, topicId, replicas, hasDefaultReplicas, configs: { ...configs }, deadLetters, mirror }
     const correction = correctionFor(name, { image: services.node.view.image, point, nowMs: Math.floor(services.node.time.atMost()) })
     // The id of a delayed record contains its offset. The offsets of the other internal topics identify nothing.
     // A mirror copies the lost records again, at the same offsets.

@@ -80,7 +80,8 @@ export async function restoreTopic(
   const ids = { topicId: restorable?.topicId ?? restoreId, restoreId }
   const settings = { ...configs, ...relaxed, ...request.configs }
   const deadLetters = deadLetterState(context, name === source.name ? topicById(catalog.image, source.topicId) : undefined, settings)
-  const target = { name, ...ids, replicas: request.replicas || source.replicas, configs: settings, deadLetters }
+  const hasDefaultReplicas = request.replicas ? false : source.hasDefaultReplicas
+  const target = { name, ...ids, replicas: request.replicas || source.replicas, hasDefaultReplicas, configs: settings, deadLetters }
   authorize(access, targetPermissions(name, settings))
   await enableFeature(broker, 'archive', signal)
   await checkCreatable(context, broker, { ...target, partitions: source.partitions })

@@ -218,8 +218,9 @@ async function preparePartition(
     throw new TidemarkError('ARCHIVE_CORRUPT', `its manifest ends at offset ${archivedEnd}, which is out of range`)
   const extended = restore.skipsOffsets ? await extendTo(corrected, nextOffset, write) : corrected
   const gaps = restoredGaps(archived?.gaps, restoredOffset, nextOffset)
-  const { name: topicName, replicas, configs } = target
-  const topic = { name: topicName, partitions: source.partitions, replicas, configs, metadataVersion: node.view.image.version }
+  const { name: topicName, replicas, hasDefaultReplicas, configs } = target
+  const metadataVersion = node.view.image.version
+  const topic = { name: topicName, partitions: source.partitions, replicas, hasDefaultReplicas, configs, metadataVersion }
   const manifest = { ...extended, topic, gaps, restoredOffset, restoredMs: nowMs }
   const name = manifestName(leaderEpoch, RESTORE_MANIFEST_NUMBER)
   await store.put(manifestFolder(folder) + name, encodeDocument(Manifest, manifest), signal)

@@ -14,13 +14,15 @@ import type { ExportedWebhook } from './export-types.ts'
 import type { Setting } from './topic-state.ts'
 import type { AclSpec, QuotaSpec, RouteSpec, ScheduleSpec, TopicSpec } from './types.ts'
 
-export function topicSpec({ partitions, replicas }: TopicDescription, settings: readonly Setting[]): TopicSpec {
+export function topicSpec({ partitions, replicas, hasDefaultReplicas }: TopicDescription, settings: readonly Setting[]): TopicSpec {
   // A topic that stores no partitioner has another one than a new topic would get.
   const own = settings.filter(({ key, source }) => source === 'topic' || key === 'partitioner').sort((a, b) => (a.key < b.key ? -1 : 1))
   const typed = (text: string): unknown => (/^(true|false|-?[1-9]\d{0,14}|0)$/.test(text) ? JSON.parse(text) : text)
   // A stored `6M` means minutes, and another cluster would refuse it.
   const valueOf = ({ key, value }: Setting): unknown => (settingAmbiguity(key, value) === undefined ? typed(value) : value.toLowerCase())
-  return { partitions: partitions.length, replicas, ...Object.fromEntries(own.map((setting) => [setting.key, valueOf(setting)])) }
+  // A replication factor that nobody has chosen would become a choice in the file, and would conflict with it once it is raised.
+  const counts = { partitions: partitions.length, ...(!hasDefaultReplicas && { replicas }) }
+  return { ...counts, ...Object.fromEntries(own.map((setting) => [setting.key, valueOf(setting)])) }
 }
 
 export function aclSpec({ host = '*', denied, ...rule }: Rule): AclSpec {

@@ -57,6 +57,7 @@ const live: Use = async (link) => {
     diskMissingBytes: () => undefined,
     takeSyncMs: () => undefined,
     logReports: () => [],
+    spaceReport: () => undefined,
   })
   await link.enter()
 }

@@ -39,7 +39,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await target.tm.producer().send(name, { value: 'local' })).toMatchObject({ offset: 7n })
     expect(await mirrors.verify(name)).toMatchObject({ differences: [], groupDifferences: [] })
     const settings = Object.fromEntries((await target.tm.admin.describeConfigs(name)).map(({ key, value }) => [key, value]))
-    expect(settings).toMatchObject({ 'retention.ms': '3d', 'max.message.bytes': '2MiB', durability: 'fsync', partitioner: 'murmur3' })
+    expect(settings).toMatchObject({ 'retention.ms': '3d', 'max.message.bytes': '2MiB', durability: 'fsync', partitioner: 'murmur2' })
     await write('forgotten')
     await mirrors.update(name, { throttle: '1GiB' })
     await expect.poll(() => pagesOf(target, '/healthz')).toMatch(/MIRROR_SOURCE_WRITTEN.*1 record in topic orders/s)

@@ -832,6 +832,23 @@ tests:
               summary: A job was cancelled in a group that has no workers.
               runbook_url: docs/operations/application-alerts.md#queue-without-workers
 
+  - name: a topic has too few replicas
+    interval: 1m
+    input_series:
+      - series: 'tidemark_node_warning{cluster="a", instance="n1", code="TOO_FEW_REPLICAS"}'
+        values: _ 1x40
+      - series: 'tidemark_node_warning{cluster="b", instance="n1", code="CERTIFICATE"}'
+        values: 1x40
+    alert_rule_test:
+      - { alertname: TidemarkTooFewReplicas, eval_time: 30m, exp_alerts: [] }
+      - alertname: TidemarkTooFewReplicas
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: a }
+            exp_annotations:
+              summary: A topic has too few replicas to survive the loss of a disk.
+              runbook_url: docs/operations/cluster-alerts.md#too-few-replicas
+
   - name: a compacted topic has mixed partitioners
     interval: 1m
     input_series:

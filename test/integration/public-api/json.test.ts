@@ -113,6 +113,7 @@ async function useAdmin({ admin }: Tidemark, collect: Collect): Promise<void> {
     admin.offsetsForTimestamp('orders', '-1h'),
   ])
   await Promise.all([cluster.describeQuorum(), cluster.electLeaders([{ topic: 'orders' }]), cluster.reassignments()])
+  await cluster.raiseReplicas()
   await Promise.all([groups.describe('readers'), groups.offsets('readers'), groups.resetOffsets('readers', { shift: 1 })])
   await groups.deleteOffsets('readers', [{ topic: 'orders' }])
   await quotas.set({ user: 'ann' }, { produce: '1MiB' })

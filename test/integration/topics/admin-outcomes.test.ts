@@ -105,6 +105,7 @@ const METHODS: Table<Admin> = {
     removeController: { rpc: 'alterQuorum', run: (admin) => admin.cluster.removeController(UNKNOWN_NODE) },
     electLeaders: { rpc: 'electLeaders', run: (admin, topic) => admin.cluster.electLeaders([{ topic }]) },
     reassign: { rpc: 'reassign', run: (admin, name) => admin.cluster.reassign(name, 0, undefined) },
+    raiseReplicas: { rpc: 'reassign', run: (admin, name) => admin.cluster.raiseReplicas({ topics: [name], keep: true }).then(() => {}) },
     drainNode: { rpc: 'alterNodes', run: (admin) => admin.cluster.drainNode(UNKNOWN_NODE), retryError: 'UNKNOWN_NODE' },
     undrainNode: { rpc: 'alterNodes', run: (admin) => admin.cluster.undrainNode(UNKNOWN_NODE), retryError: 'UNKNOWN_NODE' },
     removeNode: { rpc: 'alterNodes', run: (admin) => admin.cluster.removeNode(UNKNOWN_NODE) },

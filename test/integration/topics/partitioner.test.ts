@@ -48,7 +48,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
     for (const [name, other] of Object.entries({ old: 'murmur2', new: 'murmur3' })) {
       await admin.alterClusterConfigs({ set: { partitioner: other } })
-      await admin.apply({ topics: { [name]: { partitioner: null } } }, { prune: true })
+      await admin.apply({ topics: { [name]: { configs: { partitioner: null } } } }, { prune: true })
       await admin.apply({ topics: [name] }, { prune: true })
       await admin.deleteTopic(name)
       await admin.archive.restoreTopic(name)

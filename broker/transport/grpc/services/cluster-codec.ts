@@ -41,6 +41,7 @@ function encodeTopic({ name, error, topic }: DescribedTopic): TopicDescription {
     replicas: topic?.partitions[0]?.replicas.length ?? 0,
     maxMessageBytes: topic?.config.maxMessageBytes ?? 0,
     configs: topic === undefined ? {} : listedConfigs(topic),
+    hasDefaultReplicas: topic?.hasDefaultReplicas || undefined,
     mirror: topic !== undefined && isMirrored(topic) ? topic.mirror?.name : undefined,
   }
 }

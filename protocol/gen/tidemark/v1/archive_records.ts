@@ -49,7 +49,11 @@ export interface ManifestTopic {
   /** The metadata version when the manifest was written. */
   metadataVersion: number;
   /** True if partitions were added after the topic was created. */
-  hasGrown?: boolean | undefined;
+  hasGrown?:
+    | boolean
+    | undefined;
+  /** See TopicConfigRecord.has_default_replicas. */
+  hasDefaultReplicas?: boolean | undefined;
 }
 
 export interface ManifestTopic_ConfigsEntry {
@@ -312,7 +316,15 @@ export const Manifest: MessageFns<Manifest> = {
 };
 
 function createBaseManifestTopic(): ManifestTopic {
-  return { name: "", partitions: 0, replicas: 0, configs: {}, metadataVersion: 0, hasGrown: undefined };
+  return {
+    name: "",
+    partitions: 0,
+    replicas: 0,
+    configs: {},
+    metadataVersion: 0,
+    hasGrown: undefined,
+    hasDefaultReplicas: undefined,
+  };
 }
 
 export const ManifestTopic: MessageFns<ManifestTopic> = {
@@ -334,6 +346,9 @@ export const ManifestTopic: MessageFns<ManifestTopic> = {
     }
     if (message.hasGrown !== undefined) {
       writer.uint32(48).bool(message.hasGrown);
+    }
+    if (message.hasDefaultReplicas !== undefined) {
+      writer.uint32(56).bool(message.hasDefaultReplicas);
     }
     return writer;
   },
@@ -400,6 +415,14 @@ export const ManifestTopic: MessageFns<ManifestTopic> = {
             }
 
             message.hasGrown = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.hasDefaultReplicas = reader.bool();
             continue;
           }
         }

@@ -200,7 +200,11 @@ export interface TopicDescription {
   /** Settings that differ from their default. */
   configs: { [key: string]: string };
   /** The mirror that copies the topic, which is then read-only. Unset after the promotion. */
-  mirror?: string | undefined;
+  mirror?:
+    | string
+    | undefined;
+  /** True if nobody has chosen the replication factor, which is raised once the cluster has three machines. */
+  hasDefaultReplicas?: boolean | undefined;
 }
 
 export interface TopicDescription_ConfigsEntry {
@@ -481,7 +485,24 @@ export interface ElectLeaderResult {
 export interface ReassignRequest {
   partitions: ReassignPartition[];
   /** Optional precondition: a partition that changed after this metadata version fails with INVALID_UPDATE_VERSION. */
-  asOfVersion?: number | undefined;
+  asOfVersion?:
+    | number
+    | undefined;
+  /** Lets the controller choose the replicas of whole topics. Requires feature level 9 on all nodes. */
+  choice?: ReplicaChoice | undefined;
+}
+
+/** Decides whether topics with fewer than three replicas are raised to three. */
+export interface ReplicaChoice {
+  /** Empty selects every topic with one replica, unless that is known to have been requested. */
+  topics: string[];
+  /** Keeps the replication factor of the named topics instead. */
+  keep: boolean;
+}
+
+/** The topics that a ReplicaChoice concerns. */
+export interface ChosenTopics {
+  names: string[];
 }
 
 /** The target replicas of one partition. */
@@ -503,6 +524,8 @@ export interface ReassignPartition {
 /** One result per partition. */
 export interface ReassignResponse {
   partitions: ReassignResult[];
+  /** Set if the request had a choice, unless an older node has ignored it. */
+  chosen?: ChosenTopics | undefined;
 }
 
 /** Whether the reassignment of one partition has started. */
@@ -1191,6 +1214,7 @@ function createBaseTopicDescription(): TopicDescription {
     maxMessageBytes: 0,
     configs: {},
     mirror: undefined,
+    hasDefaultReplicas: undefined,
   };
 }
 
@@ -1225,6 +1249,9 @@ export const TopicDescription: MessageFns<TopicDescription> = {
     });
     if (message.mirror !== undefined) {
       writer.uint32(82).string(message.mirror);
+    }
+    if (message.hasDefaultReplicas !== undefined) {
+      writer.uint32(88).bool(message.hasDefaultReplicas);
     }
     return writer;
   },
@@ -1323,6 +1350,14 @@ export const TopicDescription: MessageFns<TopicDescription> = {
             }
 
             message.mirror = reader.string();
+            continue;
+          }
+          case 11: {
+            if (tag !== 88) {
+              break;
+            }
+
+            message.hasDefaultReplicas = reader.bool();
             continue;
           }
         }
@@ -3568,7 +3603,7 @@ export const ElectLeaderResult: MessageFns<ElectLeaderResult> = {
 };
 
 function createBaseReassignRequest(): ReassignRequest {
-  return { partitions: [], asOfVersion: undefined };
+  return { partitions: [], asOfVersion: undefined, choice: undefined };
 }
 
 export const ReassignRequest: MessageFns<ReassignRequest> = {
@@ -3578,6 +3613,9 @@ export const ReassignRequest: MessageFns<ReassignRequest> = {
     }
     if (message.asOfVersion !== undefined) {
       writer.uint32(16).uint64(message.asOfVersion);
+    }
+    if (message.choice !== undefined) {
+      ReplicaChoice.encode(message.choice, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -3609,6 +3647,117 @@ export const ReassignRequest: MessageFns<ReassignRequest> = {
             }
 
             message.asOfVersion = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.choice = ReplicaChoice.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseReplicaChoice(): ReplicaChoice {
+  return { topics: [], keep: false };
+}
+
+export const ReplicaChoice: MessageFns<ReplicaChoice> = {
+  encode(message: ReplicaChoice, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.topics) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.keep !== false) {
+      writer.uint32(16).bool(message.keep);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReplicaChoice {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReplicaChoice();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topics.push(reader.string());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.keep = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseChosenTopics(): ChosenTopics {
+  return { names: [] };
+}
+
+export const ChosenTopics: MessageFns<ChosenTopics> = {
+  encode(message: ChosenTopics, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.names) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ChosenTopics {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseChosenTopics();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.names.push(reader.string());
             continue;
           }
         }
@@ -3718,13 +3867,16 @@ export const ReassignPartition: MessageFns<ReassignPartition> = {
 };
 
 function createBaseReassignResponse(): ReassignResponse {
-  return { partitions: [] };
+  return { partitions: [], chosen: undefined };
 }
 
 export const ReassignResponse: MessageFns<ReassignResponse> = {
   encode(message: ReassignResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.partitions) {
       ReassignResult.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.chosen !== undefined) {
+      ChosenTopics.encode(message.chosen, writer.uint32(18).fork()).join();
     }
     return writer;
   },
@@ -3748,6 +3900,14 @@ export const ReassignResponse: MessageFns<ReassignResponse> = {
             }
 
             message.partitions.push(ReassignResult.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.chosen = ChosenTopics.decode(reader, reader.uint32());
             continue;
           }
         }

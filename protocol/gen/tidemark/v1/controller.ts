@@ -156,6 +156,24 @@ export interface NodeHeartbeatRequest {
     | undefined;
   /** The brokers that have not responded to this broker for some seconds. */
   unreachable: ReplicaState[];
+  /** Set while topics are due to be raised to the standard replication factor. Sent from feature level 9 on. */
+  space?: SpaceReport | undefined;
+}
+
+/** The sizes from which the controller decides where new replicas fit. */
+export interface SpaceReport {
+  /** The free disk space beyond the node's reserve. */
+  spareBytes: number;
+  /** Partitions that the node leads, and that are being copied or wait for it. */
+  partitions: PartitionSize[];
+}
+
+/** The size of a partition on its leader's disk. */
+export interface PartitionSize {
+  /** 22 characters of URL-safe base64. */
+  topicId: string;
+  partition: number;
+  sizeBytes: number;
 }
 
 /** The state of one replica's log. The controller compares these before it elects a leader outside the ISR. */
@@ -422,7 +440,11 @@ export interface RestoredTopic {
   /** See TopicRecord.has_grown. */
   hasGrown?: boolean | undefined;
   deadLetters?: DeadLetterState | undefined;
-  mirror?: TopicMirror | undefined;
+  mirror?:
+    | TopicMirror
+    | undefined;
+  /** See TopicConfigRecord.has_default_replicas. */
+  hasDefaultReplicas?: boolean | undefined;
 }
 
 export interface RestoredTopic_ConfigsEntry {
@@ -1281,6 +1303,7 @@ function createBaseNodeHeartbeatRequest(): NodeHeartbeatRequest {
     logs: [],
     syncMs: undefined,
     unreachable: [],
+    space: undefined,
   };
 }
 
@@ -1318,6 +1341,9 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
     }
     for (const v of message.unreachable) {
       ReplicaState.encode(v!, writer.uint32(90).fork()).join();
+    }
+    if (message.space !== undefined) {
+      SpaceReport.encode(message.space, writer.uint32(98).fork()).join();
     }
     return writer;
   },
@@ -1421,6 +1447,139 @@ export const NodeHeartbeatRequest: MessageFns<NodeHeartbeatRequest> = {
             }
 
             message.unreachable.push(ReplicaState.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.space = SpaceReport.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseSpaceReport(): SpaceReport {
+  return { spareBytes: 0, partitions: [] };
+}
+
+export const SpaceReport: MessageFns<SpaceReport> = {
+  encode(message: SpaceReport, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.spareBytes !== 0) {
+      writer.uint32(8).uint64(message.spareBytes);
+    }
+    for (const v of message.partitions) {
+      PartitionSize.encode(v!, writer.uint32(18).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): SpaceReport {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseSpaceReport();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.spareBytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.partitions.push(PartitionSize.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePartitionSize(): PartitionSize {
+  return { topicId: "", partition: 0, sizeBytes: 0 };
+}
+
+export const PartitionSize: MessageFns<PartitionSize> = {
+  encode(message: PartitionSize, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topicId !== "") {
+      writer.uint32(10).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).int32(message.partition);
+    }
+    if (message.sizeBytes !== 0) {
+      writer.uint32(24).uint64(message.sizeBytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PartitionSize {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePartitionSize();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.sizeBytes = longToNumber(reader.uint64());
             continue;
           }
         }
@@ -3257,6 +3416,7 @@ function createBaseRestoredTopic(): RestoredTopic {
     hasGrown: undefined,
     deadLetters: undefined,
     mirror: undefined,
+    hasDefaultReplicas: undefined,
   };
 }
 
@@ -3288,6 +3448,9 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
     }
     if (message.mirror !== undefined) {
       TopicMirror.encode(message.mirror, writer.uint32(74).fork()).join();
+    }
+    if (message.hasDefaultReplicas !== undefined) {
+      writer.uint32(80).bool(message.hasDefaultReplicas);
     }
     return writer;
   },
@@ -3378,6 +3541,14 @@ export const RestoredTopic: MessageFns<RestoredTopic> = {
             }
 
             message.mirror = TopicMirror.decode(reader, reader.uint32());
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.hasDefaultReplicas = reader.bool();
             continue;
           }
         }

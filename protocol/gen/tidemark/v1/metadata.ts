@@ -276,7 +276,14 @@ export interface TopicConfigRecord {
     | boolean
     | undefined;
   /** If set, the record replaces this state instead of changing a setting. Requires feature level 7. */
-  deadLetters?: DeadLetterState | undefined;
+  deadLetters?:
+    | DeadLetterState
+    | undefined;
+  /**
+   * If set, the record changes no setting. True if nobody has chosen the replication factor, so that the controller raises it once there
+   * are enough machines. Nodes below feature level 9 ignore the record.
+   */
+  hasDefaultReplicas?: boolean | undefined;
 }
 
 /** The state that accompanies the topic setting `jobs.dead.letter.topic`. */
@@ -2178,6 +2185,7 @@ function createBaseTopicConfigRecord(): TopicConfigRecord {
     exactValue: undefined,
     implicit: undefined,
     deadLetters: undefined,
+    hasDefaultReplicas: undefined,
   };
 }
 
@@ -2215,6 +2223,9 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
     }
     if (message.deadLetters !== undefined) {
       DeadLetterState.encode(message.deadLetters, writer.uint32(90).fork()).join();
+    }
+    if (message.hasDefaultReplicas !== undefined) {
+      writer.uint32(96).bool(message.hasDefaultReplicas);
     }
     return writer;
   },
@@ -2318,6 +2329,14 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
             }
 
             message.deadLetters = DeadLetterState.decode(reader, reader.uint32());
+            continue;
+          }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.hasDefaultReplicas = reader.bool();
             continue;
           }
         }
