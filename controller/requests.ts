@@ -317,6 +317,8 @@ export interface GrowTopic {
   readonly partitions: number
   /** The replica assignment of each new partition, preferred leader first. If undefined, the controller assigns the replicas. */
   readonly places?: readonly (readonly number[])[] | undefined
+  /** Also grows a compacted topic that has records. The node that receives the request checks this, not the controller. */
+  readonly force?: boolean | undefined
 }
 
 export interface TopicResults {

@@ -23,6 +23,11 @@ interface CreateFlags {
   readonly dryRun?: boolean
 }
 
+interface GrowFlags {
+  readonly partitions: string
+  readonly force?: boolean
+}
+
 export function addTopic(program: Command): void {
   const topic = program.command('topic').description('manage topics')
 
@@ -62,7 +67,8 @@ export function addTopic(program: Command): void {
     .command('grow <name>')
     .description('add partitions; existing keys may then map to different partitions')
     .requiredOption('-p, --partitions <count>', 'new total number of partitions')
-    .action((name: string, flags: { partitions: string }, command: Command) => grow(name, flags.partitions, command.optsWithGlobals()))
+    .option('--force', 'also grow a compacted topic that has records, although its deleted keys can then remain')
+    .action((name: string, flags: GrowFlags, command: Command) => grow(name, flags, command.optsWithGlobals()))
 
   topic
     .command('delete <names...>')
@@ -167,12 +173,12 @@ function textsOf(entries: readonly ConfigEntry[]): Record<string, string> {
   return Object.fromEntries(entries.map(({ key, value }) => [key, value]))
 }
 
-function grow(name: string, partitions: string, options: GlobalOptions): Promise<void> {
+function grow(name: string, { partitions, force = false }: GrowFlags, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const count = wholeNumber(partitions, '--partitions')
     // A failed lookup must not prevent the change.
     for (const warning of await routeWarnings(admin, name).catch(() => [])) note(`warning: ${warning}`)
-    await admin.growTopic(name, count)
+    await admin.growTopic(name, count, { force })
     note(`${name} has ${partitions} partitions`)
   })
 }

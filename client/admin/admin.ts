@@ -261,10 +261,15 @@ export class Admin {
 
   /**
    * Increases the partition count to `partitions`. This changes the mapping from keys to partitions for new records. Throws
-   * `INVALID_PARTITIONS` if the topic already has at least that many.
+   * `INVALID_PARTITIONS` if the topic already has at least that many. Also throws it for a compacted topic that has records, whose
+   * deleted keys could remain in their former partitions, unless `force` is set.
    */
-  async growTopic(topic: TopicName, partitions: number, options: AdminCall & { readonly validateOnly?: boolean } = {}): Promise<void> {
-    checkKnown(options, { validateOnly: true, signal: true }, 'growTopic')
+  async growTopic(
+    topic: TopicName,
+    partitions: number,
+    options: AdminCall & { readonly validateOnly?: boolean; readonly force?: boolean } = {},
+  ): Promise<void> {
+    checkKnown(options, { validateOnly: true, force: true, signal: true }, 'growTopic')
     return growTopic(this.#client, nameOf(topic), partitions, options)
   }
 

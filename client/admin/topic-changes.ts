@@ -126,10 +126,15 @@ export async function deleteTopic(client: ClusterClient, name: string, options: 
   if (!attempts.mayHaveCaused(error, 'UNKNOWN_TOPIC')) attempts.throwIf(error)
 }
 
-export async function growTopic(client: ClusterClient, name: string, partitions: number, options: ChangeOptions): Promise<void> {
+export async function growTopic(
+  client: ClusterClient,
+  name: string,
+  partitions: number,
+  options: ChangeOptions & { readonly force?: boolean },
+): Promise<void> {
   checkCount(partitions, 'partitions', 'INVALID_PARTITIONS')
   const attempts = new Attempts(options)
-  const request = { topics: [{ name, partitions, places: [] }], validateOnly: options.validateOnly ?? false }
+  const request = { topics: [{ name, partitions, places: [], force: options.force }], validateOnly: options.validateOnly ?? false }
   const error = await changeTopic(client, name, attempts, async (asOfVersion) => {
     return (await client.call('growTopics', { ...request, asOfVersion }, attempts)).topics[0]?.error
   })

@@ -473,6 +473,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.GrowTopic": "One topic and its new number of partitions.",
  "tidemark.v1.GrowTopic.partitions": "The new total, which must exceed the current partition count.",
  "tidemark.v1.GrowTopic.places": "Explicit replica assignment, one entry per new partition. If empty, the controller chooses.",
+ "tidemark.v1.GrowTopic.force": "Also grows a compacted topic that has records, which otherwise fails with INVALID_PARTITIONS, because deleted keys could remain.",
  "tidemark.v1.GrowTopicsResponse": "One result per topic, in the order of the request.",
  "tidemark.v1.DescribeConfigsRequest": "The resources whose settings to describe.",
  "tidemark.v1.ConfigResource": "A resource with settings: a topic, node, group or the cluster.",

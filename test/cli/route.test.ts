@@ -21,6 +21,14 @@ it('`tidemark route` creates, lists, describes, updates, pauses and deletes a ro
   expect(await tm.admin.routes.list()).toEqual([])
 })
 
+it('adds partitions to a table that has records only with --force', async () => {
+  const tm = await node().connect()
+  await tm.admin.createTopic('full', { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
+  await tm.producer().send('full', { key: 'a', value: 'on' })
+  expect((await cli(['topic', 'grow', 'full', '-p', '2'])).stderr).toMatch(/--force.*\[INVALID_PARTITIONS\]/s)
+  expect(await cli(['topic', 'grow', 'full', '-p', '2', '--force'])).toMatchObject({ code: 0 })
+})
+
 it('warns before partitions are added to a table that a route copies', async () => {
   const { admin } = await node().connect()
   for (const topic of ['table', 'copy']) await admin.createTopic(topic, { partitions: 1, configs: { 'cleanup.policy': 'compact' } })

@@ -80,7 +80,7 @@ export class JobAccounting {
     this.#hire()
     while ((await cluster.run(admin.queues.describe(QUEUE))).length === 0) await cluster.advance(100)
     this.#produce()
-    this.#attempt(between(this.#chance, 200, 2000), () => admin.growTopic(QUEUE.topic, 2))
+    this.#attempt(between(this.#chance, 200, 2000), () => admin.growTopic(QUEUE.topic, 2, { force: true }))
     if (this.#variant === 'purge') this.#attempt(between(this.#chance, 1000, 3000), () => admin.queues.purge(QUEUE))
     if (this.#variant === 'complete purge') this.#attempt(between(this.#chance, 1000, 3000), () => admin.queues.purgeCompletely(QUEUE))
   }

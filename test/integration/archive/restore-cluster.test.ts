@@ -182,7 +182,7 @@ it('a restored route between tables finds its keys, and still warns about a sour
   const options = new Bucket().options()
   const lost = await OPEN_NODE.deploy(options)
   for (const name of ['flags', 'copies']) await lost.createTopic(name, { partitions: 1, configs: { 'cleanup.policy': 'compact' } })
-  await lost.tm.admin.growTopic('flags', 2)
+  await lost.tm.admin.growTopic('flags', 2, { force: true })
   await lost.tm.admin.routes.create('copy', { from: 'flags', to: 'copies', filter: 'value=on' })
   await produce(lost.tm, 'flags', [{ key: 'banner', value: 'on' }])
   await expect.poll(() => read(lost.tm, 'copies')).toHaveLength(1)

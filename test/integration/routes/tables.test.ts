@@ -94,7 +94,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const topics = await tablesOf(name)
     await tm.admin.routes.create(name, topics)
     expect(await health()).not.toContain('ROUTE_TABLE_MISMATCH')
-    await cluster.admin.admin.growTopic(topics[side], 4)
+    await cluster.admin.admin.growTopic(topics[side], 4, { force: true })
     const warning = `partitions were added to the compacted topic ${topics[side]}`
     await untilRoute(tm, name, { state: 'running', warnings: [expect.stringContaining(warning)] })
     await expect.poll(health).toMatch(new RegExp(`ROUTE_TABLE_MISMATCH.*${warning}`))

@@ -84,7 +84,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const table = await client.tm.table(Flags)
     const open = await openTransaction(cluster, Flags, 'open')
     await produce(cluster.tm, Flags, { [key]: 'old' })
-    await cluster.admin.admin.growTopic(Flags, 2)
+    await cluster.admin.admin.growTopic(Flags, 2, { force: true })
     await cluster.untilInSync()
     await client.untilProbed()
     client.readBackTimeoutMs = 200

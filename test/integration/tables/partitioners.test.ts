@@ -82,7 +82,7 @@ it('warns about two Kafka partitioners, but not about consistent placement, grow
 
   const Grown = await compactedTopic(cluster, 'grown', 3)
   await produce(tm, Grown, VALUES)
-  await tm.admin.growTopic(Grown, 7)
+  await tm.admin.growTopic(Grown, 7, { force: true })
   const stale = UPDATES.map((record) => ({ ...record, partition: partitionForKey('murmur2', Buffer.from(record.key), 3) }))
   await java.send({ topic: 'grown', messages: stale })
   const table = await tm.table(Grown)

@@ -65,16 +65,19 @@ export async function openTransaction(
   }
 }
 
-/** A connected kafkajs producer with the partitioner of the Java client. */
-export async function kafkaProducer({ nodes, user }: Deployment, options: kafkajs.ProducerConfig = {}): Promise<kafkajs.Producer> {
-  const kafka = new kafkajs.Kafka({
+export function kafkaOf({ nodes, user }: Deployment): kafkajs.Kafka {
+  return new kafkajs.Kafka({
     brokers: nodes.map(({ address }) => address),
     logLevel: kafkajs.logLevel.NOTHING,
     connectionTimeout: 30_000,
     ...(user && { ssl: { ca: [authority.cert] }, sasl: { mechanism: 'plain', username: 'token', password: user.token } }),
   })
+}
+
+/** A connected kafkajs producer with the partitioner of the Java client. */
+export async function kafkaProducer(cluster: Deployment, options: kafkajs.ProducerConfig = {}): Promise<kafkajs.Producer> {
   const retry = { retries: 60, initialRetryTime: 20, maxRetryTime: 500 }
-  const producer = kafka.producer({ createPartitioner: kafkajs.Partitioners.DefaultPartitioner, retry, ...options })
+  const producer = kafkaOf(cluster).producer({ createPartitioner: kafkajs.Partitioners.DefaultPartitioner, retry, ...options })
   onTestFinished(() => producer.disconnect())
   await producer.connect()
   return producer

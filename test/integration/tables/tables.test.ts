@@ -3,7 +3,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { json, topic } from '../../../client/index.ts'
 import { failureOf } from '../../client/support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
-import { compactedTopic, contentsOf, ControlledClient, eventsOf, openTransaction, produce } from './table-support.ts'
+import { compactedTopic, contentsOf, ControlledClient, eventsOf, kafkaOf, openTransaction, produce } from './table-support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
@@ -78,6 +78,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect.poll(() => contentsOf(table)).toEqual({ a: '1', b: '1' })
   })
 
+  it('refuses partitions for a table that has records, in the library, over HTTP and in a plan, but not through Kafka', async () => {
+    const { admin } = cluster.tm
+    const Flags = await compactedTopic(cluster, 'full', 2)
+    await admin.growTopic(Flags, 3)
+    await produce(cluster.tm, Flags, { a: 'on' })
+    const refusal = { code: 'INVALID_PARTITIONS', message: expect.stringContaining('--force') }
+    await expect(admin.growTopic(Flags, 4)).rejects.toMatchObject(refusal)
+    await expect(admin.diff({ topics: { full: { partitions: 4 } } })).rejects.toThrow('--force')
+    const body = JSON.stringify({ topics: [{ name: 'full', partitions: 4 }] })
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body }
+    expect(await (await cluster.fetch('/tidemark.v1.Cluster/GrowTopics', request)).json()).toMatchObject({ topics: [{ error: refusal }] })
+    expect((await admin.describeTopic(Flags)).partitions).toHaveLength(3)
+    const kafka = kafkaOf(cluster).admin()
+    await kafka.createPartitions({ topicPartitions: [{ topic: 'full', count: 4 }] }).finally(() => kafka.disconnect())
+    await expect.poll(async () => (await admin.describeTopic(Flags)).partitions).toHaveLength(4)
+  })
+
   it('after the topic has grown, old and new tables agree, and set and delete override the old partition', async () => {
     const Flags = await compactedTopic(cluster, 'grown')
     const keys = Array.from({ length: 12 }, (_, n) => `k${n}`)
@@ -90,7 +107,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const { changes } = eventsOf(watcher)
     // This table learns of the new partitions only from its own write.
     const writer = await new ControlledClient(cluster, { probeIntervalMs: 3_600_000 }).tm.table(Flags)
-    await cluster.admin.admin.growTopic(Flags, 4)
+    await cluster.admin.admin.growTopic(Flags, 4, { force: true })
     await cluster.untilInSync()
     // The first value is also written to the old partition. Only the second shows that the watcher reads the new ones.
     for (const value of ['moved', 'new']) {

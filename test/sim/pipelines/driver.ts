@@ -216,7 +216,7 @@ export class Driver {
     const count = this.#partitionCount(topic) + 1
     const outcome = this.outcome.topics.get(topic) as TopicOutcome
     outcome.hasGrown = true
-    await this.#retry(async () => this.#partitionCount(topic) === count || this.#tm.admin.growTopic(topic, count))
+    await this.#retry(async () => this.#partitionCount(topic) === count || this.#tm.admin.growTopic(topic, count, { force: true }))
   }
 
   async #failOver({ nodeId, fault, ms }: StepOf<'failover'>): Promise<void> {

@@ -13,7 +13,8 @@ import {
   listReassignments,
   reassign,
 } from '../../../topics/operations/reassignments.ts'
-import { createTopics, deleteTopics, describeCluster, describeTopics, growTopics } from '../../../topics/operations/topics.ts'
+import { growUnlessTable } from '../../../records/operations/grow-tables.ts'
+import { createTopics, deleteTopics, describeCluster, describeTopics } from '../../../topics/operations/topics.ts'
 import { handlersFor, type Operation, same } from '../calls.ts'
 import { decodeDescribeConfigsRequest, encodeCluster, encodeConfigs, encodeTopics } from './cluster-codec.ts'
 
@@ -31,7 +32,7 @@ export function createClusterService(broker: Broker): ClusterServer {
     describeTopics: handle(same, describeTopics, encodeTopics),
     createTopics: forwarded('createTopics', createTopics, version),
     deleteTopics: forwarded('deleteTopics', deleteTopics, version),
-    growTopics: forwarded('growTopics', growTopics, version),
+    growTopics: forwarded('growTopics', growUnlessTable, version),
     describeConfigs: handle(decodeDescribeConfigsRequest, describeConfigs, encodeConfigs),
     alterConfigs: forwarded('alterConfigs', alterConfigs, version),
     initProducer: handle(same, initProducer, same),

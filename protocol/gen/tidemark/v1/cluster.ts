@@ -349,6 +349,8 @@ export interface GrowTopic {
   partitions: number;
   /** Explicit replica assignment, one entry per new partition. If empty, the controller chooses. */
   places: ReplicaPlaces[];
+  /** Also grows a compacted topic that has records, which otherwise fails with INVALID_PARTITIONS, because deleted keys could remain. */
+  force?: boolean | undefined;
 }
 
 /** One result per topic, in the order of the request. */
@@ -2505,7 +2507,7 @@ export const GrowTopicsRequest: MessageFns<GrowTopicsRequest> = {
 };
 
 function createBaseGrowTopic(): GrowTopic {
-  return { name: "", partitions: 0, places: [] };
+  return { name: "", partitions: 0, places: [], force: undefined };
 }
 
 export const GrowTopic: MessageFns<GrowTopic> = {
@@ -2518,6 +2520,9 @@ export const GrowTopic: MessageFns<GrowTopic> = {
     }
     for (const v of message.places) {
       ReplicaPlaces.encode(v!, writer.uint32(26).fork()).join();
+    }
+    if (message.force !== undefined) {
+      writer.uint32(32).bool(message.force);
     }
     return writer;
   },
@@ -2557,6 +2562,14 @@ export const GrowTopic: MessageFns<GrowTopic> = {
             }
 
             message.places.push(ReplicaPlaces.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.force = reader.bool();
             continue;
           }
         }

@@ -108,7 +108,7 @@ export class JobsDriver {
         return this.#inBackground(step.transactions.map((transaction) => this.#submitter.transact(transaction)))
       case 'add partition': {
         const count = (image.topics.get(step.topic)?.partitions.length ?? 0) + 1
-        return this.#inBackground([this.#tm.admin.growTopic(step.topic, count).catch(() => {})])
+        return this.#inBackground([this.#tm.admin.growTopic(step.topic, count, { force: true }).catch(() => {})])
       }
       case 'kill worker':
         return workers.replaceOne()
