@@ -2,7 +2,7 @@
 import type { Command } from 'commander'
 import { growthWarnings } from '../../client/admin/growth-warnings.ts'
 import { affectsRetention, needsArchive, retentionWarnings } from '../../client/admin/retention-warnings.ts'
-import type { Admin, ConfigEntry } from '../../client/index.ts'
+import type { Admin, ConfigEntry, CreateTopicOptions } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { NEW_TOPIC_PARTITIONER } from '../../protocol/settings/topic-config.ts'
 import { collect, pairOf, wholeNumber } from '../terminal/arguments.ts'
@@ -37,7 +37,7 @@ export function addTopic(program: Command): void {
     .option('-p, --partitions <count>', 'number of partitions')
     .option('-r, --replicas <count>', 'replication factor')
     .option('-c, --config <key=value>', 'a topic setting listed by `tidemark config describe`; may be repeated', collect)
-    .option('--if-not-exists', 'succeed without changes if the topic already exists')
+    .option('--if-not-exists', 'succeed without changes if the topic already exists, and report how it differs')
     .option('--dry-run', 'validate the request without creating the topic')
     .action((name: string, flags: CreateFlags, command: Command) => create(name, flags, command.optsWithGlobals()))
 
@@ -79,22 +79,36 @@ export function addTopic(program: Command): void {
 function create(name: string, flags: CreateFlags, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const configs = Object.fromEntries((flags.config ?? []).map(pairOf))
-    const creation = admin.createTopic(name, {
+    const wanted = {
       ...(flags.partitions !== undefined && { partitions: wholeNumber(flags.partitions, '--partitions') }),
       ...(flags.replicas !== undefined && { replicas: wholeNumber(flags.replicas, '--replicas') }),
       configs,
-      validateOnly: flags.dryRun ?? false,
-    })
+    }
+    const creation = admin.createTopic(name, { ...wanted, validateOnly: flags.dryRun ?? false })
     const created = await creation.catch((error: unknown) => {
       if (!flags.ifNotExists || !TidemarkError.is(error) || error.code !== 'TOPIC_ALREADY_EXISTS') throw error
     })
-    if (created === undefined) return note(`topic ${name} already exists; its settings were not changed`)
+    if (created === undefined) return reportExisting(admin, name, wanted)
     const { partitions, replicas, topicId } = created
     await printRows([{ topic: name, partitions, replicas, ...(!flags.dryRun && { id: topicId }) }], options.output)
     if (Object.keys(configs).some(affectsRetention))
       await warnAboutRetention(admin, configs, await admin.describeClusterConfigs().catch(() => []))
     if (flags.dryRun) note('nothing was created (--dry-run)')
   })
+}
+
+/** A caller who may create the topic may lack the permission to describe it, which must not fail the command. */
+async function reportExisting(admin: Admin, name: string, wanted: CreateTopicOptions): Promise<void> {
+  const { topicDifferences } = await import('./topic-differences.ts')
+  note(`topic ${name} already exists; its settings were not changed`)
+  try {
+    const differences = await topicDifferences(admin, name, wanted)
+    if (differences.length > 0) note(`warning: the existing topic differs: ${differences.join('; ')}`)
+  } catch (error) {
+    const { code, message } = TidemarkError.from(error)
+    if (code === 'INVALID_CONFIG') throw error
+    note(`warning: the existing topic was not compared: ${message}`)
+  }
 }
 
 function list(options: GlobalOptions): Promise<void> {
@@ -154,7 +168,7 @@ function alter(name: string, { config = [], reset = [] }: AlterFlags, options: G
     const set = Object.fromEntries(config.map(pairOf))
     await admin.alterConfigs(name, { set, reset })
     const entries = await admin.describeConfigs(name)
-    const own = entries.filter((entry) => entry.source === 'topic')
+    const own = entries.filter(({ key, source }) => source === 'topic' && key !== 'partitioner')
     await printRows(
       own.map(({ key, value, defaultValue }) => ({ key, value, default: defaultValue })),
       options.output,

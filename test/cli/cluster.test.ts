@@ -92,6 +92,13 @@ describe('tidemark cluster', () => {
     expect(offsets.map(({ partition }) => partition)).toEqual([0, 1, 2])
   })
 
+  it('raise-replicas: keeps a named topic, and does not raise one that has chosen its replicas', async () => {
+    await rows('topic', 'create', 'chosen', '-r', '1')
+    expect(await rows('cluster', 'raise-replicas', 'chosen', '--keep')).toEqual([{ topic: 'chosen' }])
+    expect(await rows('cluster', 'raise-replicas')).toEqual([])
+    await tidemark('topic', 'delete', 'chosen', '--yes', ...bootstrap)
+  })
+
   it('--throttle: limits a reassignment, appears in the reassignment list, and rejects a rate of 0', async () => {
     const run = async (...words: string[]): Promise<string> => {
       const { code, stderr } = await tidemark('cluster', ...words, '--yes', ...bootstrap)

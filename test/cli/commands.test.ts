@@ -47,8 +47,14 @@ describe('topic', () => {
   it('creates, describes, changes, grows, lists and deletes', async () => {
     expect(await json('topic', 'create', 'life', '-p', '2', '-c', 'retention.ms=1d')).toMatchObject([{ topic: 'life', partitions: 2 }])
     expect((await cli(['topic', 'create', 'life'])).stderr).toMatch(/\[TOPIC_ALREADY_EXISTS\]/)
-    const repeated = await cli(['topic', 'create', 'life', '-p', '9', '--if-not-exists'])
-    expect(repeated).toMatchObject({ code: 0, stdout: '', stderr: expect.stringContaining('already exists') })
+    const repeat = (flags: string) => cli(['topic', 'create', 'life', '--if-not-exists', ...flags.split(' ')])
+    const exists = 'topic life already exists; its settings were not changed\n'
+    expect(await repeat('-p 2 -r 1 -c retention.ms=24h -c durability=fsync')).toMatchObject({ code: 0, stdout: '', stderr: exists })
+    expect(await repeat('-p 9 -r 3 -c cleanup.policy=compact')).toMatchObject({
+      code: 0,
+      stderr: `${exists}warning: the existing topic differs: partitions is 2, not 9; replicas is 1, not 3; cleanup.policy is delete, not compact\n`,
+    })
+    expect((await repeat('-c retention.mss=1d')).stderr).toMatch(/\[INVALID_CONFIG\]/)
     expect((await cli(['topic', 'create', 'a/b', '--if-not-exists'])).stderr).toMatch(/\[INVALID_TOPIC_NAME\]/)
     expect(await json('topic', 'alter', 'life', '-c', 'retention.bytes=1GiB', '--reset', 'retention.ms')).toMatchObject([
       { key: 'retention.bytes' },
