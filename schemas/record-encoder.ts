@@ -7,16 +7,25 @@ import { type Frame, frameOf, framePrefix, SCHEMA_ID_HEADERS, type SchemaId } fr
 import type { EncodedPayload, PayloadInput } from './payload-encoding.ts'
 import type { Subject, TopicSubjects } from './topic-subjects.ts'
 
-type Part = 'key' | 'value'
+export type Part = 'key' | 'value'
+
+/** Whether the key and the value of a record have a schema id. Undefined for a null, or if there is no record. */
+export type Framing = Readonly<Partial<Record<Part, boolean | undefined>>>
 
 export interface EncoderOptions {
   readonly topic: string
   /** The error if it is unknown whether the topic has subjects. */
   readonly subjects: TopicSubjects | TidemarkError
-  /** If false, only a key or value that names a schema is encoded. The topic's consumers may expect the others as they are. */
+  /** Whether a write may proceed although `subjects` is an error. False if the topic may have a schema with a rule, such as encryption. */
+  readonly survivesOutage: boolean
+  /** Whether the caller has asked for encoding. Otherwise it is refused for a topic whose consumers may expect plain records. */
   readonly isWanted: boolean
-  /** Refuses a key or value that cannot be encoded. Otherwise it is left unchanged, with a warning. */
-  readonly isStrict: boolean
+  /** The parts that are left unchanged with a warning if they cannot be encoded, because a user or the leader decides afterwards. */
+  readonly tolerated: readonly Part[]
+  /** How the caller chooses between encoding and writing unchanged. Part of error messages. */
+  readonly flags: { readonly encode: string; readonly unchanged: string }
+  /** The framing of the topic's newest record. A cached result must be read again unless its part `recheck` is framed. */
+  readonly newest: (recheck?: Part) => Promise<Framing>
   /** Returns one result for each input. Rejects if the schema cannot be used. */
   readonly encode: (id: SchemaId, inputs: readonly PayloadInput[]) => Promise<readonly EncodedPayload[]>
 }
@@ -42,9 +51,14 @@ interface Field extends PartInput {
   readonly header: Frame | undefined
   encoded?: Buffer
   problem?: Pick<TidemarkError, 'code' | 'message'>
+  /** Whether it may be written unchanged despite its problem. */
+  mayPass?: boolean
 }
 
 const EMPTY = Buffer.alloc(0)
+
+/** After any other problem, the schema may have a rule that was not applied. */
+const TOLERABLE: ReadonlySet<unknown> = new Set(['SERIALIZATION_FAILED', 'SUBJECT_AUTHORIZATION_FAILED'])
 
 export async function encodeRecords<Content extends RecordContent>(
   given: readonly Content[],
@@ -55,13 +69,11 @@ export async function encodeRecords<Content extends RecordContent>(
   const warnings: EncodingWarning[] = []
   for (const [index, record] of given.entries()) {
     for (const part of ['key', 'value'] as const) {
-      const { problem, encoded, schema } = fields[part][index] ?? {}
+      const { problem, encoded, mayPass } = fields[part][index] ?? {}
       if (problem === undefined) continue
       const { code } = problem
       const message = `the ${part} ${problem.message}`
-      // A schema that cannot be loaded may have rules, such as encryption, so only these problems let a record pass.
-      const isTolerable = code === 'SERIALIZATION_FAILED' || code === 'SUBJECT_AUTHORIZATION_FAILED' || TidemarkError.is(options.subjects)
-      if (encoded === undefined && (options.isStrict || schema !== undefined || !isTolerable))
+      if (encoded === undefined && mayPass !== true)
         return {
           records,
           warnings: warnings.filter((one) => one.index < index),
@@ -72,6 +84,14 @@ export async function encodeRecords<Content extends RecordContent>(
     records.push({ ...record, key: fields.key[index]?.encoded ?? record.key, value: fields.value[index]?.encoded ?? record.value })
   }
   return { records, warnings }
+}
+
+export function framingOf(record: Pick<RecordContent, Part | 'headers'>): Framing {
+  const [key, value] = (['key', 'value'] as const).map((part) => {
+    const bytes = record[part] ?? undefined
+    return bytes && frameOf(bytes, schemaHeaderOf(record, part)) !== undefined
+  })
+  return { key, value }
 }
 
 /** False if `encodeRecords` would change nothing. */
@@ -92,11 +112,16 @@ async function encodePart(records: readonly RecordContent[], part: Part, options
   const { topic, subjects } = options
   const subject = TidemarkError.is(subjects) ? subjects : subjects[part]
   const fields = records.map((record) => fieldOf(record, part, subject !== undefined))
-  if (!options.isWanted && !TidemarkError.is(subject))
-    for (const field of fields)
-      if (field !== undefined && field.schema === undefined)
-        field.problem = { code: 'SERIALIZATION_FAILED', message: `is not encoded with the schema of subject ${topic}-${part}` }
-  const present = fields.filter((field): field is Field => field !== undefined && field.problem === undefined)
+  const unnamed = fields.filter((field): field is Field => field !== undefined && field.schema === undefined)
+  const isTolerated = options.tolerated.includes(part)
+  if (unnamed.length > 0 && !options.isWanted && !TidemarkError.is(subject) && (await options.newest(part))[part] === false) {
+    const { encode, unchanged } = options.flags
+    const doubt = `has the subject ${topic}-${part}, but the ${part} of the topic's newest record has no schema id`
+    const message = `${doubt}; pass ${encode} to encode it, or ${unchanged} to write it unchanged`
+    for (const field of unnamed) field.problem = { code: 'SERIALIZATION_FAILED', message }
+    return fields
+  }
+  const present = fields.filter((field) => field !== undefined)
   let failure = TidemarkError.is(subject) ? subject : undefined
   for (const [id, group] of Map.groupBy(present, ({ header, schema }) => header?.id ?? schema?.id)) {
     // Stop at the first failure, because every record can name another id.
@@ -106,14 +131,25 @@ async function encodePart(records: readonly RecordContent[], part: Part, options
     const problem = { code: failure.code, message: `${cause}: ${failure.message}` }
     for (const field of group) if (field.encoded === undefined) field.problem = problem
   }
+  const outagePasses = TidemarkError.is(subject) && unnamed.length > 0 && (await passesOutage(part, options))
+  for (const field of unnamed) field.mayPass = TidemarkError.is(subject) ? outagePasses : isTolerated && TOLERABLE.has(field.problem?.code)
   return fields
+}
+
+/** Most topics do not need the registry, so they stay writable unless their newest record has a schema. */
+async function passesOutage(part: Part, { survivesOutage, tolerated, newest }: EncoderOptions): Promise<boolean> {
+  return survivesOutage && (tolerated.includes(part) || (await newest().catch((): Framing => ({})))[part] !== true)
+}
+
+function schemaHeaderOf({ headers }: Pick<RecordContent, 'headers'>, part: Part): Buffer | null | undefined {
+  return headers?.findLast(([name]) => name === SCHEMA_ID_HEADERS[part])?.[1]
 }
 
 function fieldOf(record: RecordContent, part: Part, hasSubject: boolean): Field | undefined {
   const bytes = record[part] ?? undefined
   const { form = 'text', schema } = record[`${part}Input`] ?? {}
   if (bytes === undefined || (schema === undefined && !hasSubject)) return undefined
-  const header = frameOf(EMPTY, record.headers?.findLast(([name]) => name === SCHEMA_ID_HEADERS[part])?.[1])
+  const header = frameOf(EMPTY, schemaHeaderOf(record, part))
   if (frameOf(bytes) !== undefined || (header !== undefined && schema === undefined)) return undefined
   return { form, schema, header, text: form === 'bytes' ? undefined : textOf(bytes, form) }
 }

@@ -4,7 +4,7 @@ import { Lazy } from '../runtime/lazy.ts'
 import type { SubjectVersion } from './registry-api.ts'
 import { type RegistryClient, subjectPath } from './registry-client.ts'
 
-/** How long a write waits to learn whether its topic has subjects. It then proceeds, because most topics do not need the registry. */
+/** How long a write that can proceed without the registry waits to learn whether its topic has subjects. */
 export const SUBJECTS_WAIT_MS = 3000
 
 const VERSIONS_MAX = 100

@@ -53,8 +53,7 @@ export class Decoder implements FrameDecoder {
         const schema = lookups.get(id) ?? (await find(id))
         hasFailed = !lookups.has(id) && TidemarkError.is(schema)
         lookups.set(id, schema)
-        if (isJson && !(TidemarkError.is(schema) && schema.code === 'INVALID_SCHEMA')) chunk.push(asJson(payload))
-        else if (!TidemarkError.is(schema)) chunk.push({ schema, payload })
+        if (!TidemarkError.is(schema)) chunk.push(isJson ? asJson(payload) : { schema, payload })
         else chunk.push(schema.code === 'UNKNOWN_SCHEMA' && isJsonContainer(payload) ? asJson(payload) : { error: schema })
       }
       bytes += payload.length

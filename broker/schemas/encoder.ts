@@ -7,6 +7,7 @@ import type { Access } from '../access/access.ts'
 import { READ_SCHEMA_WAIT_MS } from '../records/framed-records.ts'
 import type { DecoderDeps } from './decoder.ts'
 import { type FoundSchema, SchemaCache } from './schema-cache.ts'
+import { TopicFramings, type TopicFramingsDeps } from './topic-framings.ts'
 import { TopicSubjectCache, type TopicSubjectCacheDeps } from './topic-subject-cache.ts'
 
 const CHUNK_INPUTS = 1000
@@ -15,7 +16,11 @@ const CHUNK_LENGTH = 128 * 1024
 /** Default values can make a payload far larger than its JSON, and only the JSON counts towards the memory budget of request bodies. */
 const GROWTH_BYTES_MAX = 16 * 1024 * 1024
 
-export interface EncodeOptions extends Pick<EncoderOptions, 'topic' | 'isWanted' | 'isStrict'> {
+const FLAGS = { encode: 'encode=true', unchanged: 'encode=false' }
+
+export interface EncodeOptions extends Pick<EncoderOptions, 'topic' | 'isWanted' | 'tolerated'> {
+  /** Fails unless the topic is known to have a subject. */
+  readonly isStrict: boolean
   readonly access: Access
 }
 
@@ -23,16 +28,18 @@ export class Encoder {
   readonly subjects: TopicSubjectCache
   readonly #node: DecoderDeps
   readonly #schemas: SchemaCache
+  readonly #framings: TopicFramings
 
-  constructor(node: DecoderDeps & TopicSubjectCacheDeps) {
+  constructor(node: DecoderDeps & TopicSubjectCacheDeps & TopicFramingsDeps) {
     this.subjects = new TopicSubjectCache(node)
     this.#node = node
     this.#schemas = new SchemaCache(node, 'WRITE')
+    this.#framings = new TopicFramings(node)
   }
 
   async encode<Content extends RecordContent>(
     records: readonly Content[],
-    { topic, isWanted, isStrict, access }: EncodeOptions,
+    { topic, isWanted, tolerated, isStrict, access }: EncodeOptions,
   ): Promise<EncodedRecords<Content>> {
     const subjects = await this.subjects.find(topic, isStrict)
     if (isStrict) requireSubjects(topic, subjects)
@@ -52,7 +59,9 @@ export class Encoder {
       }
       return payloads
     }
-    return encodeRecords(records, { topic, subjects, isWanted, isStrict, encode })
+    const survivesOutage = this.subjects.survivesOutage(topic)
+    const newest: EncoderOptions['newest'] = (recheck) => this.#framings.newest(topic, recheck)
+    return encodeRecords(records, { topic, subjects, survivesOutage, isWanted, tolerated, flags: FLAGS, newest, encode })
   }
 
   /** Returns the results of one or more inputs from `start` on. */

@@ -34,6 +34,8 @@ interface Stamp {
 interface Entry extends Stamp {
   readonly subjects: TopicSubjects | TidemarkError
   readonly state: 'tracked' | 'remote' | 'external' | 'failed'
+  /** Set after a failure, if the last successful lookup found no subject. */
+  readonly hadNone?: boolean
 }
 
 interface Refresh extends Stamp {
@@ -49,8 +51,14 @@ export class TopicSubjectCache {
     this.#node = node
   }
 
-  /** Never rejects. A strict caller waits through a failover, and does not rely on a cached failure or absence. */
-  async find(topic: string, isStrict: boolean): Promise<Entry['subjects']> {
+  /** Whether a write may proceed if `find` fails. Only an external registry has rules, which such a write would bypass. */
+  survivesOutage(topic: string): boolean {
+    return this.#node.config.schemaRegistryUrl === '' || hadNone(this.#entries.get(topic))
+  }
+
+  /** Never rejects. A caller that needs the result waits through a failover, and does not rely on a cached failure or absence. */
+  async find(topic: string, isRequired: boolean): Promise<Entry['subjects']> {
+    const isStrict = isRequired || !this.survivesOutage(topic)
     const { clock, timers } = this.#node.runtime
     const now = { atMs: clock.monotonic(), offset: this.#localOffset() }
     const entry = this.#entries.get(topic)
@@ -107,6 +115,7 @@ export class TopicSubjectCache {
         atMs,
         offset,
         state: 'failed',
+        hadNone: hadNone(previous),
         subjects: known ?? new TidemarkError('REGISTRY_UNAVAILABLE', TidemarkError.from(error).message),
       }
     }
@@ -115,6 +124,10 @@ export class TopicSubjectCache {
 
 function isValid({ offset, state, atMs }: Entry, now: Stamp): boolean {
   return offset === now.offset && now.atMs - atMs < AGES[state].expiryMs
+}
+
+function hadNone(entry: Entry | undefined): boolean {
+  return entry !== undefined && (TidemarkError.is(entry.subjects) ? entry.hadNone === true : !hasSubjects(entry))
 }
 
 function hasSubjects(entry: Entry | undefined): boolean {

@@ -52,7 +52,7 @@ export async function withConfigurationFile(
   try {
     await withClient(options, async (tm) => {
       const { admin } = tm
-      if (isValid) await warnAboutSubjects(tm, configuration)
+      if (isValid) await checkSubjects(tm, configuration)
       // An invalid file is still compared with the cluster, so that one run reports all problems.
       if (isValid) await work(admin, { configuration, format: (problem) => formatLine(name, yaml.locate(problem)) })
       else await admin.diff(configuration)
@@ -69,11 +69,13 @@ export async function withConfigurationFile(
 }
 
 /** The records of a file are not encoded, because the plan would then change with each version of a schema. */
-async function warnAboutSubjects(tm: Tidemark, { schedules }: Configuration): Promise<void> {
-  const topics = new Set(
-    Object.values(schedules ?? {}).flatMap((one) => (typeof one?.to === 'string' && one.encoding !== 'base64' ? one.to : [])),
-  )
-  await mapConcurrently([...topics], 32, async (topic) => (await encoderOf(tm, topic, {}))?.warnIfSubject('a schedule in a file'))
+async function checkSubjects(tm: Tidemark, { schedules }: Configuration): Promise<void> {
+  const plain = Object.values(schedules ?? {}).flatMap((one) => (typeof one?.to === 'string' && one.encoding !== 'base64' ? [one] : []))
+  const remedy = 'use `tidemark schedule create`, or give the bytes with `encoding: base64`'
+  await mapConcurrently([...Map.groupBy(plain, ({ to }) => to as string)], 32, async ([topic, own]) => {
+    const parts = (['key', 'value'] as const).filter((part) => own.some((one) => (one[part] ?? null) !== null))
+    await (await encoderOf(tm, topic, {}))?.checkPlain('a schedule in a file', parts, remedy)
+  })
 }
 
 /** A function of its own, so that the parsed resources can be garbage-collected before the plan is made. */

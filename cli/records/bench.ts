@@ -75,7 +75,7 @@ function measure(run: Bench, flags: BenchFlags, options: GlobalOptions): Promise
   return withClient(options, async (tm) => {
     const signal = interruptSignal()
     const topic = await prepare(tm, flags, signal)
-    if (topic.isPresent) (await encoderOf(tm, flags.topic, {}))?.warnIfSubject('bench')
+    if (topic.isPresent) await (await encoderOf(tm, flags.topic, {}))?.checkPlain('bench', ['value'], 'use another topic')
     try {
       await printOne(await run(tm, flags, signal, topic), options.output)
     } finally {

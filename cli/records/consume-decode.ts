@@ -32,6 +32,7 @@ export class RecordDecoder {
   readonly #filter: Filter
   readonly #skipsMalformed: boolean
   readonly #printsDecoded: boolean
+  readonly #isExternal: boolean
   readonly #status = startStatusLine()
 
   constructor(tm: Tidemark, { registry: url, conditions, skipsMalformed = false, printsDecoded }: DecodeOptions) {
@@ -39,6 +40,7 @@ export class RecordDecoder {
     this.#filter = new Filter(conditions)
     this.#skipsMalformed = skipsMalformed
     this.#printsDecoded = printsDecoded
+    this.#isExternal = url !== undefined
   }
 
   /** Returns undefined if the record does not match. Rejects if that cannot be decided, so that no record is skipped by mistake. */
@@ -79,7 +81,8 @@ export class RecordDecoder {
         const decoded = decoder[form](payload)
         return { json: compactJson(decoded.json), schema: schemaNote(id, { type: decoder.type, message: decoded.message }) }
       }
-      if (decoder.code !== 'INVALID_SCHEMA' && isJsonContainer(payload))
+      // JSON is readable without its schema, unless an external registry may have a rule for it.
+      if ((this.#isExternal ? decoder.code === 'UNKNOWN_SCHEMA' : decoder.code !== 'INVALID_SCHEMA') && isJsonContainer(payload))
         return { json: compactJson(payload.toString()), schema: schemaNote(id, { type: 'JSON' }) }
       throw decoder
     } catch (caught) {

@@ -39,8 +39,8 @@ export function addProduce(program: Command): void {
 Lines end at LF or CRLF, or at CR if the input has no LF. A blank line becomes an empty record, but is skipped
 with --key-separator and in NDJSON. Whole files are converted only with --encoding.
 
-The command stops at the first invalid line, after sending the earlier ones. Only --json, --array, --message
-and --encode refuse invalid JSON. If a record is rejected or times out, the records in flight may have been
+The command stops at the first invalid line, after sending the earlier ones. Only --json, --array and
+a topic's schema refuse invalid JSON. If a record is rejected or times out, the records in flight may have been
 written.
 
 With --atomic, input beyond 32 MiB is written as it is read, and blocks consumers until the commit. Nothing is
@@ -103,8 +103,6 @@ function produce(topic: string, files: readonly string[], flags: ProduceFlags, o
       await producer.flush({ signal })
     }
     const seconds = (performance.now() - startedMs) / 1000
-    const { unencodedCount = 0 } = encoder ?? {}
-    if (unencodedCount > 1) note(`warning: ${unencodedCount} keys or values were written without a schema`)
     if (!flags.quiet) note(`${plural(count, 'record')} ${flags.atomic ? 'committed' : 'sent'} to ${topic} in ${seconds.toFixed(2)} s`)
   })
 }

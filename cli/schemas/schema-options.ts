@@ -24,8 +24,8 @@ const REGISTRY = ['--registry <url>', 'use this external schema registry'] as co
 
 export function withEncodeOptions(command: Command): Command {
   return command
-    .option('--encode', "encode JSON with the topic's schema, and refuse what does not match")
-    .option('--no-encode', 'write keys and values unchanged, without a warning if the topic has a schema')
+    .option('--encode', "encode JSON with the topic's schema, even if its newest record has none")
+    .option('--no-encode', 'write keys and values unchanged, even if the topic has a schema')
     .option('--message <name>', 'the Protobuf message of the value (default: the first of the schema)')
     .option(...REGISTRY)
 }

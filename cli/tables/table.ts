@@ -104,7 +104,8 @@ async function set(topic: string, key: Buffer, text: string | undefined, flags: 
 function remove(topic: string, key: Buffer, options: GlobalOptions): Promise<void> {
   return withClient(options, async (tm) => {
     await waitForTransactions(tm, topic)
-    if (key[0] !== 0) (await encoderOf(tm, topic, {}))?.warnIfSubject('table delete', ['key'])
+    const remedy = 'write the tombstone with `tidemark produce --tombstone`'
+    if (key[0] !== 0) await (await encoderOf(tm, topic, {}))?.checkPlain('table delete', ['key'], remedy)
     await (await tm.table(topic, { keys: [key] })).delete(key)
   })
 }

@@ -46,7 +46,7 @@ const DECODE = described({ type: 'boolean' }, 'Returns keys and values that are 
 const ENCODE = {
   encode: described(
     { type: 'boolean' },
-    "true encodes JSON with the topic's subjects, and refuses what does not match. false writes it unchanged, without a warning.",
+    "By default, JSON is encoded with the topic's subjects or refused. true also encodes after plain records. false writes it unchanged.",
   ),
 }
 const writeResult = (properties: Readonly<Record<string, JsonSchema>>): JsonSchema =>

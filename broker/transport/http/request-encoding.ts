@@ -2,12 +2,18 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { SCHEMAS_TOPIC } from '../../../protocol/internal-topics.ts'
 import type { RecordContent } from '../../../protocol/json/record-input.ts'
-import type { EncodedRecords, EncodingWarning } from '../../../schemas/record-encoder.ts'
+import type { EncodedRecords, EncodingWarning, Part } from '../../../schemas/record-encoder.ts'
 import type { Access } from '../../access/access.ts'
 import type { Broker } from '../../broker.ts'
-import { requiresSchema } from '../../records/schema-check.ts'
 import type { Exchange } from './exchange.ts'
 import { flagOf, valuesOf } from './query.ts'
+
+const PARTS: Readonly<Record<'none' | 'both' | Part, readonly Part[]>> = {
+  none: [],
+  key: ['key'],
+  value: ['value'],
+  both: ['key', 'value'],
+}
 
 export class RequestEncoding {
   readonly #broker: Broker
@@ -26,20 +32,24 @@ export class RequestEncoding {
 
   get warning(): string | undefined {
     if (this.#first?.isEncoded !== false) return this.#first?.message
-    return `${this.#first.message}; keys and values left without a schema: ${this.#unencodedCount}; encode=true encodes or refuses them`
+    return `${this.#first.message}; keys and values left without a schema: ${this.#unencodedCount}`
   }
 
-  /** `nameOf` identifies a record in the warning. */
+  /** `nameOf` identifies a record in the warning. A preview returns warnings for the user to confirm, instead of refusing a mismatch. */
   async encode<Content extends RecordContent>(
     topic: string,
     records: readonly Content[],
     nameOf: (index: number) => string,
-    isWanted: boolean = this.#mode ?? requiresSchema(this.#broker.view.image.topics.get(topic)),
+    isPreview = false,
   ): Promise<EncodedRecords<Content>> {
     const isNeeded = this.#mode ?? (hasRegistry(this.#broker) || records.some((one) => one.keyInput?.schema ?? one.valueInput?.schema))
     if (!isNeeded || records.length === 0) return { records, warnings: [] }
     const encoder = await this.#broker.lazyEncoder.load()
-    const encoded = await encoder.encode(records, { topic, access: this.#access, isWanted, isStrict: this.#mode === true })
+    const isStrict = this.#mode === true
+    const required = PARTS[this.#broker.view.image.topics.get(topic)?.config.requiredSchema ?? 'none']
+    const tolerated = isStrict ? [] : isPreview ? PARTS.both : required
+    const isWanted = isStrict || tolerated.length > 0
+    const encoded = await encoder.encode(records, { topic, access: this.#access, isWanted, tolerated, isStrict })
     for (const warning of encoded.warnings) {
       const isFirstUnencoded = !warning.isEncoded && this.#unencodedCount++ === 0
       if (isFirstUnencoded || this.#first === undefined)

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { beforeAll, describe, expect, it } from 'vitest'
+import { RecordDecoder } from '../../../cli/records/consume-decode.ts'
 import { framePrefix } from '../../../schemas/framing.ts'
 import { NO_CONTEXTS, runCli } from '../../cli/support.ts'
 import { avroRecord, TestRegistry } from '../../support/registry.ts'
@@ -49,14 +50,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     return () => cluster.close().finally(() => rmSync(cwd, { recursive: true }))
   })
 
-  it('encodes on every HTTP route once the topic has subjects, and warns about or refuses the rest', async () => {
+  it('encodes on every HTTP route once the topic has subjects, but only on request after a plain record', async () => {
     await cluster.createTopic('web', { partitions: 1 })
     expect((await post(cluster, '/topics/web/records', { value: 'plain' })).body).toEqual({ partition: 0, offset: 0 })
     expect((await post(cluster, '/topics/web/records?encode=true', { value: 1 })).body).toMatchObject({ code: 'UNKNOWN_SCHEMA' })
     const [id, keyId] = [await registry.register('web-value', COUNT), await registry.register('web-key', { schema: '"string"' })]
     // The secured entry node has no replica of the registry, so its cache must expire.
     const probe = async () => (await post(cluster, '/topics/web/records', { key: 'k', value: {} })).body
-    if (isSecured) await expect.poll(probe, { timeout: 30_000 }).toMatchObject({ warning: matching(/the key is not encoded/) })
+    if (isSecured) await expect.poll(probe, { timeout: 30_000 }).toMatchObject({ code: 'SERIALIZATION_FAILED' })
     for (const [path, before, after, headers] of [
       ['/topics/web/records', '{"records":[{', '}]}', {}],
       ['/topics/web/records', '\n{', '}\n', NDJSON],
@@ -65,15 +66,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     ] as const) {
       const send = async (value: string, query = '') =>
         (await post(cluster, path + query, `${before}"key":"7","value":${value}${after}`, headers)).body
+      expect(await send(LARGEST)).toMatchObject({ code: 'SERIALIZATION_FAILED', message: matching(/newest record .*encode=false/) })
       expect(await send(LARGEST, '?encode=true')).not.toHaveProperty('warning')
       expect(await send('{"n":[]}', '?encode=true')).toMatchObject({ code: 'SERIALIZATION_FAILED', message: matching(/web-value: .*n/) })
-      expect(await send(LARGEST)).toMatchObject({ warning: matching(/^(record 0|job 0|line 2): the key .* web-key.*: 2;/) })
       expect(await send(LARGEST, '?encode=false')).not.toHaveProperty('warning')
       await expect
-        .poll(async () => (await recordsOf(cluster, 'web')).slice(-3), { timeout: 30_000 })
+        .poll(async () => (await recordsOf(cluster, 'web')).slice(-2), { timeout: 30_000 })
         .toMatchObject([
           { key: framed(keyId, 2, 0x37), value: framed(id, ...LARGEST_BYTES) },
-          { key: Buffer.from('7'), value: Buffer.from(LARGEST) },
           { key: Buffer.from('7'), value: Buffer.from(LARGEST) },
         ])
     }
@@ -84,6 +84,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await post(cluster, '/topics/web/records?encode=true', { value: { n: 1 } }, headers)).body).toMatchObject({
       message: matching(/needs read/),
     })
+  })
+
+  it('encodes or refuses by default, judging by the newest committed record of all partitions', async () => {
+    await cluster.createTopic('defaults', { partitions: 3 })
+    const id = await registry.register('defaults-value', COUNT)
+    const send = async (value: object) => (await post(cluster, '/topics/defaults/records', { key: 'k', value, partition: 0 })).body
+    expect(await cli('produce defaults -p 0 -q', '{"n":1}')).toMatchObject({ code: 0, stderr: '' })
+    await cluster.tm.transaction((tx) => tx.send('defaults', { key: 'k', value: 'plain', partition: 1 }))
+    await expect.poll(() => valuesOf('defaults'), { timeout: 30_000 }).toHaveLength(2)
+    expect(await cli('queue add defaults -g g {"n":2}')).toMatchObject({ code: 1, stderr: matching(/newest record .*--no-encode/) })
+    expect(await send({ n: 2 })).toMatchObject({ message: matching(/newest record/) })
+    await cluster.tm.producer().send('defaults', { key: 'k', value: framed(id, 4), partition: 2 })
+    expect(await send({})).toMatchObject({ code: 'SERIALIZATION_FAILED', message: matching(/does not match/) })
+    expect(await send({ n: 3 })).toEqual({ partition: 0, offset: 1 })
+    expect(await cli('produce defaults -p 0', '{"n":4}\ntext')).toMatchObject({ code: 1, stderr: matching(/record 2: .*does not match/) })
+    expect(await valuesOf('defaults')).toEqual(expect.arrayContaining([2, 4, 6, 8].map((n) => framed(id, n))))
+    expect(await valuesOf('defaults')).toHaveLength(5)
   })
 
   it('encodes for a topic that requires a schema, whose refusal names the mismatch', async () => {
@@ -139,16 +156,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const id = await registry.register('lines-value', COUNT)
     const { stderr } = await cli('produce lines --encode', `${LARGEST}\n{"n":1,"removed":2}\ntext\n`)
     expect(stderr).toMatch(/record 2: the value is encoded with version 1.*\n.*record 3: the value does not match .* lines-value/)
-    expect(await cli('produce lines', LARGEST)).toMatchObject({ code: 0, stderr: matching(/not encoded .* lines-value.*--encode/) })
     expect(await cli('produce lines --no-encode -q', 'text')).toMatchObject({ code: 0, stderr: '' })
     expect(await cli('produce lines --encode', '{"n":3}\n{}\n{"n":4}\n')).toMatchObject({ code: 1, stderr: matching(/record 2: /) })
-    expect(await valuesOf('lines')).toEqual([
-      framed(id, ...LARGEST_BYTES),
-      framed(first, 2, 4),
-      Buffer.from(LARGEST),
-      Buffer.from('text'),
-      framed(id, 6),
-    ])
+    expect(await valuesOf('lines')).toEqual([framed(id, ...LARGEST_BYTES), framed(first, 2, 4), Buffer.from('text'), framed(id, 6)])
   })
 
   it('adds and shows jobs', async () => {
@@ -188,7 +198,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await cli(schedule)).toMatchObject({ code: 0, stderr: matching(/latest schema/) })
     expect(await cluster.tm.admin.schedules.list()).toMatchObject([{ raw: framed(id, 6) }])
     const file = 'schedules: { daily: { cron: "@daily", to: state, key: k, value: { n: 1 } } }'
-    expect((await cli('diff -', file)).stderr).toContain('does not encode with subject state-value')
+    expect(await cli('apply -', file)).toMatchObject({ code: 1, stderr: matching(/does not encode with subject state-value/) })
   })
 
   it('names an ambiguous union branch in the output of the CLI, but not for filters or over HTTP', async () => {
@@ -215,18 +225,28 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 })
 
-it('encodes with an external registry, and keeps writing while it is down', async () => {
+it('encodes with an external registry, and while it is down writes only to the topics that it has looked up', async () => {
   const external = await OPEN_NODE.deploy()
   const id = await new TestRegistry(external.url('')).register('known-value', COUNT)
   const cluster = await OPEN_NODE.deploy({ settings: { schemaRegistryUrl: external.url('') } })
-  for (const topic of ['known', 'plain']) await cluster.createTopic(topic, { partitions: 1 })
+  for (const topic of ['known', 'plain', 'unknown']) await cluster.createTopic(topic, { partitions: 1 })
   const send = async (topic: string, query = '') => (await post(cluster, `/topics/${topic}/records${query}`, { value: { n: 1 } })).body
   await send('known', '?encode=true')
+  await send('plain')
   await external.entry.stop()
   await send('known', '?encode=true')
   expect(await recordsOf(cluster, 'known')).toMatchObject([{ value: framed(id, 2) }, { value: framed(id, 2) }])
-  expect(await send('plain')).toMatchObject({ offset: 0, warning: matching(/not checked for a subject plain-value/) })
+  expect(await send('unknown')).toMatchObject({ code: 'REGISTRY_UNAVAILABLE', retriable: true })
   expect(await send('plain', '?encode=true')).toMatchObject({ code: 'REGISTRY_UNAVAILABLE', retriable: true })
+  expect(await send('plain')).toMatchObject({ offset: 1, warning: matching(/not checked for a subject plain-value/) })
+  await cluster.tm.producer().send('unknown', { value: framed(id + 1, ...Buffer.from('{"n":"ciphertext"}')) })
+  const unavailable = { code: 'REGISTRY_UNAVAILABLE' }
+  const read = async (query: string) => (await cluster.fetch(`/topics/unknown/records?${query}`)).json()
+  expect(await read('decode=true')).toMatchObject({ records: [{ valueSchema: { error: unavailable } }] })
+  expect(await read('filter=value.n%3D1')).toMatchObject(unavailable)
+  const decoder = new RecordDecoder(cluster.tm, { registry: external.url(''), conditions: [], printsDecoded: true })
+  const [stored] = await recordsOf(cluster, 'unknown')
+  await expect(decoder.decode({ topic: 'unknown', key: null, value: stored?.value ?? null }, 'value')).rejects.toMatchObject(unavailable)
   await cluster.createTopic('required', { configs: { 'schema.required': 'value' } })
   expect(await send('required')).toMatchObject({ code: 'REGISTRY_UNAVAILABLE', retriable: true })
 })
