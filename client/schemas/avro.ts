@@ -10,7 +10,7 @@ export interface AvroOptions extends SchemaOptions {
   readonly longs?: 'auto' | 'bigint' | undefined
   /**
    * Decodes `date` and `timestamp-millis` as a `Date`, `duration` as an object, and decimals, UUIDs and the other times as strings. The codec
-   * always accepts these forms when it encodes. Default: false, which decodes a logical type as its underlying type.
+   * always accepts these forms when it encodes. Default: true. False decodes a logical type as its underlying type.
    */
   readonly logicalTypes?: boolean | undefined
 }
@@ -24,7 +24,7 @@ export interface AvroOptions extends SchemaOptions {
  * In the name of a union branch, `-` becomes `_`. References may define a type several times if the definitions are equal.
  */
 export function avro<T = unknown, Written = T>(schema: string | object, options: AvroOptions = {}): SchemaCodec<T, Written> {
-  const { longs = 'auto', logicalTypes = false, ...common } = options
+  const { longs = 'auto', logicalTypes = true, ...common } = options
   if (longs !== 'auto' && longs !== 'bigint') throw argumentError('longs', longs, "'auto' or 'bigint'")
   if (typeof logicalTypes !== 'boolean') throw argumentError('logicalTypes', logicalTypes, 'true or false')
   return schemaCodec<T, Written>(

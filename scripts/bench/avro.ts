@@ -8,6 +8,8 @@ import { type Case, median, type Result, ratioResult, withNode } from './harness
 const ROUNDS = 31
 const CALLS = 20_000
 const RECORD_COUNT = 100
+/** Bare avsc creates no dates either. */
+const AS_AVSC = { logicalTypes: false }
 
 const field = (name: string, type: unknown): object => ({ name, type })
 const ITEM = { type: 'record', name: 'Item', fields: [field('sku', 'string'), field('quantity', 'int'), field('price', 'double')] }
@@ -38,7 +40,7 @@ export const avroCodec: Case = {
   name: 'avro',
   run: () =>
     withNode(async (tm) => {
-      const [codec, nextCodec] = [avro(ORDER), avro(NEXT_ORDER)]
+      const [codec, nextCodec] = [avro(ORDER, AS_AVSC), avro(NEXT_ORDER, AS_AVSC)]
       // Only the library can create a context, so capture the one that a producer passes.
       let context: CodecContext | undefined
       const encode: typeof codec.encode = (value, given) => {

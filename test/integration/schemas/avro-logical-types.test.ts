@@ -20,14 +20,16 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     return () => cluster.close()
   })
 
-  it('writes dates and decimals, and reads them as such only with logicalTypes', async () => {
+  it('writes dates and decimals, and reads them as such unless logicalTypes is false', async () => {
     const { tm } = cluster
     const Orders = topic('priced', { value: avro(`\ufeff// An order\n${JSON.stringify(record('Order', ...FIELDS))}`) })
     const value = { price: '123.45', placed: new Date(1000) }
     await cluster.createTopic('priced', { partitions: 1 })
     await tm.producer().send(Orders, { value })
-    expect(await valuesOf(tm, Orders)).toEqual([{ price: hex('3039'), placed: 1000 }])
-    const next = avro(record('Order', ...FIELDS, field('due', logical('int', 'date'), { default: 1 })), { logicalTypes: true })
+    expect(await valuesOf(tm, Orders)).toEqual([value])
+    const underlying = avro(record('Order', ...FIELDS), { logicalTypes: false })
+    expect(await valuesOf(tm, topic('priced', { value: underlying }))).toEqual([{ price: hex('3039'), placed: 1000 }])
+    const next = avro(record('Order', ...FIELDS, field('due', logical('int', 'date'), { default: 1 })))
     expect(await valuesOf(tm, topic('priced', { value: next }))).toEqual([{ ...value, due: new Date('1970-01-02') }])
   })
 })
