@@ -59,9 +59,9 @@ export class RegistryClient {
     }
   }
 
-  /** The version numbers, including soft-deleted ones. Empty if the subject does not exist, or the caller may not list it. */
-  async versionsOf(subject: string): Promise<number[]> {
-    const versions = await this.call<number[]>('GET', `${subjectPath(subject)}/versions?deleted=true`).catch((error: unknown) => {
+  /** The version numbers, by default with soft-deleted ones. Empty if the subject does not exist, or the caller may not list it. */
+  async versionsOf(subject: string, { deleted = true } = {}): Promise<number[]> {
+    const versions = await this.call<number[]>('GET', `${subjectPath(subject)}/versions?deleted=${deleted}`).catch((error: unknown) => {
       if (!['UNKNOWN_SCHEMA', 'SUBJECT_AUTHORIZATION_FAILED', 'INVALID_REQUEST'].includes(TidemarkError.from(error).code)) throw error
     })
     return Array.isArray(versions) ? versions : []

@@ -11,10 +11,7 @@ const utf8 = new TextDecoder('utf-8', { fatal: true })
 
 /** The options of `jsonSchema`. */
 export interface JsonSchemaOptions extends SchemaOptions {
-  /**
-   * Whether OpenAPI's `nullable` allows writing null, which validators in other languages refuse. Default: yes, with a warning. True omits
-   * the warning.
-   */
+  /** Whether OpenAPI's `nullable` allows writing null, which validators in other languages refuse. Default: false. */
   readonly nullable?: boolean | undefined
 }
 
@@ -22,21 +19,20 @@ export interface JsonSchemaOptions extends SchemaOptions {
  * Creates a codec from a JSON Schema or its text. A value that does not match this schema fails with `SERIALIZATION_FAILED` on both produce
  * and consume. An unsafe integer is decoded as a bigint, and any other number that a double would change as a `JsonNumber`.
  */
-export function jsonSchema<T = unknown>(schema: string | object, { nullable, ...options }: JsonSchemaOptions = {}): SchemaCodec<T> {
-  if (nullable !== undefined && typeof nullable !== 'boolean') throw argumentError('nullable', nullable, 'true or false')
-  const compile = (source: SchemaSource, warn: (problem: string) => void) =>
-    jsonSerializer<T>(source, nullable === false ? undefined : (problem) => nullable ?? warn(problem))
+export function jsonSchema<T = unknown>(schema: string | object, { nullable = false, ...options }: JsonSchemaOptions = {}): SchemaCodec<T> {
+  if (typeof nullable !== 'boolean') throw argumentError('nullable', nullable, 'true or false')
+  const compile = (source: SchemaSource) => jsonSerializer<T>(source, nullable)
   return schemaCodec<T>({ type: 'JSON', text: withoutBom(schemaText(schema)), compile }, options)
 }
 
-export async function jsonSerializer<T>(source: SchemaSource, onNullable?: (problem: string) => void): Promise<Serializer<T>> {
+export async function jsonSerializer<T>(source: SchemaSource, allowsNullable = false): Promise<Serializer<T>> {
   const validator = (await import('../../schemas/json/document.ts')).documentValidator(source)
   return {
     encode(value, prefix) {
       const text: string | undefined = stringifyLossless(value, refuseUnsafeInteger)
       if (text === undefined) throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent a value of type ${typeof value}`)
       // Consumers validate the text, in which a Date, for example, is a string.
-      validator.checkWritten(text, onNullable)
+      validator.checkWritten(text, allowsNullable)
       return Buffer.concat([prefix, Buffer.from(text)])
     },
     decoderOf: () => (bytes, start) => validator.read(utf8.decode(bytes.subarray(start)), exactNumber) as T,

@@ -29,6 +29,8 @@ interface Compiled<T, Written> {
   readonly conflicts: readonly ReferenceConflict[]
 }
 
+type Registered = Partial<SubjectVersion> & { readonly id: number }
+
 type Decoders<T> = LoadingCache<SchemaId, Decoder<T>>
 
 const TOPICS_MAX = 1000
@@ -81,23 +83,17 @@ export class SchemaSession<T, Written> {
 
   #newDecoders(subject: string | undefined): Decoders<T> {
     const mayHaveRules = this.#options.registry !== undefined && subject !== undefined
-    const migrations = mayHaveRules
-      ? new MigrationCheck(this.#registry, subject, (rule) => this.#ignores(rule, `subject ${subject}`))
-      : undefined
+    const migrations = mayHaveRules ? new MigrationCheck(this.#registry, subject, (rule) => this.#ignores(rule, 'READ')) : undefined
     return new LoadingCache((id) => explained(`schema ${id}`, this.#loadDecoder(id, migrations)))
   }
 
-  #resolveOptions(mode: 'READ' | 'WRITE', target: string): ResolveOptions {
-    return { mode, subject: this.#options.subject, ignores: (rule) => this.#ignores(rule, target) }
+  #resolveOptions(mode: 'READ' | 'WRITE'): ResolveOptions {
+    return { mode, subject: this.#options.subject, ignores: (rule) => this.#ignores(rule, mode) }
   }
 
-  /** A condition changes no value, so it only causes a warning. */
-  #ignores({ name = '', kind }: SchemaRule, target: string): boolean {
-    if (this.#options.ignoreRules?.includes(name)) return true
-    if (kind !== 'CONDITION') return false
-    const problem = `the codec does not check the rule '${name}'; validate values in the application, and add the rule to ignoreRules`
-    this.#client.warnings.warn('TIDEMARK_SCHEMA_RULE', target, problem)
-    return true
+  /** A condition changes no value, so only a writer needs it. */
+  #ignores({ name = '', kind }: SchemaRule, mode: 'READ' | 'WRITE'): boolean {
+    return this.#options.ignoreRules?.includes(name) === true || (mode === 'READ' && kind === 'CONDITION')
   }
 
   async #compile(): Promise<Compiled<T, Written>> {
@@ -121,8 +117,7 @@ export class SchemaSession<T, Written> {
     try {
       const source = { type, text, dependencies: [...byName.values()] }
       checkLimits(source)
-      const warn = (problem: string) => this.#client.warnings.warn('TIDEMARK_SCHEMA_VALUE', 'a value that other clients refuse', problem)
-      return { serializer: await withPackages(type, async () => schema.compile(source, warn)), source, imports, conflicts }
+      return { serializer: await withPackages(type, async () => schema.compile(source)), source, imports, conflicts }
     } catch (error) {
       throw TidemarkError.from(error, 'INVALID_SCHEMA')
     }
@@ -132,17 +127,14 @@ export class SchemaSession<T, Written> {
     const { serializer, source, imports } = await this.#compiled.get()
     const given = this.#options.references ?? []
     const imported = await this.#referencesTo(imports, new Map(given.map((reference) => [reference.name, reference])))
-    const found = await this.#register(subject, {
-      schema: source.text,
-      schemaType: source.type,
-      references: [...new Set([...given, ...imported])],
-    })
+    const body = { schema: source.text, schemaType: source.type, references: [...new Set([...given, ...imported])] }
+    const isAutomaticKey = part === 'key' && this.#options.autoRegister !== false
+    const found = await (isAutomaticKey ? this.#registerFirst(subject, body) : this.#register(subject, body))
     if (this.#options.registry !== undefined) {
       // A registration can inherit the subject's rules, and still return only an id.
       const stored = typeof found.schema === 'string' ? (found as RegistrySchema) : await this.#registry.schemaOf(found.id, subject)
-      await this.#registry.resolve(stored, this.#resolveOptions('WRITE', `subject ${subject}`))
+      await this.#registry.resolve(stored, this.#resolveOptions('WRITE'))
     }
-    if (part === 'key') await this.#warnIfEvolved(subject)
     return { serializer, prefix: framePrefix(found.id) }
   }
 
@@ -159,18 +151,31 @@ export class SchemaSession<T, Written> {
   }
 
   /** With `autoRegister: false`, only looks the schema up. */
-  async #register(subject: string, body: RegistrySchema): Promise<Partial<RegistrySchema> & { readonly id: number }> {
-    const path = subjectPath(subject) + (this.#options.autoRegister === false ? '' : '/versions')
+  async #register(subject: string, body: RegistrySchema, mayAdd = this.#options.autoRegister !== false): Promise<Registered> {
+    const path = subjectPath(subject) + (mayAdd ? '/versions' : '')
     const found = await this.#registry.call<Partial<SubjectVersion> | null>('POST', path, body)
     if (typeof found?.id === 'number' && found.id > 0) return { ...found, id: found.id }
     throw new TidemarkError('REGISTRY_UNAVAILABLE', `the schema registry's response to POST ${path} has no id`)
   }
 
-  async #warnIfEvolved(subject: string): Promise<void> {
-    // A principal that may only write can still produce.
-    const versions = await this.#registry.versionsOf(subject).catch(() => [])
-    const problem = 'a key contains its schema id, so equal keys of different versions are partitioned, compacted and looked up separately'
-    if (versions.length > 1) this.#client.warnings.warn('TIDEMARK_KEY_SCHEMA', `subject ${subject}`, `it has several versions; ${problem}`)
+  /** Adds no second version to the subject of a key, because a key contains its schema id. */
+  async #registerFirst(subject: string, body: RegistrySchema): Promise<Registered> {
+    const versions = await this.#registry.versionsOf(subject, { deleted: false })
+    if (versions.length === 0) return this.#register(subject, body)
+    const problem = 'a key contains its schema id, so equal keys of another version would go to other partitions'
+    try {
+      return await this.#register(subject, body, false)
+    } catch (cause) {
+      const { code } = TidemarkError.from(cause)
+      const remedy = 'keep the schema, or register the new one with `tidemark schema register`'
+      if (code === 'UNKNOWN_SCHEMA') throw new TidemarkError('INCOMPATIBLE_SCHEMA', `it has another schema, and ${problem}; ${remedy}`)
+      if (code !== 'SUBJECT_AUTHORIZATION_FAILED') throw cause
+    }
+    // A principal that may only write cannot look a schema up, so it is limited to the oldest version.
+    const found = await this.#register(subject, body)
+    if ((found.version ?? versions[0]) === versions[0]) return found
+    const remedy = `keep the schema of version ${versions[0]}, or grant read on the subject to use a later one`
+    throw new TidemarkError('INCOMPATIBLE_SCHEMA', `the schema is its version ${found.version}, and ${problem}; ${remedy}`)
   }
 
   async #loadDecoder(id: SchemaId, migrations: MigrationCheck | undefined): Promise<Decoder<T>> {
@@ -178,7 +183,7 @@ export class SchemaSession<T, Written> {
       this.#compiled.get(),
       this.#registry.schemaOf(id, this.#options.subject),
     ])
-    const writer = await this.#registry.resolve(stored, this.#resolveOptions('READ', `schema ${id}`))
+    const writer = await this.#registry.resolve(stored, this.#resolveOptions('READ'))
     await migrations?.check(source, id, stored)
     const conflict = conflicts.find((one) => mayLoseFields(one, writer))
     if (conflict !== undefined)
@@ -187,10 +192,7 @@ export class SchemaSession<T, Written> {
   }
 
   async #loadJsonDecoder(id: SchemaId): Promise<Decoder<string>> {
-    const [format, writer] = await Promise.all([
-      loadFormat(this.#schema.type),
-      this.#registry.sourceOf(id, this.#resolveOptions('READ', `schema ${id}`)),
-    ])
+    const [format, writer] = await Promise.all([loadFormat(this.#schema.type), this.#registry.sourceOf(id, this.#resolveOptions('READ'))])
     return this.#decoderOf(id, writer, () => {
       const decode = format.jsonDecoder(writer)
       return (bytes, start) => decode(bytes.subarray(start))

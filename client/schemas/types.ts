@@ -9,7 +9,7 @@ export interface SchemaOptions {
   readonly subject?: string | undefined
   /** The registered schemas that this schema uses. */
   readonly references?: readonly SchemaReference[] | undefined
-  /** Whether the first write registers the schema. If false, the subject must already have it. Default: true. */
+  /** Whether the first write registers the schema, which for a key must be the subject's first. Default: true. */
   readonly autoRegister?: boolean | undefined
   /** Default: the registry of the cluster. */
   readonly registry?: ExternalRegistry | undefined
@@ -35,7 +35,7 @@ export interface SchemaFiles {
 export type CodecSchema<T, Written = T> = (SchemaFiles | { load(): Promise<SchemaFiles> }) & {
   readonly type: SchemaType
   /** Called on first use with each connection. `source` includes the imports and references. An error becomes `INVALID_SCHEMA`. */
-  compile(source: SchemaSource, warn: (problem: string) => void): Serializer<T, Written> | Promise<Serializer<T, Written>>
+  compile(source: SchemaSource): Serializer<T, Written> | Promise<Serializer<T, Written>>
 }
 
 /** Decodes the bytes from `start` to the end. They follow the schema id, and include the message indexes of Protobuf. */

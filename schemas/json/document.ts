@@ -11,8 +11,8 @@ const MAY_ROUND = /[\d.]{16}|\d[eE][+-]?\d{3}/
 
 /** Both methods throw for an invalid document. The error names the field. */
 export interface DocumentValidator {
-  /** If `onNullable` is given, it gets the problem of a document that is valid only with `nullable`, which is then accepted. */
-  checkWritten(text: string, onNullable?: (problem: string) => void): void
+  /** With `allowsNullable`, accepts a document that is valid only with `nullable`. */
+  checkWritten(text: string, allowsNullable?: boolean): void
   /**
    * Parses a stored document. It also accepts one that is valid only with `nullable` or at double precision, because producers that
    * validate with ajv, including tidemark 0.3.0, write those. `convert` is used if a double might change a number.
@@ -27,13 +27,12 @@ export function documentValidator(source: SchemaSource): DocumentValidator {
   let nullable: typeof exact | undefined
   const exactViolation = (text: string, root = exact) => violationOf(root, hasLongNumber(text) ? parseExact(text) : JSON.parse(text))
   return {
-    checkWritten(text, onNullable) {
+    checkWritten(text, allowsNullable = false) {
       const violation = exactViolation(text)
       if (violation === undefined) return
-      if (onNullable === undefined) throw errorOf(violation)
+      if (!allowsNullable) throw errorOf(violation)
       const other = exactViolation(text, (nullable ??= new SchemaGraph(bundle, 'nullable').forValidation()))
       if (other !== undefined) throw errorOf(other)
-      onNullable(errorOf(violation).message)
     },
     read(text, convert) {
       const rounded: unknown = JSON.parse(text)

@@ -131,18 +131,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect(runJob('uploads', 'a', 'y')).rejects.toMatchObject({ code: 'INCOMPATIBLE_SCHEMA' })
   })
 
-  it('writes a null that only `nullable` allows with a warning, unless an option decides', async () => {
-    const warnings = captureWarnings()
+  it('writes a null that only `nullable` allows only on request', async () => {
     await cluster.createTopic('nulls', { partitions: 1 })
     const schema = { properties: { a: { type: 'string', nullable: true } } }
     const send = (a: unknown, nullable?: boolean) =>
       cluster.tm.producer().send(topic('nulls', { value: jsonSchema(schema, { nullable }) }), { value: { a } })
-    await expect(send(null, false)).rejects.toThrow('add "null" to "type"')
-    await expect(send(1)).rejects.toThrow('$.a: must be string')
+    await expect(send(null)).rejects.toThrow('add "null" to "type"')
+    await expect(send(1, true)).rejects.toThrow('$.a: must be')
     await send(null, true)
-    expect(warnings).toEqual([])
-    await send(null)
-    expect(warnings).toEqual([expect.stringMatching(/^TIDEMARK_SCHEMA_VALUE .*add "null" to "type"/)])
   })
 
   it('keeps using an existing subject that all groups share', async () => {

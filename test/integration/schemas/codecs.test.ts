@@ -118,8 +118,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await tm.admin.diff({ schedules: { yearly } })).changes).toEqual([])
   })
 
-  it('finds framed keys, warns when their schema changes, and refuses them in a table', async () => {
-    const warnings = captureWarnings()
+  it('finds framed keys, registers only their first schema, and refuses them in a table', async () => {
     await items('keyed')
     const Keyed = topic('keyed', { key: itemCodec(), value: 'string' })
     await tm.producer().send(
@@ -127,9 +126,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       times(2, (n) => ({ key: { n }, value: '', delay: '1h' as const })),
     )
     expect(await tm.admin.delayed.cancel(Keyed, { key: { n: 1 } })).toMatchObject({ cancelled: 1 })
-    expect(warnings).toEqual([])
-    await tm.producer().send(topic('keyed', { key: itemCodec({}, NOTE) }), { key: { n: 1, note: '' }, value: null })
-    expect(warnings).toEqual([expect.stringMatching(/^TIDEMARK_KEY_SCHEMA subject keyed-key/)])
+    const send = (key: ReturnType<typeof itemCodec>) => tm.producer().send(topic('keyed', { key }), { key: { n: 1 }, value: null })
+    await send(itemCodec())
+    await expect(send(itemCodec({}, NOTE))).rejects.toMatchObject({ code: 'INCOMPATIBLE_SCHEMA' })
+    expect(await registry.ok('GET /subjects/keyed-key/versions')).toEqual([1])
+    await registry.register('keyed-key', avroRecord('Item', 'n', NOTE))
+    await send(itemCodec({}, NOTE))
     await expect(tm.table(Keyed)).rejects.toMatchObject({ code: 'USAGE' })
   })
 

@@ -9,7 +9,6 @@ import { framePrefix } from '../../../schemas/framing.ts'
 import type { RuleSet, SubjectVersion } from '../../../schemas/registry-api.ts'
 import { ENCRYPT, externalRegistry } from '../../support/external-registry.ts'
 import { avroRecord } from '../../support/registry.ts'
-import { captureWarnings } from '../../support/warnings.ts'
 import { type Deployment, OPEN_NODE } from '../topologies.ts'
 import { framedItem, itemCodec, NOTE, valuesOf } from './codec-support.ts'
 
@@ -55,13 +54,12 @@ it.each<[string, RuleSet, unknown, unknown]>([
   expect(await read(itemCodec(options), framedItem(1, 1), ['value.n=2'])).toEqual(decoded === REFUSED ? REFUSED : undefined)
 })
 
-it('warns about a condition, and ignores only the rules that the codec names', async () => {
-  const warnings = captureWarnings()
+it('refuses to write despite a condition, and ignores only the rules that the codec names', async () => {
   const domainRules = [ENCRYPT, { name: 'positive', kind: 'CONDITION', mode: 'WRITE', type: 'CEL' }]
   const options = { registry: await externalRegistry({ ...ITEM, ruleSet: { domainRules } }), subject: 'items' }
   expect(await write(itemCodec({ ...options, ignoreRules: ['positive'] }), { n: 1 })).toEqual(REFUSED)
-  expect(await write(itemCodec({ ...options, ignoreRules: ['hide'] }), { n: 1 })).toBe('written')
-  expect(warnings).toEqual([expect.stringMatching(/^TIDEMARK_SCHEMA_RULE subject items: .*'positive'/)])
+  expect(await write(itemCodec({ ...options, ignoreRules: ['hide'] }), { n: 1 })).toMatch(/^INVALID_SCHEMA .*rule 'positive'/)
+  expect(await write(itemCodec({ ...options, ignoreRules: ['hide', 'positive'] }), { n: 1 })).toBe('written')
   expect(() => itemCodec({ ignoreRules: 'hide' as never })).toThrow('ignoreRules')
 })
 
