@@ -12,6 +12,8 @@ export interface DecodeOptions {
   readonly access: Access
   /** How long to wait for a schema, counted from the start of its lookup. The lookup continues afterwards. */
   readonly waitMs: number
+  /** Names the ambiguous branches of Avro unions, so that the JSON can be written back. Filters test the plain form. */
+  readonly namesBranches?: boolean
 }
 
 /** Only the error `SERIALIZATION_FAILED` means that the bytes do not match their schema. After any other, a later attempt may succeed. */

@@ -41,6 +41,7 @@ export class Decoder implements FrameDecoder {
   async *decode(frames: readonly Frame[], options: DecodeOptions): AsyncGenerator<Decoded> {
     const lookups = new Map<SchemaId, Lookup>()
     const find = this.#finder(options)
+    const { namesBranches = false } = options
     let chunk: (Work | Decoded)[] = []
     let bytes = 0
     for (const { id, payload } of frames) {
@@ -59,11 +60,11 @@ export class Decoder implements FrameDecoder {
       bytes += payload.length
       // A filter stops at a failure, and needs no further lookups.
       if (!hasFailed && chunk.length < CHUNK_FRAMES && bytes < CHUNK_BYTES) continue
-      yield* this.#decodeChunk(chunk)
+      yield* this.#decodeChunk(chunk, namesBranches)
       chunk = []
       bytes = 0
     }
-    yield* this.#decodeChunk(chunk)
+    yield* this.#decodeChunk(chunk, namesBranches)
   }
 
   /** Returns the lookup function for one batch, which waits for an unavailable registry only once. */
@@ -81,14 +82,16 @@ export class Decoder implements FrameDecoder {
     }
   }
 
-  async *#decodeChunk(chunk: readonly (Work | Decoded)[]): AsyncGenerator<Decoded> {
+  async *#decodeChunk(chunk: readonly (Work | Decoded)[], namesBranches: boolean): AsyncGenerator<Decoded> {
     const remaining = chunk.filter((entry) => 'schema' in entry)
     // Without a thread to wait for, a large batch would never yield to the event loop.
     if (remaining.length === 0) await nextTurn(this.#node.runtime.timers)
     let ready: Decoded[] = []
     for (const entry of chunk) {
       if ('schema' in entry && ready.length === 0) {
-        ready = await this.#decodeSome(remaining).catch((error: unknown) => remaining.map(() => ({ error: TidemarkError.from(error) })))
+        ready = await this.#decodeSome(remaining, namesBranches).catch((error: unknown) =>
+          remaining.map(() => ({ error: TidemarkError.from(error) })),
+        )
         remaining.splice(0, ready.length)
       }
       yield 'schema' in entry ? (ready.shift() as Decoded) : entry
@@ -96,7 +99,7 @@ export class Decoder implements FrameDecoder {
   }
 
   /** Returns the results of one or more leading entries. */
-  async #decodeSome(entries: readonly Work[]): Promise<Decoded[]> {
+  async #decodeSome(entries: readonly Work[], namesBranches: boolean): Promise<Decoded[]> {
     const threads = await this.#node.lazySchemaThreads.load()
     const [first] = entries as [Work]
     for (;;) {
@@ -109,6 +112,7 @@ export class Decoder implements FrameDecoder {
         digests: sent.map(({ schema }) => schema.digest),
         lengths: sent.map(({ payload }) => payload.length),
         bytes: Buffer.concat(sent.map(({ payload }) => payload)),
+        namesBranches,
         progress,
       }
       const results = await threads.decode(batch).catch((error: unknown) => this.#refuse(keyOf(sent[progress[0] ?? 0] ?? first), error))

@@ -15,7 +15,7 @@ const JSON_LENGTH_MAX = 32 * 1024 * 1024
 /** The results of a task exceed this length only if there is just one. */
 const RESULTS_LENGTH_MAX = 512 * 1024
 
-const decoders = new BoundedCache<string, PayloadDecoder>(DECODERS_SIZE_MAX)
+const decoders = new BoundedCache<string, Readonly<Record<'plain' | 'named', PayloadDecoder>>>(DECODERS_SIZE_MAX)
 const encoders = new BoundedCache<string, JsonEncoder>(DECODERS_SIZE_MAX)
 
 export interface PayloadBatch {
@@ -23,6 +23,7 @@ export interface PayloadBatch {
   readonly digests: readonly string[]
   readonly lengths: readonly number[]
   readonly bytes: Uint8Array
+  readonly namesBranches?: boolean
   /** Shared memory with the index of the current payload, which identifies the one that has exceeded a limit of the thread. */
   readonly progress: Int32Array
 }
@@ -52,17 +53,20 @@ async function serialized(source: SchemaSource): Promise<string> {
 }
 
 async function compile(digest: string, source: SchemaSource, size: number): Promise<void> {
-  if (decoders.get(digest) === undefined)
-    decoders.set(digest, payloadDecoder(await begin(source), source), Math.max(size, DECODER_SIZE_MIN))
+  if (decoders.get(digest) !== undefined) return
+  const format = await begin(source)
+  const plain = payloadDecoder(format, source)
+  const named = source.type === 'AVRO' ? payloadDecoder(format, source, true) : plain
+  decoders.set(digest, { plain, named }, Math.min(DECODERS_SIZE_MAX, Math.max(named === plain ? size : 2 * size, DECODER_SIZE_MIN)))
 }
 
 /** Decodes the leading payloads. Returns no results if the first one needs `compile`. */
-function decode({ digests, lengths, bytes, progress }: PayloadBatch): PayloadResult[] {
+function decode({ digests, lengths, bytes, namesBranches, progress }: PayloadBatch): PayloadResult[] {
   workerpool.workerEmit('started')
   const results: PayloadResult[] = []
   let [position, resultsLength] = [bytes.byteOffset, 0]
   for (const [at, digest] of digests.entries()) {
-    const decoder = decoders.get(digest)
+    const decoder = decoders.get(digest)?.[namesBranches ? 'named' : 'plain']
     if (decoder === undefined || resultsLength > RESULTS_LENGTH_MAX) break
     progress[0] = at
     const payload = Buffer.from(bytes.buffer, position, lengths[at])

@@ -201,15 +201,16 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await cli('apply -', file)).toMatchObject({ code: 1, stderr: matching(/does not encode with subject state-value/) })
   })
 
-  it('names an ambiguous union branch in the output of the CLI, but not for filters or over HTTP', async () => {
+  it('names an ambiguous union branch in the output of the CLI and HTTP, but not for filters', async () => {
     const long = framed(await create('unions', avroRecord('Either', { name: 'n', type: ['int', 'long'] })), 2, 10)
     await cluster.tm.producer().send('unions', { value: long })
     const { stdout } = await cli('consume unions -e --decode --filter value.n=5')
     expect(stdout).toBe('{"n":{"long":5}}\n')
     const page = await (await cluster.fetch('/topics/unions/records?decode=true&filter=value.n%3D5')).json()
-    expect(page).toMatchObject({ records: [{ value: { n: 5 } }] })
-    await cli('produce unions --encode', stdout)
-    expect(await valuesOf('unions')).toEqual([long, long])
+    expect(page).toMatchObject({ records: [{ value: { n: { long: 5 } } }] })
+    await cli('produce unions', stdout)
+    await post(cluster, '/topics/unions/records', page)
+    expect(await valuesOf('unions')).toEqual([long, long, long])
   })
 
   it('suggests the subject for a mistyped one', async () => {
