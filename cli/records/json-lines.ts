@@ -1,10 +1,13 @@
 /**
- * Skips blank lines in NDJSON input. They are not valid JSON, so consumers would fail to parse them. In other input, a blank line is a
- * record.
+ * Recognizes JSON in line input. Blank lines in NDJSON are skipped, because consumers would fail to parse them. In other input, a blank
+ * line is a record.
  */
+import { TidemarkError } from '../../protocol/errors.ts'
 
 /** Input that starts with more blank lines than this is treated as plain text. */
 const LEADING_BLANKS_MAX = 1000
+
+const ENVELOPE = /^\{"topic":"[^"]+","partition":\d+,"offset":/
 
 /** True if the line is empty, or has only spaces, tabs and carriage returns. */
 export function isBlank(line: Buffer): boolean {
@@ -32,6 +35,36 @@ export async function* withoutBlankJsonLines(
     yield kept
   }
   if (isJson === undefined) yield leading
+}
+
+/**
+ * Throws `USAGE` for JSON that is not one value per line, before yielding any of it. A first line that is incomplete JSON is held back until
+ * the next one arrives. `hasEnvelopes` means that the output of `consume --json` is expected.
+ */
+export async function* checkJsonLines(
+  input: AsyncIterable<Buffer[]>,
+  name: string,
+  hasEnvelopes: boolean,
+): AsyncGenerator<Buffer[], void, undefined> {
+  const refusal = (looks: string, remedy: string) =>
+    new TidemarkError('USAGE', `${name} looks like ${looks}; ${remedy}, and --encoding bytes sends the lines as they are`)
+  let held: Buffer[] | undefined = []
+  for await (const chunk of input) {
+    if (held === undefined) {
+      yield chunk
+      continue
+    }
+    const lines: Buffer[] = held.concat(chunk)
+    const [first, second] = lines.values().filter((line) => !isBlank(line))
+    if (!hasEnvelopes && ENVELOPE.test(first?.toString('latin1', 0, 400) ?? ''))
+      throw refusal('the output of consume --json', '--json writes the original records')
+    const isIncomplete = first !== undefined && isTruncatedJson(first)
+    if (isIncomplete && second !== undefined)
+      throw refusal('indented JSON', '--array sends the elements of an array, a file argument is sent as one record')
+    held = (first === undefined || isIncomplete) && lines.length <= LEADING_BLANKS_MAX ? lines : undefined
+    if (held === undefined) yield lines
+  }
+  if (held !== undefined) yield held
 }
 
 export function isJsonStructure(line: Buffer): boolean {

@@ -5,7 +5,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { compactJson, elementSources } from '../../protocol/json/json-source.ts'
 import { plural } from '../terminal/arguments.ts'
 import { note } from '../terminal/output.ts'
-import { isBlank, isTruncatedJson, withoutBlankJsonLines } from './json-lines.ts'
+import { checkJsonLines, isTruncatedJson, withoutBlankJsonLines } from './json-lines.ts'
 import { hasReturn, RECORD_BYTES_MAX, splitLines } from './lines.ts'
 import { checkUnterminated } from './produce-atomic.ts'
 import { BYTES, decodeFile, decodeLines, warnIfNotUtf8 } from './text-input.ts'
@@ -26,7 +26,7 @@ export function readTexts(files: readonly string[], flags: InputFlags, signal: A
   return files.length > 0 ? wholeFiles(files, flags, signal) : (flags.array ? arrayElements : linesOf)(flags, signal)
 }
 
-/** Yields the input lines, and warns on standard error about ambiguous input. */
+/** Yields the input lines, and refuses or warns about ambiguous input. */
 async function* linesOf(flags: InputFlags, signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {
   const { file, encoding, keySeparator, tombstone, quiet } = flags
   const name = file ?? 'standard input'
@@ -40,15 +40,10 @@ async function* linesOf(flags: InputFlags, signal: AbortSignal): AsyncGenerator<
   let skippedCount = 0
   let checksReturns = !isBinary
   let checksEncoding = encoding === undefined
-  /** The first two lines that are not blank. */
-  const head: Buffer[] = []
-  for await (const lines of mayBeJson ? withoutBlankJsonLines(all, (count) => (skippedCount += count)) : all) {
+  const source = mayBeJson ? withoutBlankJsonLines(checkJsonLines(all, name, flags.json === true), (count) => (skippedCount += count)) : all
+  for await (const lines of source) {
     firstLine ??= lines[0]
     checksEncoding &&= !lines.some((line) => warnIfNotUtf8(line, name))
-    for (const line of mayBeJson ? lines : []) {
-      if (head.length === 2) break
-      if (!isBlank(line)) warnAboutJson(name, head[0] ?? line, head.push(line), flags)
-    }
     if (checksReturns && lines.some(hasReturn)) {
       checksReturns = false
       note(`warning: ${name} has a carriage return inside a line; it is kept as part of the record`)
@@ -56,18 +51,6 @@ async function* linesOf(flags: InputFlags, signal: AbortSignal): AsyncGenerator<
     yield lines
   }
   if (skippedCount > 0 && !quiet) note(`${plural(skippedCount, 'blank line')} skipped, because the input is NDJSON`)
-}
-
-/** Recognizes JSON input that is not one value per line, once `count` lines have been read. */
-function warnAboutJson(name: string, first: Buffer, count: number, { json }: InputFlags): void {
-  if (count === 1 && !json && /^\{"topic":"[^"]+","partition":\d+,"offset":/.test(first.toString('latin1', 0, 400)))
-    note(
-      `warning: ${name} looks like the output of consume --json, but each whole line becomes a value; --json writes the original records`,
-    )
-  if (count === 2 && isTruncatedJson(first))
-    note(
-      `warning: ${name} looks like indented JSON, but each line becomes a record; --array sends the elements of an array, and a file argument is sent as one record`,
-    )
 }
 
 async function* arrayElements({ file, encoding }: InputFlags, signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { withoutBlankJsonLines } from '../../cli/records/json-lines.ts'
+import { checkJsonLines, withoutBlankJsonLines } from '../../cli/records/json-lines.ts'
 import { useNode } from './node.ts'
 
 const { cli, node } = useNode()
@@ -18,6 +18,13 @@ it.each([
   const lines = await Array.fromAsync(withoutBlankJsonLines(chunksOf(chunks), (count) => (skipped += count)))
   expect(lines.flat().map(String)).toEqual(kept)
   expect(skipped).toBe(chunks.flat().length - kept.length)
+})
+
+it('yields no line of indented JSON, even if the lines arrive one by one', async () => {
+  const check = (...chunks: string[][]) => checkJsonLines(chunksOf(chunks), 'the input', false)
+  await expect(check([''], ['{'], [''], ['  "a": 1']).next()).rejects.toThrow('indented JSON')
+  expect((await Array.fromAsync(check(['{'], ['']))).flat().map(String)).toEqual(['{', ''])
+  expect((await Array.fromAsync(check(['[INFO] a'], ['{'], ['b']))).flat()).toHaveLength(3)
 })
 
 it('produce reports skipped lines and stray carriage returns, and keeps blank lines as tombstones', async () => {

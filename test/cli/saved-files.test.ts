@@ -14,7 +14,9 @@ it.each([
   ['queue add TOPIC -g g -f - --encoding utf-8', `\ufeff${CITY}`, /^$/, [CITY]],
   ['produce TOPIC - --encoding windows-1252', LEGACY, /^1 record/, [CITY]],
   ['produce TOPIC', LEGACY, /not UTF-8.*--encoding/, [LEGACY]],
-  ['produce TOPIC', '[\n1\n]\n', /indented JSON.*--array/, ['[', '1', ']']],
+  ['produce TOPIC', '[\n1\n]\n', /^error: .*indented JSON.*--array/, []],
+  ['produce TOPIC --encoding bytes', '[\n1\n]\n', /^3 records/, ['[', '1', ']']],
+  ['produce TOPIC', '{"topic":"a","partition":0,"offset":0,"value":"x"}\n', /^error: .*consume --json/, []],
   ['produce TOPIC --array', Buffer.from(`\ufeff${ARRAY}`, 'utf16le'), /^2 records/, [CITY, '{"n":9007199254740993}']],
   ['produce TOPIC --array', ARRAY.slice(0, -3), /not a JSON array/, []],
 ])('%s converts its input or names the problem (%#)', async (line, input, message, values) => {
