@@ -14,6 +14,7 @@ import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printOne, printRows, type Row, write } from '../terminal/output.ts'
 import { readSchemaFile, type SchemaFileFlags } from './schema-file.ts'
 import { importRegistry } from '../../schemas/registry-import.ts'
+import { findSubjects } from '../../schemas/topic-subjects.ts'
 import { startStatusLine } from '../terminal/progress.ts'
 
 interface Options extends GlobalOptions, SchemaFileFlags {
@@ -132,13 +133,20 @@ async function check(subject: string, path: string, options: Options): Promise<v
     const route = `/compatibility${subjectPath(subject)}/versions?verbose=true&normalize=${options.normalize === true}`
     const result = await registry.call<{ is_compatible: boolean; messages?: string[] }>('POST', route, body)
     const { is_compatible: compatible, messages: problems = [] } = result
-    if ((await registry.find('GET', `${subjectPath(subject)}/versions`)) === undefined)
-      note(`warning: the subject ${subject} has no version to compare with${await suggestion(registry, subject)}`)
+    if ((await registry.find('GET', `${subjectPath(subject)}/versions`)) === undefined) await checkNewSubject(registry, subject)
     if (!compatible) process.exitCode = EXIT.failed
     if (options.output !== 'table') return printOne({ subject, compatible, problems }, options.output)
     const lines = [`${path} is ${compatible ? 'compatible' : 'incompatible'} with ${subject}`, ...problems]
     await write(`${lines.map((line) => printable(line)).join('\n  ')}\n`)
   })
+}
+
+/** A subject's first version is compatible, but the name of a topic in place of its subject is a mistake. */
+async function checkNewSubject(registry: RegistryClient, subject: string): Promise<void> {
+  const problem = `the subject ${subject} has no version to compare with${await suggestion(registry, subject)}`
+  const { key, value } = await findSubjects(registry, subject)
+  if ((key ?? value) !== undefined) throw new TidemarkError('UNKNOWN_SCHEMA', problem)
+  note(`warning: ${problem}`)
 }
 
 /** The end of a message about a missing subject, which is often a topic name without its suffix. */

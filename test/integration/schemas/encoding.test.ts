@@ -213,9 +213,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await valuesOf('unions')).toEqual([long, long, long])
   })
 
-  it('suggests the subject for a mistyped one', async () => {
+  it('suggests the subject for a mistyped one, and fails the check of a topic name', async () => {
     await registry.register('orders-value', COUNT)
-    expect((await cli('schema check ordres-value - --type avro', COUNT.schema)).stderr).toContain('did you mean orders-value?')
+    const check = (subject: string) => cli(`schema check ${subject} - --type avro`, COUNT.schema)
+    expect(await check('ordres-value')).toMatchObject({ code: 0, stderr: matching(/did you mean orders-value\?/) })
+    expect(await check('orders')).toMatchObject({ code: 3, stdout: '', stderr: matching(/did you mean orders-value\?/) })
     expect((await cli('schema show orders')).stderr).toContain('did you mean orders-value?')
   })
 
