@@ -1,4 +1,4 @@
-/** A node's part in raising topics to the standard replication factor: the sizes that the controller needs, and the health warning. */
+/** A node's part in raising topics to the standard replication factor: the sizes that the controller needs, and the topics that lack replicas. */
 import { machineCount } from '../../controller/machines.ts'
 import { hasFewReplicas, hasUnexplainedReplica } from '../../controller/metadata/default-replicas.ts'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
@@ -6,8 +6,6 @@ import { isReassigning, responsibleNode, undrainedBrokers } from '../../controll
 import { topicsToRaise } from '../../controller/metadata/raise-replicas.ts'
 import { REPLICAS_USUAL } from '../../controller/metadata/topic-defaults.ts'
 import type { SpaceReport } from '../../protocol/gen/tidemark/v1/controller.ts'
-import type { Access } from '../access/access.ts'
-import { type HealthReason, listedWarnings } from '../telemetry/warnings.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionServices } from './services.ts'
 
@@ -27,21 +25,21 @@ export function spaceReportOf({ config, partitions, view }: FewReplicasDeps, spa
   return { spareBytes, partitions: [...copying, ...waiting.sort((a, b) => a.sizeBytes - b.sizeBytes).slice(0, REPORTED_MAX)] }
 }
 
-/** One node names the topics that the loss of a disk would destroy, although the cluster could protect them. */
-export function fewReplicasWarnings(access: Access, { config, view: { image } }: FewReplicasDeps): HealthReason[] {
+/** The topics that the loss of a disk could destroy, although the cluster is large enough. Only one node lists them. */
+export function topicsWithFewReplicas({ config, view: { image } }: FewReplicasDeps): TopicMetadata[] {
   if (responsibleNode(image) !== config.nodeId || machineCount(undrainedBrokers(image)) < REPLICAS_USUAL) return []
-  const topics = image.topics
-    .values()
-    .filter((topic) => (topic.hasDefaultReplicas ? topic.partitions.some(lacksCopies) : hasUnexplainedReplica(topic)))
-    .filter(({ name }) => access.allows('describe', 'topic', name))
-  return listedWarnings('TOO_FEW_REPLICAS', [...topics], messageOf, 'topics have too few replicas')
+  return [
+    ...image.topics
+      .values()
+      .filter((topic) => (topic.hasDefaultReplicas ? topic.partitions.some(lacksCopies) : hasUnexplainedReplica(topic))),
+  ]
 }
 
 function lacksCopies({ replicas, addingReplicas }: PartitionMetadata): boolean {
   return replicas.length - addingReplicas.length < REPLICAS_USUAL
 }
 
-function messageOf({ name, hasDefaultReplicas, partitions }: TopicMetadata): string {
+export function fewReplicasMessage({ name, hasDefaultReplicas, partitions }: TopicMetadata): string {
   if (!hasDefaultReplicas)
     return `topic ${name} has one replica, so one lost disk loses its records. Run \`tidemark cluster raise-replicas\`, or add \`${name} --keep\` if that is intended`
   return partitions.some(isReassigning)

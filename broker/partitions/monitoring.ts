@@ -6,7 +6,7 @@ import type { ThrottleDirection } from '../../controller/metadata/throttles.ts'
 import type { Access } from '../access/access.ts'
 import { labelled, type Metrics, unlabelled } from '../telemetry/metrics.ts'
 import { type HealthReason, listedWarnings } from '../telemetry/warnings.ts'
-import { fewReplicasWarnings } from './few-replicas.ts'
+import { fewReplicasMessage, topicsWithFewReplicas } from './few-replicas.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionServices } from './services.ts'
 
@@ -146,7 +146,11 @@ function offlinePartitionCount({ view }: PartitionServices): number {
 }
 
 export function healthWarnings(access: Access, broker: Pick<PartitionServices, 'config' | 'partitions' | 'view'>): HealthReason[] {
-  return [...partitionerWarnings(access, broker), ...fewReplicasWarnings(access, broker)]
+  const exposed = topicsWithFewReplicas(broker).filter(({ name }) => access.allows('describe', 'topic', name))
+  return [
+    ...partitionerWarnings(access, broker),
+    ...listedWarnings('TOO_FEW_REPLICAS', exposed, fewReplicasMessage, 'topics have too few replicas'),
+  ]
 }
 
 /** One warning for each compacted topic on this node whose writers use different partitioners. */

@@ -62,7 +62,12 @@ it('archive progress does not make the balancer look at the partitions', async (
 
 it.each([-1, 0, 1])('a snapshot that is encoded in steps has the usual bytes (%i records beyond a step)', (extra) => {
   const cluster = new Cluster('abc')
-  cluster.create(RECORDS_PER_STEP + extra - imageToSnapshot(cluster.image).records.length - 1, 1)
+  const recordCount = (): number => imageToSnapshot(cluster.image).records.length
+  const emptyCount = recordCount()
+  cluster.create(1, 1)
+  const recordsPerTopic = recordCount() - emptyCount - 1
+  cluster.create(RECORDS_PER_STEP + extra - recordCount() - recordsPerTopic, 1)
+  expect(recordCount()).toBe(RECORDS_PER_STEP + extra)
   const encoder = new SnapshotEncoder(lazySnapshot(cluster.image))
   if (extra >= 0) expect(encoder.step()).toBeUndefined()
   expect(Buffer.concat(encoder.step() ?? []).equals(MetadataSnapshot.encode(imageToSnapshot(cluster.image)).finish())).toBe(true)
