@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { flagsOf, knownOf } from '../../scripts/flags.ts'
 import { installed } from '../kafka-clients/install.ts'
 import { Program } from '../kafka-clients/program.ts'
-import { startAmqpCluster, startAmqpNode } from '../support/amqp-servers.ts'
+import { SECOND_VHOST, startAmqpCluster, startAmqpNode } from '../support/amqp-servers.ts'
 import { caFileIn } from '../support/secured-cluster.ts'
 import { amqplib, CLIENTS, QUICK_CLIENTS } from './clients.ts'
 import { checkCrashes } from './crashes.ts'
@@ -38,7 +38,7 @@ for (const client of clients) {
   if (names.length > 0 && !names.includes(name)) continue
   const program = await client.prepare(await installed({ ...client, name: `amqp-${name}` }), caFileIn(directory))
   // Two versions of a client use the same queue names.
-  const virtualHost = name.endsWith('-oldest') ? '/oldest' : ''
+  const virtualHost = name.endsWith('-oldest') ? `/${SECOND_VHOST}` : ''
   const commandFor = (urls: readonly string[]) => ['env', `AMQP_URLS=${urls.map((url) => url + virtualHost).join(' ')}`, ...program]
   console.log(`${name} (${version})`)
   for (const [topology, urls] of Object.entries(topologies))

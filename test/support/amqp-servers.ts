@@ -2,15 +2,20 @@
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect as connectAmqp } from 'amqplib'
-import { connect } from '../../client/index.ts'
+import { connect, type Tidemark } from '../../client/index.ts'
 import { freePort, NodeProcess } from './node-process.ts'
 import { ADMIN, authority, startSecuredCluster } from './secured-cluster.ts'
+
+/** Exists on every server, besides `/`. */
+export const SECOND_VHOST = 'second'
 
 /** Starts one node without authentication, and resolves with its URL. */
 export async function startAmqpNode(directory: string): Promise<string> {
   const node = new NodeProcess(await freePort(), join(directory, 'single'), [], { TIDEMARK_LIMITS_DISK_MIN_FREE: '0B' })
   supervise(node, join(directory, 'single.log'))
   await node.start()
+  await using tm = await connect(node.address)
+  await createVirtualHost(tm)
   return `amqp://${node.address}`
 }
 
@@ -25,10 +30,15 @@ export async function startAmqpCluster(directory: string): Promise<{ nodes: read
     { user: 'app', operation: 'all', group: '*' },
   ])
   const token = await tm.admin.users.createToken('app', 'amqp')
+  await createVirtualHost(tm)
   await tm.close()
   const urls = nodes.map(({ address }) => `amqps://token:${encodeURIComponent(token)}@${address}`)
   for (const url of urls) await untilAccepted(url)
   return { nodes, urls }
+}
+
+async function createVirtualHost({ admin }: Tidemark): Promise<void> {
+  await admin.amqp.declare({ kind: 'exchange', vhost: SECOND_VHOST, name: 'unused' })
 }
 
 function supervise(node: NodeProcess, logPath: string): void {

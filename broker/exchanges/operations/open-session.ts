@@ -1,4 +1,4 @@
-/** Opens a session for an authenticated connection. Every virtual host exists, as a prefix of resource names. */
+/** Opens a session for an authenticated connection. */
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { isRunning } from '../../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -8,17 +8,32 @@ import type { Exchanges, OpenSession } from '../exchanges.ts'
 import { SessionChannel } from '../session/channel.ts'
 import { Flow } from '../session/flow.ts'
 import { Scope } from '../session/scope.ts'
+import { hasVirtualHost } from '../virtual-hosts.ts'
 import type { Channel, ChannelEvents, Session, SessionEvents } from '../session-types.ts'
 import { ExchangeError } from './exchange-error.ts'
 
+/** `fallbackHost` replaces a virtual host that does not exist. */
 export async function openSession(
   context: RequestContext,
   { lazyExchanges }: { readonly lazyExchanges: LazyCoordinator<Exchanges> },
   virtualHost: string,
   events: SessionEvents,
+  fallbackHost?: string,
 ): Promise<Session> {
   if (!virtualHost.isWellFormed()) throw new ExchangeError('NOT_ALLOWED', 'the name of a virtual host must be UTF-8')
-  return new NodeSession(await loadExchanges(lazyExchanges), context, virtualHost, events)
+  const node = await loadExchanges(lazyExchanges)
+  const { view, config } = node.broker
+  if (virtualHost !== '/' && !node.broker.hasMetadataLease()) {
+    await node.topology.refresh()
+    node.broker.checkServing()
+  }
+  const selected = hasVirtualHost(view.image, virtualHost) ? virtualHost : fallbackHost
+  if (selected === undefined && !config.autoCreateTopics)
+    throw new ExchangeError(
+      'NOT_ALLOWED',
+      `vhost '${virtualHost}' not found; check the URL, or create it with \`tidemark amqp exchange declare NAME --vhost VHOST\``,
+    )
+  return new NodeSession(node, context, selected ?? virtualHost, events)
 }
 
 /** Throws unless this node can accept declarations. */

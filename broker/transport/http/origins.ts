@@ -103,7 +103,7 @@ function isOwnName(name: string, broker: Broker): boolean {
 }
 
 /** `name` must be in lower case. */
-export function isNodeName(name: string, { config, view }: Broker): boolean {
+function isNodeName(name: string, { config, view }: Broker): boolean {
   const { listen, advertise, voters } = config
   const known = [...listen, ...advertise, ...voters, ...view.image.nodes.values()].map(({ host }) => host.toLowerCase())
   return known.includes(name)

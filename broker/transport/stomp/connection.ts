@@ -7,7 +7,7 @@ import type { Timer } from '../../../runtime/runtime.ts'
 import { nextTurn } from '../../../runtime/turns.ts'
 import { ExchangeError } from '../../exchanges/operations/exchange-error.ts'
 import { openSession } from '../../exchanges/operations/open-session.ts'
-import type { Session } from '../../exchanges/session-types.ts'
+import type { Session, SessionEvents } from '../../exchanges/session-types.ts'
 import { ConnectionContext } from '../connection-context.ts'
 import { startHandshakeTimer } from '../handshake-timer.ts'
 import { SendBuffer } from '../send-buffer.ts'
@@ -16,7 +16,7 @@ import { socketWire, type Wire } from '../wire.ts'
 import { Commands } from './commands.ts'
 import { checkedName } from './destinations.ts'
 import { errorFrame, type Frame } from './frames.ts'
-import { authenticate, connectedFrame, type Handshake, isServerName, negotiate } from './handshake.ts'
+import { authenticate, connectedFrame, type Handshake, negotiate } from './handshake.ts'
 import { Input } from './input.ts'
 
 const HEARTBEAT = Buffer.from('\n')
@@ -110,17 +110,19 @@ export class StompConnection {
   async #connect(frame: Frame): Promise<void> {
     const { broker, socket } = this.#options
     const context = this.#context
-    const handshake = negotiate(frame, (name) => isServerName(name, this.#options))
+    const handshake = negotiate(frame)
     context.clientId = checkedName(frame.headers.get('client-id') ?? '') || undefined
     if (broker.guard !== undefined) context.access = await authenticate(broker.guard, context.peer, frame, this.#wire.loginReason)
-    this.#session = await openSession(context, broker, handshake.virtualHost, {
+    const events: SessionEvents = {
       blocked: (reason) => {
         this.#isBlocked = reason !== undefined
         // Deferred, because the session is in the middle of an operation.
         queueMicrotask(() => this.#process())
       },
       failed: (error) => this.#fail(error),
-    })
+    }
+    // Many clients send the name of the server or of its load balancer as `host`.
+    this.#session = await openSession(context, broker, handshake.virtualHost, events, '/')
     if (this.#isClosing) return this.#session.close()
     if (!socket.destroyed) this.#deadline.cancel()
     const sessionId = `session-${Buffer.from(broker.runtime.random.bytes(16)).toString('base64url')}`

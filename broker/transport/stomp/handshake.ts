@@ -1,11 +1,8 @@
 /** The content of `CONNECT` and `CONNECTED`: the version, the virtual host, heartbeats and credentials. */
-import { isIP } from 'node:net'
 import type { Access } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
 import { ExchangeError } from '../../exchanges/operations/exchange-error.ts'
-import { isNodeName } from '../http/origins.ts'
 import { admit, authorizationOf } from '../session-login.ts'
-import type { ConnectionOptions } from '../session-server.ts'
 import { checkedName } from './destinations.ts'
 import { encodeFrame, type Frame, malformed, quoted, VERSIONS } from './frames.ts'
 
@@ -19,7 +16,7 @@ export interface Handshake {
   readonly receiveMs: number
 }
 
-export function negotiate({ command, headers }: Frame, isServer: (name: string) => boolean): Handshake {
+export function negotiate({ command, headers }: Frame): Handshake {
   if (command !== 'CONNECT' && command !== 'STOMP')
     throw new ExchangeError('COMMAND_INVALID', `expected CONNECT, but received ${quoted(command)}`)
   const accepted = (headers.get('accept-version') ?? '1.0').split(/[ ,]/)
@@ -28,14 +25,7 @@ export function negotiate({ command, headers }: Frame, isServer: (name: string) 
   const intervals = /^ *(\d{1,9}), *(\d{1,9})$/.exec(headers.get('heart-beat') ?? '0,0')
   if (intervals === null) throw malformed('the header heart-beat must have two intervals in milliseconds, such as 10000,10000')
   const [receiveMs = 0, sendMs = 0] = intervals.slice(1).map((ms) => Number(ms) && Math.max(Number(ms), HEARTBEAT_MIN_MS))
-  const host = checkedName(headers.get('host')?.trimStart() || '/')
-  // Many clients send the server's address by default. Every virtual host exists, so they would silently get one of their own.
-  return { version, virtualHost: isServer(host.toLowerCase()) ? '/' : host, sendMs, receiveMs }
-}
-
-export function isServerName(name: string, { broker, socket }: ConnectionOptions): boolean {
-  const isTlsName = 'servername' in socket && typeof socket.servername === 'string' && socket.servername.toLowerCase() === name
-  return isTlsName || name === 'localhost' || isIP(name) !== 0 || isNodeName(name, broker)
+  return { version, virtualHost: checkedName(headers.get('host')?.trimStart() || '/'), sendMs, receiveMs }
 }
 
 /** If `loginReason` is set, neither a client certificate nor anonymous access is enough. */

@@ -42,7 +42,7 @@ export const stompTargets: readonly Target[] = [
       const frames = decode(input)
       must(isDeepStrictEqual(decode(input, 1 + (input.length % 13) + (input.length >> 8)), frames), 'chunk boundaries do not matter')
       for (const frame of frames)
-        if (frame.command === 'CONNECT') negotiate(frame, () => false)
+        if (frame.command === 'CONNECT') negotiate(frame)
         else translate(frame)
     },
   },

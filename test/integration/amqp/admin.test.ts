@@ -1,7 +1,9 @@
 /** Managing exchanges, queues and bindings with the library and with `apply`. */
 import { describe, expect, it } from 'vitest'
 import type { AmqpResource, Configuration } from '../../../client/index.ts'
-import { shareCluster, TOPOLOGIES } from '../topologies.ts'
+import { stompTo } from '../stomp/stomp-support.ts'
+import { OPEN_NODE, shareCluster, TOPOLOGIES } from '../topologies.ts'
+import { amqpTo, RawClient } from './amqp-support.ts'
 import { channelTo, collect, drain, send } from './channel-support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
@@ -13,6 +15,22 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await cluster().tm.admin.amqp.list()).toEqual({ exchanges: [], queues: [], bindings: [] })
     await cluster().tm.admin.export({ partial: true })
     expect(await (await cluster().fetch('/metrics')).text()).not.toContain('tidemark_exchange_')
+  })
+
+  it.each<AmqpResource>([
+    { kind: 'exchange', vhost: 'shop', name: 'events' },
+    { kind: 'queue', vhost: 'shop', name: 'orders' },
+    { kind: 'binding', vhost: 'shop', source: 'amq.topic', destination: 'amq.direct', destinationType: 'exchange' },
+  ])('a virtual host exists while it has a declared $kind', async (resource) => {
+    const stompError = async (): Promise<unknown> =>
+      (await stompTo(cluster(), { headers: { host: 'shop' } })).call('SEND', { destination: '/exchange/none' }).catch(String)
+    await cluster().tm.admin.amqp.declare(resource)
+    const connection = await amqpTo(cluster(), { node: cluster().nodes[1] ?? cluster().entry, vhost: 'shop' })
+    await (await connection.createChannel()).assertQueue('', { exclusive: true })
+    expect(await stompError()).toContain("in vhost 'shop'")
+    await cluster().tm.admin.amqp.delete(resource)
+    expect(await RawClient.open(cluster(), {}, 'shop').error()).toMatch(/^530 .*vhost 'shop' not found/)
+    expect(await stompError()).toContain("in vhost '/'")
   })
 
   it('declares resources that clients use, counts their messages on any node, and deletes them', async () => {
@@ -160,4 +178,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       for (const verb of ['declare', 'delete'] as const)
         await expect(amqp[verb]({ kind: 'binding', ...binding })).rejects.toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
   })
+})
+
+it('with auto_create_topics, AMQP can use any virtual host, and an unknown STOMP host still means /', async () => {
+  const cluster = await OPEN_NODE.deploy({ settings: { autoCreateTopics: true } })
+  await (await channelTo(cluster, { vhost: 'shop' })).assertQueue('orders')
+  await (await stompTo(cluster, { headers: { host: 'mq.example.com' } })).call('SEND', { destination: '/queue/orders' })
+  expect((await cluster.tm.admin.amqp.list()).queues.map(({ vhost }) => vhost)).toEqual(['/', 'shop'])
 })

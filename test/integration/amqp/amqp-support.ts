@@ -21,9 +21,10 @@ import type { Deployment, User } from '../topologies.ts'
 /** By default, connects to the entry node as the default user. */
 export function amqpTo(
   cluster: Deployment,
-  { node = cluster.entry, user = cluster.user }: { node?: TestNode; user?: User | undefined } = {},
+  { node = cluster.entry, user = cluster.user, vhost = '' }: { node?: TestNode; user?: User | undefined; vhost?: string } = {},
 ): Promise<ChannelModel> {
-  return amqpAt(user === undefined ? `amqp://${node.address}` : `amqps://token:${encodeURIComponent(user.token)}@${node.address}`)
+  const prefix = user === undefined ? 'amqp://' : `amqps://token:${encodeURIComponent(user.token)}@`
+  return amqpAt(`${prefix}${node.address}/${vhost}`)
 }
 
 export async function amqpAt(url: string, options: object = {}): Promise<ChannelModel> {
@@ -75,13 +76,13 @@ export class RawClient {
   }
 
   /** Sends the handshake and opens channel 1, without waiting for the replies. */
-  static open(cluster: Deployment, tune: Partial<Method<'connection.tune-ok'>> = {}): RawClient {
+  static open(cluster: Deployment, tune: Partial<Method<'connection.tune-ok'>> = {}, virtualHost = '/'): RawClient {
     const response = Buffer.from(`\0token\0${cluster.user?.token}`)
     return new RawClient(cluster).send(
       PROTOCOL_HEADER,
       method({ is: 'connection.start-ok', properties: CLIENT_PROPERTIES, mechanism: 'PLAIN', response, locale: '' }, 0),
       method({ is: 'connection.tune-ok', channelMax: 0, frameMax: 0, heartbeat: 0, ...tune }, 0),
-      method({ is: 'connection.open', virtualHost: '/', reserved: '', insist: false }, 0),
+      method({ is: 'connection.open', virtualHost, reserved: '', insist: false }, 0),
       method({ is: 'channel.open', reserved: '' }),
     )
   }

@@ -135,18 +135,6 @@ it('accepts a client certificate, except from a page that only the origin * allo
   await expect(stompAt(`wss://${node.address}`, { cert, key, origin: 'https://other.example' }).connect()).rejects.toThrow('cors_origins')
 })
 
-it('does not mistake the name of the server for a virtual host', async () => {
-  const [node] = (await guardedNodes(1)) as [TestNode]
-  await giveCertificate(node)
-  node.settings = { ...node.settings, advertise: [{ host: 'db1.localhost', port: node.port }] }
-  await node.start()
-  for (const [host, vhost] of Object.entries({ 'DB1.localhost': '/', 'balancer.example': '/', Shop: 'Shop' })) {
-    const client = stompAt(`tls://${node.address}`, { servername: 'balancer.example', rejectUnauthorized: false })
-    await client.connect({ host, login: ADMIN.user, passcode: ADMIN.password })
-    await expect(client.call('SEND', { destination: '/exchange/none' })).rejects.toThrow(`in vhost '${vhost}'`)
-  }
-})
-
 it('keeps the bytes that a paused socket has received before a reset', async () => {
   await using server = net.createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
