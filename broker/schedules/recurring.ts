@@ -48,7 +48,7 @@ export interface Schedule extends ScheduleDefinition {
 export interface ScheduleDescription extends Omit<Schedule, 'changeId' | 'owner'> {
   /** The owner's principal. Empty if there is no owner. */
   readonly owner: string
-  /** The reason why runs are being skipped, such as a missing permission of the owner. Empty if runs are allowed. */
+  /** The reason why runs are blocked, such as a missing permission of the owner. Empty if runs are allowed. */
   readonly blocked: string
   /** True if the key, value and headers are omitted because the caller may not read the topic. */
   readonly isRecordHidden: boolean
@@ -107,11 +107,6 @@ export function afterChange(
 export function afterRun(current: Schedule, nowMs: number, nextRun: NextRun): ScheduleStep {
   const runMs = current.nextMs ?? nowMs
   return { schedule: { ...current, lastMs: runMs, nextMs: nextRun(current.cron, current.zone, Math.max(nowMs, runMs)) }, runMs }
-}
-
-/** Returns the schedule's state after skipping a due run that the owner is not authorized to write. The run is not repeated later. */
-export function afterSkip(current: Schedule, nowMs: number, nextRun: NextRun): ScheduleStep {
-  return { schedule: { ...current, nextMs: nextRun(current.cron, current.zone, Math.max(nowMs, current.nextMs ?? nowMs)) } }
 }
 
 /** The record that a run writes to the topic. */

@@ -79,14 +79,14 @@ export function authorizeRun(node: Node, schedule: Schedule): boolean {
   return owner === undefined || (!isRevoked(node, owner) && accessOf(node, owner).refusal('write', 'topic', topic) === undefined)
 }
 
-/** The reason why the schedule's runs are skipped, or undefined if they are not. */
+/** The reason why the schedule's runs are blocked, or undefined if they are not. */
 export function blockedReason(node: Node, schedule: Schedule): string | undefined {
   const { topic } = schedule
   return ownerProblem(node, schedule) ?? (node.view.image.topics.has(topic) ? undefined : `topic ${topic} does not exist`)
 }
 
 /** Returns why the owner may not write the schedule's runs, or undefined if the owner may. */
-export function ownerProblem(node: Node, { owner, topic }: Schedule): string | undefined {
+function ownerProblem(node: Node, { owner, topic }: Schedule): string | undefined {
   const block = owner && ownerBlockOf(accessOf(node, owner), isRevoked(node, owner), [['write', 'topic', topic]])
   if (block === undefined) return undefined
   return block.missing === undefined

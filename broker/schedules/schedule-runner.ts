@@ -2,8 +2,8 @@
  * Runs the schedules of one partition of `__scheduled`. Each run is stored as a delayed record that is already due. That record is written
  * in the same batch as the schedule's next run time, so a failure can neither lose nor duplicate the run.
  *
- * Runs that were missed while the partition had no leader are replaced by a single run. A run that the owner is not authorized to write is
- * skipped.
+ * A run stays due while the partition has no leader, the topic is missing or the owner is not authorized. It then replaces all the runs
+ * that were missed.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nextTurn } from '../../runtime/turns.ts'
@@ -16,7 +16,6 @@ import { ambiguityOf } from './cron-ambiguity.ts'
 import {
   afterChange,
   afterRun,
-  afterSkip,
   type NextRun,
   recordOf,
   type Schedule,
@@ -24,7 +23,7 @@ import {
   type ScheduleDescription,
   type ScheduleStep,
 } from './recurring.ts'
-import { authorizeChange, authorizeRun, blockedReason, checkTakeover, describeSchedule, ownerFor, ownerProblem } from './schedule-access.ts'
+import { authorizeChange, authorizeRun, blockedReason, checkTakeover, describeSchedule, ownerFor } from './schedule-access.ts'
 import { encodeSchedule } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import { SCHEDULES_MAX } from './shard-limits.ts'
@@ -68,8 +67,10 @@ export class ScheduleRunner {
   readonly #runError: LastingError
   #schedules = new Map<string, Schedule>()
   #memoryBytes = 0
-  /** The names of the schedules for which `schedule.blocked` has been logged, because their owner may not write. */
+  /** The names of the schedules for which `schedule.blocked` has been logged. */
   readonly #blocked = new Set<string>()
+  /** The names of the blocked schedules with a due run. Only a change of the schedule or of the metadata can unblock one. */
+  readonly #held = new Set<string>()
   readonly #unsubscribe: () => void
   #isRunning = false
 
@@ -84,6 +85,9 @@ export class ScheduleRunner {
     )
     this.#unsubscribe = broker.view.subscribe((_, { changedAccess }) => {
       if (changedAccess.length > 0) for (const schedule of this.#schedules.values()) this.#logStatus(schedule)
+      if (this.#held.size === 0) return
+      this.#held.clear()
+      this.#setAlarm(RETRY_MS)
     })
   }
 
@@ -152,10 +156,10 @@ export class ScheduleRunner {
     return this.#memoryBytes
   }
 
-  /** The earliest next run. Infinity if there is none. */
+  /** The earliest next run that is not held. Infinity if there is none. */
   get nextRunMs(): number {
     let nextMs = Number.POSITIVE_INFINITY
-    for (const schedule of this.#schedules.values()) nextMs = Math.min(nextMs, schedule.nextMs ?? nextMs)
+    for (const schedule of this.#unheld()) nextMs = Math.min(nextMs, schedule.nextMs ?? nextMs)
     return nextMs
   }
 
@@ -165,7 +169,7 @@ export class ScheduleRunner {
       const { nextRun } = await loadCron()
       const runs: Promise<void>[] = []
       for (let runMs = this.nextRunMs; runMs <= untilMs && runs.length < RUNS_AHEAD_MAX; runMs = this.nextRunMs)
-        for (const schedule of this.#schedules.values()) if (schedule.nextMs === runMs) runs.push(this.#run(schedule, runMs, nextRun))
+        for (const schedule of this.#unheld()) if (schedule.nextMs === runMs) runs.push(this.#run(schedule, runMs, nextRun))
       await Promise.all(runs)
       await nextTurn(this.#broker.runtime.timers)
     }
@@ -181,6 +185,10 @@ export class ScheduleRunner {
     this.#unsubscribe()
   }
 
+  #unheld(): Iterable<Schedule> {
+    return this.#held.size === 0 ? this.#schedules.values() : this.#schedules.values().filter(({ name }) => !this.#held.has(name))
+  }
+
   /** Runs all schedules that are due, and sets the alarm for the next run. Never rejects. */
   async #runDue(): Promise<void> {
     if (this.#isRunning) return
@@ -188,7 +196,7 @@ export class ScheduleRunner {
     try {
       const { nextRun } = await loadCron()
       const nowMs = this.#host.nowMs()
-      const due = [...this.#schedules.values()].filter(({ nextMs }) => nextMs !== undefined && nextMs <= nowMs)
+      const due = [...this.#unheld()].filter(({ nextMs }) => nextMs !== undefined && nextMs <= nowMs)
       await Promise.all(due.map((schedule) => this.#run(schedule, nowMs, nextRun)))
       this.#runError.clear()
     } catch (caught) {
@@ -202,14 +210,14 @@ export class ScheduleRunner {
   }
 
   /**
-   * Runs one due schedule, or skips the run if the owner is not authorized. The method is async so that a synchronous error becomes a
+   * Runs one due schedule, or holds its run if it is blocked. The method is async so that a synchronous error becomes a
    * rejection, and does not prevent other schedules from running.
    */
   async #run(schedule: Schedule, nowMs: number, nextRun: NextRun): Promise<void> {
-    const { name, topic } = schedule
-    if (this.#topicIdOf(schedule) === undefined) this.#broker.runtime.log.warn('schedule.no-topic', { schedule: name, topic })
-    const transition = authorizeRun(this.#broker, schedule) ? afterRun : afterSkip
-    await this.#applyStep(name, transition(schedule, nowMs, nextRun))
+    if (authorizeRun(this.#broker, schedule) && this.#topicIdOf(schedule) !== undefined)
+      return this.#applyStep(schedule.name, afterRun(schedule, nowMs, nextRun))
+    this.#held.add(schedule.name)
+    this.#logStatus(schedule)
   }
 
   /** Stores a schedule's new state together with its run, if any. Resolves when the write is committed. */
@@ -221,6 +229,7 @@ export class ScheduleRunner {
         : { ...recordOf(schedule, topicId, runMs), dueMs: runMs }
     const committed = this.#host.writeSchedule(encodeSchedule(name, schedule), run)
     this.#memoryBytes += memoryOf(schedule) - memoryOf(this.#schedules.get(name))
+    this.#held.delete(name)
     if (schedule === undefined) {
       this.#schedules.delete(name)
       this.#blocked.delete(name)
@@ -232,11 +241,11 @@ export class ScheduleRunner {
     await committed
   }
 
-  /** Logs when a schedule's owner loses or regains the authorization to run it. */
+  /** Logs when a schedule becomes blocked or unblocked. */
   #logStatus(schedule: Schedule): void {
     const { log } = this.#broker.runtime
     const { name, topic, owner } = schedule
-    const reason = ownerProblem(this.#broker, schedule)
+    const reason = blockedReason(this.#broker, schedule)
     if (reason === undefined) {
       if (this.#blocked.delete(name)) log.info('schedule.unblocked', { schedule: name, topic, owner: owner?.principal })
     } else if (!this.#blocked.has(name)) {

@@ -41,7 +41,7 @@ export interface ScheduleDescription {
    */
   readonly owner: string | undefined
   /**
-   * The reason why the schedule is skipping its runs, which happens when the owner's permission or credential was revoked, or the topic
+   * The reason why the schedule cannot run, which happens when the owner's permission or credential was revoked, or the topic
    * does not exist. Undefined if the schedule is not blocked.
    */
   readonly blocked: string | undefined

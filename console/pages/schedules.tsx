@@ -88,7 +88,7 @@ export function Schedules({ searchText }: { readonly searchText: string }) {
         .filter(({ blocked }) => blocked)
         .map(({ name, blocked }) => (
           <p class="notice bad" key={name}>
-            Schedule {name} skips its runs: {blocked}.
+            Schedule {name} is blocked: {blocked}.
           </p>
         ))}
       {value.schedules.some(({ owner }) => !owner) && (

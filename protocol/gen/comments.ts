@@ -1184,7 +1184,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.Schedule.next_ms": "The time of the next run, in milliseconds since 1970. Absent if the schedule is paused or has no future runs.",
  "tidemark.v1.Schedule.last_ms": "The scheduled time of the last run. Absent if the schedule has not run yet.",
  "tidemark.v1.Schedule.owner": "The principal whose permissions the schedule writes with, such as User:billing. Empty if the schedule was created before all nodes supported owners. Such a schedule writes without a permission check until SCHEDULE_ACTION_ADOPT gives it an owner.",
- "tidemark.v1.Schedule.blocked": "Why the schedule is skipping its runs: the owner's permission or credential was revoked, or the topic does not exist. Empty if the schedule is not blocked.",
+ "tidemark.v1.Schedule.blocked": "Why the schedule cannot run: the owner's permission or credential was revoked, or the topic does not exist. Empty if the schedule is not blocked.",
  "tidemark.v1.Schedule.record_hidden": "`record` is omitted because the caller may not read the topic.",
  "tidemark.v1.CreateScheduleRequest": "The schedule to create.",
  "tidemark.v1.CreateScheduleRequest.schedule": "The new schedule. Its `paused` field and all later fields are ignored. The caller becomes the owner.",

@@ -1,13 +1,6 @@
 import { expect, it } from 'vitest'
 import { nextRun } from '../../../broker/schedules/cron.ts'
-import {
-  afterChange,
-  afterRun,
-  afterSkip,
-  type Schedule,
-  type ScheduleDefinition,
-  type ScheduleStep,
-} from '../../../broker/schedules/recurring.ts'
+import { afterChange, afterRun, type Schedule, type ScheduleDefinition, type ScheduleStep } from '../../../broker/schedules/recurring.ts'
 
 const HOUR = 3_600_000
 
@@ -86,13 +79,6 @@ it.each([
   expect(() => create({ ...NIGHTLY, cron, zone }, Date.parse('2027-01-01'))).toThrow(
     expect.objectContaining({ code, outcome: 'failed', message: expect.stringMatching(message) as string }),
   )
-})
-
-it('a skipped run is not caught up, and does not count as the last run', () => {
-  const schedule = created(Date.parse('2027-06-01T12:00:00Z'))
-  expect(afterSkip(schedule, schedule.nextMs as number, nextRun)).toEqual({
-    schedule: { ...schedule, nextMs: Date.parse('2027-06-03T01:00:00Z') },
-  })
 })
 
 it('creating an identical schedule adopts it, unless it belongs to another user', () => {

@@ -45,7 +45,7 @@ it('flags schedules that are blocked or have no owner, and adopts them', async (
   await page.getByLabel('User').fill(ADMIN.user)
   await page.getByLabel('Password').fill(ADMIN.password)
   await page.getByRole('button', { name: 'Log in' }).click()
-  await page.getByText('Schedule orphan skips its runs: its owner User:ann was deleted').waitFor()
+  await page.getByText('Schedule orphan is blocked: its owner User:ann was deleted').waitFor()
   await page.getByRole('row', { name: /^orphan .* blocked User:ann/ }).waitFor()
   await page
     .getByRole('row', { name: /^legacy .* no owner/ })

@@ -107,7 +107,8 @@ export const SCHEDULE: Feature = {
     // `runNow` writes with the permissions of its caller, so let a real run become due instead.
     await admin.apply({ schedules: { [name]: { cron: '* * * * * *', to: target, value } } })
     const { next = 0 } = await scheduleOf(scene)
-    await expect.poll(async () => (await scheduleOf(scene)).next, { interval: 50 }).toBeGreaterThan(next)
+    await expect.poll(() => Date.now(), { interval: 50 }).toBeGreaterThan(next + 200)
+    expect(await scheduleOf(scene)).toMatchObject({ next })
     return admin.apply({ schedules: { [name]: { cron: RARELY, to: target, value } } })
   },
   delivered: targetValues,

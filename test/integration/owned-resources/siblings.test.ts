@@ -67,7 +67,7 @@ describe('the name is in use', () => {
 })
 
 describe('the owner is deleted', () => {
-  // The records of a route and a webhook wait in their source. A schedule skips its runs.
+  // The records of a route and a webhook wait in their source. The schedule's run is dropped, because `offer` changes its times.
   it.each([
     { ...ROUTE, code: 'ROUTE_BLOCKED', afterwards: ['first', 'second'], redirection: 'cannot be changed' },
     { ...WEBHOOK, code: 'WEBHOOK_BLOCKED', afterwards: ['first', 'second'], redirection: '--take-ownership' },

@@ -21,12 +21,12 @@ function watch({ admin }: Deployment, name: string) {
       const { last = 0 } = await current()
       await poll(async () => (await current()).last).toBeGreaterThan(last)
     },
-    /** Waits until the schedule is blocked for `reason` and has skipped a run. Resolves with the time of the skipped run. */
-    async skips(reason: string): Promise<number> {
+    /** Waits until the schedule is blocked for `reason` and has missed two runs. Resolves with the time of the first. */
+    async waits(reason: string): Promise<number> {
       await poll(async () => (await current()).blocked).toContain(reason)
-      const { last, next = 0 } = await current()
-      await poll(async () => (await current()).next).toBeGreaterThan(next)
-      expect((await current()).last).toBe(last)
+      await poll(async () => Date.now() - ((await current()).next ?? Number.NaN)).toBeGreaterThan(1200)
+      const { last = 0, next = 0 } = await current()
+      expect(last).toBeLessThan(next)
       return next
     },
   }
@@ -56,9 +56,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await cluster.admin.admin.schedules.adopt('s')
     expect(await cluster.tm.admin.schedules.list()).toMatchObject([{ owner: adopter, raw: Buffer.from('pay') }])
   })
+
+  it('a schedule catches up once its topic exists again, unless it was paused', async () => {
+    const cluster = await deploy()
+    const { schedules } = cluster.tm.admin
+    await cluster.createTopic('payouts', { partitions: 1 })
+    for (const name of ['paused', 'tick']) await schedules.create(name, { ...EVERY_SECOND, value: name })
+    await cluster.admin.admin.deleteTopic('payouts')
+    const missedMs = await watch(cluster, 'tick').waits('topic payouts does not exist')
+    await schedules.pause('paused')
+    await schedules.resume('paused')
+    await cluster.createTopic('payouts', { partitions: 1 })
+    expect(await runTimes(cluster.admin, 'tick', missedMs)).toEqual([missedMs, expect.toSatisfy((ms) => ms > missedMs + 1000)])
+    expect((await runTimes(cluster.admin, 'paused', 0))[0]).toBeGreaterThan(missedMs + 1000)
+  })
 })
 
-it('a schedule skips its runs while its owner lacks the permission, and until it is adopted once the owner is deleted', async () => {
+it('a schedule waits while its owner lacks the permission, and until it is adopted once the owner is deleted', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   const { admin } = cluster.admin
   await cluster.createTopic('payouts', { partitions: 1 })
@@ -70,15 +84,16 @@ it('a schedule skips its runs while its owner lacks the permission, and until it
   await tick.runs()
 
   await admin.rules.remove([{ user: 'ann', resource: { topic: 'payouts' } }])
-  const skippedMs = await tick.skips('its owner User:ann may not write to topic payouts')
+  const missedMs = await tick.waits('its owner User:ann may not write to topic payouts')
   await admin.rules.add([{ ...WRITE, user: 'ann' }])
   await tick.runs()
-  expect(await runTimes(cluster.admin, 'tick', skippedMs)).not.toContain(skippedMs)
+  const times = await runTimes(cluster.admin, 'tick', missedMs)
+  expect(times.filter((ms) => ms >= missedMs && ms <= missedMs + 1000)).toEqual([missedMs])
 
   await admin.rules.add([{ ...WRITE, user: '*' }])
   await ann.producer().send('later', { value: 'accepted', delay: '1s' })
   await admin.users.delete('ann')
-  await tick.skips('its owner User:ann was deleted')
+  await tick.waits('its owner User:ann was deleted')
   expect((await arrivals(cluster.admin, 'later', 1)).map(({ value }) => String(value))).toEqual(['accepted'])
   const { last = 0 } = await tick.current()
   await admin.schedules.runNow('tick')
@@ -113,10 +128,10 @@ it('a schedule depends on the credential it was last created with, also after a 
   }
 
   await users.deleteToken('ann', 'test')
-  await watch(cluster, 'by-token').skips('the password or token it was set up with was revoked')
+  await watch(cluster, 'by-token').waits('the password or token it was set up with was revoked')
   await watch(cluster, 'by-password').runs()
   await users.setPassword('ann', 'the second password')
-  await watch(cluster, 'by-password').skips('was revoked')
+  await watch(cluster, 'by-password').waits('was revoked')
   expect(events).toContainEqual(expect.stringMatching(/^schedule\.blocked .*"by-token".*"User:ann"/))
 
   for (const node of cluster.nodes) node.aheadMs = 700_000

@@ -215,7 +215,7 @@ export interface Schedule {
    */
   owner: string;
   /**
-   * Why the schedule is skipping its runs: the owner's permission or credential was revoked, or the topic does not exist. Empty if the
+   * Why the schedule cannot run: the owner's permission or credential was revoked, or the topic does not exist. Empty if the
    * schedule is not blocked.
    */
   blocked: string;
