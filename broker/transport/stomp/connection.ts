@@ -27,7 +27,7 @@ const FRAMES_PER_TURN = 1000
 /** How long a client has to read the last frames. */
 const CLOSE_GRACE_MS = 5000
 
-/** How long the frames of a client that has disconnected are still handled. */
+/** After this time, the remaining frames of a client that has disconnected must fit into the receive budget. */
 const DRAIN_MS = 30_000
 
 export class StompConnection {
@@ -61,12 +61,14 @@ export class StompConnection {
     this.#context = new ConnectionContext(socket, listenerIndex, broker)
     this.#input = new Input(wire, readBudget, failed)
     this.#output = new SendBuffer(socket, broker, { writable, sent: () => this.#next && this.#process(), failed })
-    this.#deadline = this.#failAfter(handshakeTimeoutMs, 'the handshake')
+    this.#deadline = startHandshakeTimer(broker.runtime.timers, handshakeTimeoutMs, () =>
+      failed(new ExchangeError('CONNECTION_FORCED', `the handshake took more than ${handshakeTimeoutMs / 1000} s`)),
+    )
     socket.setKeepAlive(true, keepaliveIntervalMs)
     socket.on('close', () => {
       writable(false)
       this.#deadline.cancel()
-      if (!this.#isClosing) this.#deadline = this.#failAfter(DRAIN_MS, 'handling the last frames')
+      if (!this.#isClosing) this.#deadline = broker.runtime.timers.after(DRAIN_MS, () => this.#retainInput())
     })
     wire.listen({
       received: (chunk) => {
@@ -156,7 +158,11 @@ export class StompConnection {
   /** Combines the frames of one turn into one write. */
   #send(frame: Buffer, isReply = true): void {
     const { broker, socket } = this.#options
-    if (!socket.writable) return this.#session?.setWritable(false)
+    if (!socket.writable) {
+      // The next frame may be waiting for this reply to leave.
+      if (isReply) queueMicrotask(() => this.#next && this.#process())
+      return this.#session?.setWritable(false)
+    }
     if (socket.writableCorked === 0) {
       socket.cork()
       broker.runtime.timers.nextTurn(() => socket.uncork())
@@ -164,9 +170,8 @@ export class StompConnection {
     this.#output.add(frame.length, isReply ? frame.length : 0, (sent) => this.#wire.write(frame, sent))
   }
 
-  #failAfter(ms: number, activity: string): Timer {
-    const fail = (): void => this.#fail(new ExchangeError('CONNECTION_FORCED', `${activity} took more than ${ms / 1000} s`))
-    return startHandshakeTimer(this.#options.broker.runtime.timers, ms, fail)
+  #retainInput(): void {
+    if (!this.#input.retain()) this.#fail(new ExchangeError('RESOURCE_ERROR', 'there is no memory for the frames of a disconnected client'))
   }
 
   #fail(thrown: unknown, receipt?: string): void {

@@ -1,4 +1,5 @@
 /** The receiving side of a connection: buffers its frames within the budget that all connections share. */
+import { SMALL_FRAME_BYTES } from '../../../protocol/grpc/frame-reader.ts'
 import { type ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
 import type { Wire } from '../wire.ts'
 import { FRAME_BYTES_MAX, FrameDecoder, HEAD_BYTES_MAX, malformed } from './frames.ts'
@@ -10,6 +11,7 @@ export class Input {
   readonly #budget: ReceiveBudget
   readonly #share: ReceiveShare
   #stopWaiting: (() => void) | undefined
+  #isRetained = false
 
   constructor(wire: Wire, budget: ReceiveBudget, evicted: (error: unknown) => void) {
     this.#wire = wire
@@ -33,8 +35,19 @@ export class Input {
   /** The client does not count as stalled meanwhile. */
   pause(): void {
     this.#stopWaiting?.()
-    this.#budget.exempt(this.#share)
+    if (!this.#isRetained) this.#budget.exempt(this.#share)
     this.#setReading(false)
+  }
+
+  /**
+   * Charges the remaining frames of a closed socket, which no connection limit covers, and returns whether they fit. Like a stalled
+   * request, they are evicted if other requests need the memory.
+   */
+  retain(): boolean {
+    // The budget does not count smaller sizes.
+    const size = Math.max(this.frames.bufferedBytes, this.#share.size, SMALL_FRAME_BYTES + 1)
+    this.#isRetained = this.#budget.tryGrow(this.#share, size, size)
+    return this.#isRetained
   }
 
   close(): void {
