@@ -1,13 +1,16 @@
 /** The state of the exchanges on one node. It is loaded by the first session, or when the metadata has a queue. */
 import type { MetadataDelta, MetadataImage } from '../../controller/metadata/image.ts'
 import { responsibleNode } from '../../controller/metadata/lookup.ts'
-import { findQueue, isRunning } from '../../controller/metadata/topology-lookup.ts'
+import { consumersOf, findQueue, isRunning } from '../../controller/metadata/topology-lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { StoredQueue } from '../../protocol/gen/tidemark/v1/topology.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { ExchangeError } from './operations/exchange-error.ts'
 import { homeOf, LiveQueue, type QueueHost } from './queue/live-queue.ts'
 import { Replies } from './replies.ts'
 import { type ExchangeDeps, Usage } from './services.ts'
+import { MemoryStore } from './stores/memory-store.ts'
+import { STUCK_MS } from './stores/store.ts'
 import { TopologyClient } from './topology-client.ts'
 
 const TICK_MS = 1000
@@ -128,7 +131,7 @@ export class Exchanges implements QueueHost {
     this.#isCleaning = false
   }
 
-  /** Starts to remove the expired queues, and the entries whose session, node or topic is gone. */
+  /** Starts to remove the expired and stuck queues, and the entries whose session, node or topic is gone. */
   *#removals(): Generator<Promise<void>> {
     const { image } = this.broker.view
     const { nodeId } = this.broker.config
@@ -140,10 +143,24 @@ export class Exchanges implements QueueHost {
       if (hasLostSession || (isResponsible && findQueue(image, value.resource) === undefined))
         yield this.topology.remove({ $case: 'queue', value })
       else if (queue !== undefined && isExpired()) yield queue.deletion.deleteIf('expired', true, isExpired)
+      else if (queue?.store instanceof MemoryStore && queue.store.isStuck && hasSubscriber(image, value)) yield this.#closeSubscriber(queue)
     }
     for (const consumers of image.topology.consumers.values())
       for (const value of consumers.values())
         if (value.node?.nodeId === nodeId ? !this.consumerIds.has(value.id) : isResponsible && !isRunning(image, value.node))
           yield this.topology.remove({ $case: 'consumer', value })
   }
+
+  /** Closes the connection of an exclusive queue. The removal cancels the consumers of any other. */
+  #closeSubscriber({ stored, subject }: LiveQueue): Promise<void> {
+    const reason = `${subject.name} is deleted, because it is full and none of its messages was consumed for ${STUCK_MS / 1000} s`
+    this.broker.runtime.log.warn('exchange.subscriber-closed', { reason })
+    this.sessions.get(stored.session)?.fail(new ExchangeError('RESOURCE_ERROR', reason))
+    return this.topology.remove({ $case: 'queue', value: stored })
+  }
+}
+
+/** Whether a temporary queue would end with its current clients, who are notified of its deletion. Any other may be awaiting its consumers. */
+function hasSubscriber(image: MetadataImage, { session, autoDelete, resource }: StoredQueue): boolean {
+  return session !== '' || (autoDelete && consumersOf(image, resource).length > 0)
 }

@@ -58,9 +58,9 @@ export function healthWarnings(access: Access, { lazyExchanges }: ExchangeMonito
   const warnings = resourceWarnings(access, QUEUES, [...lazyExchanges.loaded.queues.values()], {
     TEMPORARY_QUEUE_FULL: ({ store }) =>
       store instanceof MemoryStore && store.wasRecentlyFull
-        ? 'is refusing messages for lack of memory; consume faster, make it durable, or raise limits.state_memory'
+        ? 'is blocking its publishers for lack of memory; consume faster, make it durable, or raise limits.state_memory'
         : undefined,
   })
-  const message = `unwritten messages block ${blockedCount} of the AMQP and STOMP connections; check for full backlogs and offline partitions`
+  const message = `unwritten messages block ${blockedCount} of the AMQP and STOMP connections; check for full queues, full backlogs and offline partitions`
   return blockedCount === 0 ? warnings : [...warnings, { code: 'PUBLISHERS_BLOCKED', message }]
 }

@@ -405,7 +405,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A temporary AMQP queue is refusing messages."
+          summary: "A full temporary AMQP queue is blocking its publishers."
           runbook_url: "{{ $externalLabels.tidemark_docs_url }}docs/operations/application-alerts.md#full-temporary-queue"
 
       - alert: TidemarkPublishersBlocked

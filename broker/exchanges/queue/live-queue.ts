@@ -24,6 +24,7 @@ import { deadLetterOf } from './dead-letters.ts'
 import { Deletion } from './deletion.ts'
 import { Dispatcher } from './dispatcher.ts'
 import { type Lease, Leases, type Taken } from './leases.ts'
+import { type Append, MemoryWait } from './memory-wait.ts'
 import { type DeathReason, expiryOf, type QueueParts } from './queue-parts.ts'
 import { Upkeep } from './upkeep.ts'
 
@@ -38,11 +39,6 @@ export interface QueueHost {
   readonly usage: Usage
   readonly topology: TopologyClient
   queueOf(stored: StoredQueue): LiveQueue
-}
-
-interface Append {
-  readonly message: QueuedMessage
-  readonly done: (result: AppendResult) => void
 }
 
 export function homeOf({ view }: ExchangeDeps, { node, resource }: StoredQueue): number | undefined {
@@ -63,6 +59,8 @@ export class LiveQueue implements QueueParts {
   /** The consumers have their own worker, so that their long poll does not delay `get` and the upkeep. */
   readonly #consumerLeases: Leases
   readonly #leases: Leases
+  /** Undefined for a durable queue. */
+  readonly #memoryWait: MemoryWait | undefined
   readonly #appends = new Batcher<Append, void>((appends) => this.#write(appends))
   readonly #reviews = new Batcher<boolean, QueueHomeResponse>((uses) =>
     this.#callHome({ $case: 'review', value: { isUse: uses.includes(true) } }),
@@ -84,6 +82,7 @@ export class LiveQueue implements QueueParts {
     if (stored.node === undefined) this.store = new DurableStore(broker, stored, signal)
     else if (stored.node.nodeId === broker.config.nodeId) this.store = new MemoryStore(broker, host.usage, signal)
     else this.store = remoteStore(broker, (call, retryMs) => this.#callHome(call, retryMs))
+    this.#memoryWait = stored.node && new MemoryWait(this, this.store)
     this.#leases = new Leases(broker, this.store, signal)
     this.#consumerLeases = new Leases(broker, this.store, signal)
     this.dispatcher = new Dispatcher(this, this.#consumerLeases)
@@ -101,8 +100,10 @@ export class LiveQueue implements QueueParts {
   }
 
   /** Messages are stored in the order of the calls. */
-  append(message: QueuedMessage, done: Append['done']): void {
-    void this.#appends.add({ message, done }, memoryOf(message))
+  append(message: QueuedMessage, done: Append['done'], isDeadLetter = false): void {
+    const append = { message, isDeadLetter, done }
+    this.#memoryWait?.enqueued(append)
+    void this.#appends.add(append, memoryOf(message))
   }
 
   /** Counts the ready messages. `isUse` restarts the period of `x-expires`. */
@@ -200,18 +201,19 @@ export class LiveQueue implements QueueParts {
     this.#abort.abort(reason ?? new TidemarkError('UNKNOWN_TOPIC', `no ${this.subject.name}`))
   }
 
-  async #write(appends: readonly Append[]): Promise<void> {
+  async #write(batch: readonly Append[]): Promise<void> {
+    const appends = this.#memoryWait?.started(batch) ?? batch
     const { ttlMs, lengthMax, rejectsPublish, deadLetterExchange } = this.options
     const messages = appends.map(({ message }) => message)
     let results: AppendResult[]
     try {
-      const room = rejectsPublish ? await this.#roomFor(messages.length) : messages.length
-      results = await this.store.append(messages.slice(0, Math.max(0, room)))
+      const room = rejectsPublish ? Math.max(0, await this.#roomFor(messages.length)) : messages.length
+      results = await (this.#memoryWait?.append(appends.slice(0, room)) ?? this.store.append(messages.slice(0, room)))
     } catch (error) {
       results = messages.map(() => TidemarkError.from(error))
     }
     // The home may have seen a deletion first. The messages then count as deleted with the queue.
-    if (!this.signal.aborted && results.some((result) => typeof result !== 'string')) await this.broker.catchUp.sync()
+    if (!this.signal.aborted && results.some((result) => result instanceof TidemarkError)) await this.broker.catchUp.sync()
     const kept = this.deletion.mayBePending('empty') ? await this.#keepMessages() : 'stored'
     for (const [at, { done }] of appends.entries()) done(kept !== 'stored' || this.#isDeleted ? kept : (results[at] ?? 'full'))
     const mayExpire = deadLetterExchange !== undefined && messages.some((message) => Number.isFinite(message.ttlMs ?? ttlMs))
@@ -250,7 +252,7 @@ export class LiveQueue implements QueueParts {
     for (const [target] of targets) access.check('write', 'topic', target.resource)
     const results = await Promise.all(
       targets.map(
-        ([target, delayMs]) => new Promise<AppendResult>((done) => this.#host.queueOf(target).append({ ...letter, delayMs }, done)),
+        ([target, delayMs]) => new Promise<AppendResult>((done) => this.#host.queueOf(target).append({ ...letter, delayMs }, done, true)),
       ),
     )
     for (const result of results) if (typeof result !== 'string') throw result

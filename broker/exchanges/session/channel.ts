@@ -36,7 +36,9 @@ export class SessionChannel implements types.Channel {
       cancelled: (tag) => open()?.cancelled(tag),
       failed: (error) => {
         scope.recordError(error)
-        open()?.failed(error)
+        // A client that is closing the channel must still learn that a full queue has refused its messages.
+        const listener = error.code === 'RESOURCE_ERROR' ? events : open()
+        listener?.failed(error)
       },
     }
     this.#scope = scope

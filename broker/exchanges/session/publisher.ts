@@ -121,7 +121,7 @@ export class Publisher {
       if (typeof result === 'string') return confirm?.(result === 'stored')
       // A negative confirmation cannot state a reason, so it is used only if publishing again can succeed.
       const error = ExchangeError.from(result)
-      if (confirm !== undefined && error.code === 'CONNECTION_FORCED') confirm(false)
+      if (confirm !== undefined && (error.code === 'CONNECTION_FORCED' || error.code === 'RESOURCE_ERROR')) confirm(false)
       else this.#events.failed(error)
     })
   }

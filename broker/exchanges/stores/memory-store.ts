@@ -13,6 +13,7 @@ import {
   type LeasedMessage,
   memoryOf,
   type QueuedMessage,
+  STUCK_MS,
   WORK_BYTES_MAX,
 } from './store.ts'
 
@@ -40,6 +41,8 @@ export class MemoryStore implements HomeStore {
   #nextOffset = 0
   #bytes = 0
   #fullAtMs = Number.NEGATIVE_INFINITY
+  /** When the queue's own messages first kept another one out. Reset whenever a message leaves. */
+  #blockingSinceMs: number | undefined
 
   constructor(broker: ExchangeDeps, usage: Usage, signal: AbortSignal) {
     this.#broker = broker
@@ -64,6 +67,11 @@ export class MemoryStore implements HomeStore {
 
   get wasRecentlyFull(): boolean {
     return this.#nowMs - this.#fullAtMs < FULL_WARNING_MS
+  }
+
+  /** Whether the queue has kept messages out for `STUCK_MS`, without any of its own being acknowledged. */
+  get isStuck(): boolean {
+    return this.#blockingSinceMs !== undefined && this.#fullAtMs - this.#blockingSinceMs >= STUCK_MS
   }
 
   async append(messages: readonly QueuedMessage[]): Promise<AppendResult[]> {
@@ -124,8 +132,11 @@ export class MemoryStore implements HomeStore {
     this.#signal.throwIfAborted()
     for (const [at, message] of messages.entries()) {
       // A queue may use only as much as remains free, so that one without a consumer leaves room for the others.
-      if (this.#bytes + memoryOf(message) > messageBytesMax(this.#broker) - this.#usage.temporaryBytes) {
+      const freeBytes = messageBytesMax(this.#broker) - this.#usage.temporaryBytes
+      if (this.#bytes + memoryOf(message) > freeBytes) {
         this.#fullAtMs = this.#nowMs
+        const wouldFitIfEmpty = memoryOf(message) <= freeBytes + this.#bytes
+        if (wouldFitIfEmpty && this.#ready.size + this.#leases.size > 0) this.#blockingSinceMs ??= this.#fullAtMs
         return at
       }
       this.#charge(memoryOf(message))
@@ -193,6 +204,7 @@ export class MemoryStore implements HomeStore {
   }
 
   #charge(bytes: number): void {
+    if (bytes < 0) this.#blockingSinceMs = undefined
     this.#bytes += bytes
     this.#usage.temporaryBytes += bytes
   }

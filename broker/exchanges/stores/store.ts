@@ -8,11 +8,13 @@ export type LeasedMessage = wire.LeasedMessage & { readonly message: QueuedMessa
 /** `release` returns a message that no client has seen. `defer` requeues it after `DEFER_MS`. */
 export type Action = 'ack' | 'requeue' | 'release' | 'defer' | 'extend'
 
-/** `full` is for a length or memory limit. After an error, the message may have been stored. */
+/** `full` is for a length limit, and from a `Store` for lack of memory. After an error, the message may have been stored. */
 export type AppendResult = 'stored' | 'full' | Error
 
 export const LEASE_MS = 30_000
 export const DEFER_MS = 5000
+/** How long the subscriber of a full temporary queue may block its publishers without acknowledging anything. */
+export const STUCK_MS = 60_000
 
 /** The limits of one `work` call. The first message may be larger. */
 export const WORK_MESSAGES_MAX = 1000

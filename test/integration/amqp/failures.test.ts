@@ -121,14 +121,18 @@ it('a restore point has the durable queues, their bindings and their unacknowled
   await expect(channel.checkQueue('transient')).rejects.toThrow('404')
 })
 
-it('a full temporary queue refuses messages and leaves room for others', async () => {
+it('a full temporary queue blocks its publisher and leaves room for others', async () => {
   const cluster = await OPEN_NODE.deploy({ limits: { stateMemoryBytes: 8 * 1024 * 1024 } })
   const channel = await channelTo(cluster)
   const body = 'x'.repeat(500_000)
   for (const queue of ['full', 'other']) await channel.assertQueue(queue, { durable: false })
-  await expect(send(channel, 'full', [body, body, body])).rejects.toThrow('nacked')
+  const publisher = await (await amqpTo(cluster)).createChannel()
+  for (const number of numbered(5)) publisher.sendToQueue('full', Buffer.from(number + body))
+  await expect.poll(async () => (await cluster.fetch('/healthz')).text()).toContain('TEMPORARY_QUEUE_FULL')
   await send(channel, 'other', [body])
-  expect(await (await cluster.fetch('/healthz')).text()).toContain('TEMPORARY_QUEUE_FULL')
-  expect([await channel.deleteQueue('full'), await channel.purgeQueue('other')]).toEqual([{ messageCount: 2 }, { messageCount: 1 }])
+  expect(await channel.purgeQueue('other')).toEqual({ messageCount: 1 })
+  const messages = await collect(channel, 'full', { noAck: true })
+  await expect.poll(() => bodiesOf(messages).map(([number]) => number)).toEqual(numbered(5))
+  await channel.deleteQueue('full')
   expect(await (await cluster.fetch('/metrics')).text()).toContain('tidemark_exchange_temporary_bytes 0')
 })

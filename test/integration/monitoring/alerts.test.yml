@@ -670,7 +670,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: a }
             exp_annotations:
-              summary: A temporary AMQP queue is refusing messages.
+              summary: A full temporary AMQP queue is blocking its publishers.
               runbook_url: docs/operations/application-alerts.md#full-temporary-queue
 
   - name: blocked publishers
