@@ -13,6 +13,7 @@
  * - An error has no leader hint. The hint is about the partition of the routed call, which may not be the one that the client requested.
  */
 import type { MetadataView } from '../../controller/metadata-view.ts'
+import { CATCH_UP_MS } from '../../controller/node-conditions.ts'
 import { TidemarkError, withOutcome, withoutHint } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
@@ -190,6 +191,22 @@ export class Router<Remote = unknown> {
   explain(target: TopicPartition, error: TidemarkError): TidemarkError {
     const isUnknown = error.code === 'UNKNOWN_TOPIC' || error.code === 'UNKNOWN_PARTITION'
     return isUnknown && !isInternalTopic(target.topic) && this.#leaderOf(target) !== undefined ? noLeader(target) : error
+  }
+
+  /** Makes a node catch up with the creation of these topics, and returns those that it may still not know. Never rejects. */
+  async unknownTo<Topic extends { readonly name: string; readonly topicId: string }>(
+    nodeId: number,
+    topics: readonly Topic[],
+  ): Promise<readonly Topic[]> {
+    const target = { kind: 'earliest' } as const
+    const lookups = topics.map(({ name, topicId }) => ({ topic: name, topicId, partition: 0, leaderEpoch: undefined, target }))
+    const results = await this.toNode(THIS_NODE, nodeId, {
+      kind: 'read',
+      timeoutMs: CATCH_UP_MS,
+      local: () => [],
+      remote: (node) => node.listOffsets(lookups),
+    }).catch(() => undefined)
+    return topics.filter((_, at) => results === undefined || results[at]?.error?.code === 'UNAVAILABLE')
   }
 
   /** Called at shutdown to prevent further retries. */

@@ -31,11 +31,13 @@ import type { NodeServices } from '../../membership/services.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 import { settingsOwner, targetRefusal } from '../dead-letter-target.ts'
 import { type AddedPartitions, withPartitionMemory } from '../partition-memory.ts'
+import { confirmRecreated, type RecreationDeps } from '../recreated-topics.ts'
 
 export type TopicsDeps = Pick<
   PartitionServices,
   'catchUp' | 'checkServing' | 'config' | 'controller' | 'controllerId' | 'onStop' | 'partitions' | 'runtime' | 'stateMemory' | 'view'
->
+> &
+  RecreationDeps
 
 export interface DeletionDeps extends TopicsDeps {
   /** Deletes topics once the archive, which is a higher layer, has their last records. `commit` replaces the request to the controller. */
@@ -295,7 +297,7 @@ async function createAndOpen(
     ),
   )
   await broker.partitions.opened(request.topics.map(({ name }) => name))
-  return { topics }
+  return { topics: request.validateOnly || caller.isForwarded === true ? topics : await confirmRecreated(broker, topics, caller.signal) }
 }
 
 /** Counts no partitions for a topic that exists or is too large, so that the controller reports that instead. */

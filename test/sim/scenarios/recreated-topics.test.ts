@@ -4,6 +4,8 @@ import type { Broker } from '../../../broker/broker.ts'
 import { listOffsetsAtLeaders } from '../../../broker/queues/operations/at-leader.ts'
 import { lookUpPositions } from '../../../broker/records/log-positions.ts'
 import { nodeContext } from '../../../broker/records/node-context.ts'
+import { findOffsets } from '../../../broker/records/operations/logs.ts'
+import { createTopics } from '../../../broker/topics/operations/topics.ts'
 import { play, type Scenario } from './scenario.ts'
 
 const NAME = 'again'
@@ -23,26 +25,58 @@ const LOOKUPS: Record<string, (s: Scenario, broker: Broker) => Promise<unknown>>
   'a client': async (s) => (await s.admin.offsetsForTimestamp(NAME, new Date(1)))[0]?.offset,
 }
 
-async function createOn(s: Scenario, nodeId: number): Promise<void> {
-  for (let attempt = 0; attempt < 30; attempt++) {
-    await s.cluster.run(s.admin.createTopic(NAME, { partitions: 1, replicas: 1 }))
-    if (s.cluster.stateOf(NAME)?.leader === nodeId) return
-    await s.cluster.run(s.admin.deleteTopic(NAME))
-  }
-  throw new Error(`the topic is never placed on node ${nodeId}`)
+function brokerOf(s: Scenario, nodeId: number): Broker {
+  return s.node(nodeId).life?.inside?.broker() as Broker
+}
+
+function creationOn(nodeId: number) {
+  return { topics: [{ name: NAME, places: [[nodeId]], configs: {} }], validateOnly: false }
+}
+
+/** Deletes a topic with one record, while the metadata of its leader is held back. */
+async function deleteUnnoticed(s: Scenario) {
+  const [stale, , controller] = s.nodesByController as [number, number, number]
+  const broker = brokerOf(s, controller)
+  await s.cluster.run(broker.controller.send('createTopics', creationOn(stale)))
+  await s.cluster.run(s.cluster.openClient('writer').tm.producer().send(NAME, { value: 'old' }))
+  const metadata = s.holdMetadata(stale)
+  await s.cluster.run(broker.controller.send('deleteTopics', { names: [NAME] }))
+  return { stale, broker, metadata }
 }
 
 it.each(Object.entries(LOOKUPS))('%s finds no record of the deleted topic', (_, lookUp) =>
   play({ config: { sessionTimeoutMs: 60_000 } }, async (s) => {
-    const [stale, , controller] = s.nodesByController as [number, number, number]
-    await createOn(s, stale)
-    await s.cluster.run(s.cluster.openClient('writer').tm.producer().send(NAME, { value: 'old' }))
-    const metadata = s.holdMetadata(stale)
-    await s.cluster.run(s.admin.deleteTopic(NAME))
-    await createOn(s, stale)
-    const found = lookUp(s, s.node(controller).life?.inside?.broker() as Broker)
+    const { stale, broker, metadata } = await deleteUnnoticed(s)
+    await s.cluster.run(broker.controller.send('createTopics', creationOn(stale)))
+    const found = lookUp(s, broker)
     await s.advance(100)
     metadata.release()
     expect(await s.cluster.run(found)).toBeUndefined()
   }),
 )
+
+it.each(['the controller', 'the stale leader'])('%s confirms the creation only when a lookup by name finds the new topic', (entry) =>
+  play({ config: { sessionTimeoutMs: 60_000 } }, async (s) => {
+    const { stale, broker, metadata } = await deleteUnnoticed(s)
+    const creator = entry === 'the controller' ? broker : brokerOf(s, stale)
+    let isConfirmed = false
+    const creating = createTopics(nodeContext(creator, 'test'), creator, creationOn(stale)).finally(() => (isConfirmed = true))
+    await s.advance(10_000)
+    expect(isConfirmed).toBe(false)
+    metadata.release()
+    expect((await s.cluster.run(creating)).topics[0]?.error).toBeUndefined()
+    const [end] = await s.cluster.run(findOffsets(brokerOf(s, stale), [{ ...FIRST, target: { kind: 'latest' } }]))
+    expect(end?.error?.retriable || end?.found?.offset === 0).toBe(true)
+  }),
+)
+
+it('the creation and its retry fail with a retriable error while the leader does not respond', () =>
+  play({}, async (s) => {
+    const { stale, broker, metadata } = await deleteUnnoticed(s)
+    metadata.release()
+    s.holdCalls(broker.config.nodeId, 'Log/ListOffsets', 'asked by')
+    for (const attempt of ['first', 'retry']) {
+      const { topics } = await s.cluster.run(createTopics(nodeContext(broker, attempt), broker, creationOn(stale)))
+      expect(topics[0]?.error).toMatchObject({ code: 'REQUEST_TIMED_OUT', retriable: true, outcome: 'indeterminate' })
+    }
+  }))
