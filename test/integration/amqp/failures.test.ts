@@ -5,6 +5,7 @@ import { Bucket } from '../archive/archive-support.ts'
 import type { TestNode } from '../cluster-support.ts'
 import { lagMetadata } from '../metadata-lag.ts'
 import { eventually, OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
+import { amqpTo } from './amqp-support.ts'
 import { bodiesOf, channelTo, collect, deadLettersTo, drain, numbered, readyIn, send } from './channel-support.ts'
 
 it('a failover keeps the messages that other nodes hold, and requeues those of the failed node', async () => {
