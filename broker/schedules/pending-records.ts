@@ -8,6 +8,7 @@
  * ```
  */
 import { crc32c } from '../../protocol/records/crc32c.ts'
+import { DedupeIndex, dedupeTagOf } from './dedupe-index.ts'
 import { comparePositions, DueIndex, type IndexEntry, type IndexRange, type Position, WHOLE_INDEX } from './due-index.ts'
 import { KeyIndex } from './key-index.ts'
 import type { Move } from './schedule-records.ts'
@@ -36,6 +37,10 @@ export interface PendingCounts {
   readonly due: number
 }
 
+export interface PendingEntry extends IndexEntry {
+  readonly dedupeTag?: number | undefined
+}
+
 interface TopicState {
   readonly topicId: string
   readonly slot: number
@@ -46,6 +51,8 @@ interface TopicState {
 }
 
 export class PendingRecords {
+  /** The waiting and due records that have a deduplication value, of all topics. */
+  readonly deduplicated: DedupeIndex = new DedupeIndex()
   readonly #waiting = new DueIndex()
   readonly #due = new DueIndex()
   /** The waiting and due records whose key hash is not 0. */
@@ -99,15 +106,16 @@ export class PendingRecords {
   }
 
   /** Counts a record that was appended to the log, and returns its index entry. Pass the entry to `add` once the record is committed. */
-  register({ topicId, key, delayStartMs }: WaitingSummary, dueMs: number, offset: number): IndexEntry {
+  register({ topicId, key, delayStartMs, headers }: WaitingSummary, dueMs: number, offset: number): PendingEntry {
     const topic = this.#topics.get(topicId) ?? this.#addTopic(topicId)
     topic.waiting++
     topic.delayStartMs = delayStartMs ?? topic.delayStartMs
-    return { dueMs, offset, tag: topic.slot * KEY_HASHES + hashOf(key) }
+    return { dueMs, offset, tag: topic.slot * KEY_HASHES + hashOf(key), dedupeTag: headers && dedupeTagOf(headers) }
   }
 
-  add(entry: IndexEntry): void {
+  add(entry: PendingEntry): void {
     this.#waiting.add(entry)
+    if (entry.dedupeTag !== undefined) this.deduplicated.add({ ...entry, tag: entry.dedupeTag })
     if (isKeyed(entry.tag)) this.#byKey.add(entry)
   }
 
@@ -127,6 +135,7 @@ export class PendingRecords {
     const entry = due ?? this.#waiting.remove(position)
     if (entry === undefined) return
     if (isKeyed(entry.tag)) this.#byKey.remove(entry)
+    this.deduplicated.remove(entry)
     const topic = this.#topicOf(entry)
     topic[due === undefined ? 'waiting' : 'due']--
     if (topic.waiting + topic.due > 0) return

@@ -14,9 +14,9 @@ import type { Partition } from '../partitions/partition.ts'
 import { type FoundRecords, RecordReader } from '../queues/leader/record-reader.ts'
 import { WINDOW_BYTES } from '../records/decode-records.ts'
 import { type DelayStatus, Dispatcher } from './dispatcher.ts'
-import type { IndexEntry, Position } from './due-index.ts'
+import type { Position } from './due-index.ts'
 import type { DueRecord, FirstRecords, MoverHost, PartitionMoverDeps } from './partition-mover.ts'
-import type { PendingRecords } from './pending-records.ts'
+import type { PendingEntry, PendingRecords } from './pending-records.ts'
 import { decodeKey, decodeWaiting, encodeMove, encodeWaiting, type Move, moveKey, waitingKey } from './schedule-records.ts'
 import { ScheduleReplay } from './schedule-replay.ts'
 import type { ScheduleRunnerDeps } from './schedule-runner.ts'
@@ -122,7 +122,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     const pending = this.checkActive()
     this.#checkRoom(records.length, producer)
     const ordered = pending.inSendOrder(records, this.nowMs())
-    const added: IndexEntry[] = []
+    const added: PendingEntry[] = []
     const dueTimes: number[] = []
     let endOffset = 0
     for (let from = 0; from < records.length; from += BATCH_RECORDS) {
@@ -299,7 +299,7 @@ export class ScheduleShard implements MoverHost, RunnerHost {
     dispatcher.start(moves)
   }
 
-  async #addWhenCommitted(entries: readonly IndexEntry[], endOffset: number): Promise<void> {
+  async #addWhenCommitted(entries: readonly PendingEntry[], endOffset: number): Promise<void> {
     await this.#committed(endOffset)
     for (const entry of entries) this.#active?.pending.add(entry)
     this.#active?.dispatcher.wake()

@@ -210,7 +210,7 @@ export class Schedules {
 
   /** Finds the record of a delayed job, and delivers it early if requested. It checks no permission. */
   async findJob(request: DelayedJobRequest, caller: Caller = THIS_NODE): Promise<DelayedJobResponse> {
-    if ((await this.shardCount()) === 0) return { isFound: false }
+    if ((await this.shardCount()) === 0) return { isFound: false, duplicates: [] }
     return this.atShard(caller, this.topic.partitionOf(request.topic)?.number ?? 0, {
       kind: 'idempotent',
       local: (shard) => findJobInShard(shard, request),

@@ -1,12 +1,12 @@
 /** Lists and cancels the delayed records of one topic in a shard that this node leads. */
-import { type DelayedJobRequest, type DelayedJobResponse } from '../../protocol/gen/tidemark/v1/job_retries.ts'
+import type { DelayedDuplicate, DelayedJobRequest, DelayedJobResponse, DuplicateQuery } from '../../protocol/gen/tidemark/v1/job_retries.ts'
 import { tokenOf, validJobHeaders } from '../../protocol/jobs/job-headers.ts'
 import { timeOfToken } from '../../protocol/jobs/job-ids.ts'
 import { toRecordMessage } from '../../protocol/records/record-message.ts'
 import { type DelayedId, formatId, positionIn } from './delayed-id.ts'
 import { PageBuilder } from './delayed-pages.ts'
 import type { CancelDelayedRecordsResponse, DelayedRecordFilter, ListDelayedRecordsResponse, PendingRecord } from './delayed-requests.ts'
-import { comparePositions, type Position } from './due-index.ts'
+import { comparePositions, type IndexRange, type Position } from './due-index.ts'
 import { type DueRecord, readAll } from './partition-mover.ts'
 import { BATCH_RECORDS, type ScheduleShard } from './schedule-shard.ts'
 
@@ -49,22 +49,42 @@ export async function cancelInShard(
 }
 
 /** Finds the record of a delayed job among those that are due at the time in its token. */
-export async function findJobInShard(
-  shard: ScheduleShard,
-  { topic, topicId, token, delivers }: DelayedJobRequest,
-): Promise<DelayedJobResponse> {
+export async function findJobInShard(shard: ScheduleShard, request: DelayedJobRequest): Promise<DelayedJobResponse> {
+  const { topic, topicId, token, delivers, needsDedupe, duplicates } = request
+  if (duplicates !== undefined) return { isFound: false, duplicates: await findDuplicates(shard, request, duplicates) }
   const dueMs = timeOfToken(token)
   for (let after: Position | undefined = { dueMs, offset: -1 }; after !== undefined; await shard.pause(0)) {
-    const positions: Position[] = shard.checkActive().find(topicId, { after, beforeMs: dueMs + 1 }, undefined, CANCEL_STEP_MAX)
+    const pending = shard.checkActive()
+    const range: IndexRange = { after, beforeMs: dueMs + 1 }
+    const positions: Position[] =
+      needsDedupe === true
+        ? pending.deduplicated.withToken(range, token, topic).filter((position) => pending.has(position, topicId))
+        : pending.find(topicId, range, undefined, CANCEL_STEP_MAX)
     for await (const record of readMatching(shard, positions, undefined)) {
       if (tokenOf(record.headers, topic) !== token) continue
       const dedupe = validJobHeaders(record.headers, topic)?.dedupe
       if (delivers) await shard.deliverEarly(record)
-      return { isFound: true, dedupe }
+      return { isFound: true, dedupe, duplicates: [] }
     }
     after = positions.at(-1)
   }
-  return { isFound: false }
+  return { isFound: false, duplicates: [] }
+}
+
+async function findDuplicates(
+  shard: ScheduleShard,
+  { topic, topicId }: DelayedJobRequest,
+  { dedupe, fromMs, beforeMs }: DuplicateQuery,
+): Promise<DelayedDuplicate[]> {
+  const pending = shard.checkActive()
+  const candidates = pending.deduplicated.withValue({ after: { dueMs: fromMs, offset: -1 }, beforeMs }, dedupe)
+  const positions = candidates.filter((position) => pending.has(position, topicId))
+  const found: DelayedDuplicate[] = []
+  for await (const { headers, partition = 0, dueMs } of readMatching(shard, positions, undefined)) {
+    const job = validJobHeaders(headers, topic)
+    if (job?.dedupe?.equals(dedupe) === true) found.push({ token: job.token, partition, dueMs })
+  }
+  return found
 }
 
 interface Found {

@@ -3,33 +3,56 @@
  * these values, and the generated protobuf decoder would take most of its loading time. Pure.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { JOB_HEADERS } from '../../protocol/jobs/job-headers.ts'
+import type { HeaderEntry } from '../../protocol/records/batch-builder.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 
-export type WaitingSummary = Pick<WaitingRecord, 'topicId' | 'key' | 'delayStartMs'>
+export interface WaitingSummary extends Pick<WaitingRecord, 'topicId' | 'key' | 'delayStartMs'> {
+  /** May be omitted unless the record has a deduplication value. */
+  readonly headers?: WaitingRecord['headers']
+}
 
 const VARINT = 0
 const LENGTH_DELIMITED = 2
 
-/** Protobuf field numbers in `WaitingRecordValue` and in its nested `Record`. */
+/** Protobuf field numbers in `WaitingRecordValue` and in its nested `Record` and `RecordHeader`. */
 const TOPIC_ID = 1
 const RECORD = 3
 const DELAY_START = 4
 const RECORD_KEY = 2
+const RECORD_HEADER = 4
+const HEADER_NAME = 1
+const HEADER_VALUE = 2
 
-/** Extracts the topic id, key and delay start from a stored delayed record. Throws `CORRUPT_LOG` if it is malformed. */
+const DEDUPE_NAME = Buffer.from(JOB_HEADERS.dedupe)
+
+/** Extracts the summary from a stored delayed record. Throws `CORRUPT_LOG` if it is malformed. */
 export function summarizeWaiting(value: Buffer): WaitingSummary {
   let topicId = ''
   let key: Buffer | null = null
   let delayStartMs: number | undefined
+  const headers: HeaderEntry[] | undefined = value.includes(DEDUPE_NAME) ? [] : undefined
   for (const outer = new Fields(value, 0, value.length); outer.next();) {
     if (outer.number === TOPIC_ID) topicId = value.toString('latin1', outer.start, outer.position)
     else if (outer.number === DELAY_START) delayStartMs = outer.varint
     else if (outer.number === RECORD)
-      for (const inner = new Fields(value, outer.start, outer.position); key === null && inner.next();)
-        if (inner.number === RECORD_KEY) key = value.subarray(inner.start, inner.position)
+      for (const inner = new Fields(value, outer.start, outer.position); (key === null || headers !== undefined) && inner.next();) {
+        if (inner.number === RECORD_KEY) key ??= value.subarray(inner.start, inner.position)
+        else if (inner.number === RECORD_HEADER) headers?.push(headerAt(value, inner))
+      }
   }
   if (!Number.isSafeInteger(delayStartMs ?? 0)) throw malformedField(DELAY_START)
-  return { topicId, key, delayStartMs }
+  return headers === undefined ? { topicId, key, delayStartMs } : { topicId, key, delayStartMs, headers }
+}
+
+function headerAt(bytes: Buffer, { start, position }: Fields): HeaderEntry {
+  let name = ''
+  let value: Buffer | null = null
+  for (const field = new Fields(bytes, start, position); field.next();) {
+    if (field.number === HEADER_NAME) name = bytes.toString('utf8', field.start, field.position)
+    else if (field.number === HEADER_VALUE) value = bytes.subarray(field.start, field.position)
+  }
+  return [name, value]
 }
 
 function malformedField(number: number): TidemarkError {

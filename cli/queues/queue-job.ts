@@ -110,6 +110,7 @@ const cancel: JobAction = async (queue, job, { freeDedupe = false }) => {
   if (await queue.cancel(job, { onWarning, freeDedupe })) return note(outcome)
   const { state } = await queue.status(job)
   if (freeDedupe && state === 'failed') return note('the job has already failed; its dedupe value is free')
+  if (state === 'waiting' || state === 'delayed') return refuse('the job cannot be cancelled, because it is a duplicate of a finished job')
   refuse(`the job cannot be cancelled, because it has finished (state: ${state})`)
 }
 

@@ -67,6 +67,7 @@ const FEATURES = {
   exchanges: { level: 8, title: 'AMQP and its exchanges' },
   'group-redrives': { level: 9, title: 'a redrive for one group' },
   'default-replicas': { level: 9, title: 'the automatic raising of replication factors' },
+  'duplicate-search': { level: 9, title: 'the cancellation of duplicates that a queue has not read' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -140,8 +140,18 @@ export class ClaimTable {
     return { count: index, duplicates, records: added.length === 0 ? [] : this.#append(request, added) }
   }
 
+  /** See `ClaimLookup`. */
+  lookUp(claims: Buffer, rules: MatchRules): { readonly first: FirstJob | undefined; readonly waived: number[] } {
+    const claimAt = (index: number): Buffer => claims.subarray(index * CLAIM_BYTES, (index + 1) * CLAIM_BYTES)
+    const indexes = Array.from({ length: claims.length / CLAIM_BYTES }, (_, index) => index)
+    return {
+      first: this.matches(claimAt(0), rules).find(({ tokenHash }) => !this.#isWaived(claimAt(0), tokenHash)),
+      waived: indexes.filter((index) => this.#isWaived(claimAt(index), claimAt(index).readUInt32LE(TOKEN_HASH_AT))),
+    }
+  }
+
   /** The stored claims that `claims` match, each with the epoch of the leader that made it. */
-  matches(claims: Buffer, rules: MatchRules): (JobPosition & { readonly leaderEpoch: number })[] {
+  matches(claims: Buffer, rules: MatchRules): (FirstJob & { readonly leaderEpoch: number })[] {
     const found = []
     for (let at = 0; at < claims.length; at += CLAIM_BYTES)
       for (const slot of this.#index.slotsOf(claims.readUInt32LE(at))) {

@@ -85,10 +85,16 @@ export class Deduplicator {
   }
 
   /** See `FreeIdsRequest`. */
-  free({ topic, partition, claim, offsets, fromSlot, toSlot, ...id }: FreeIdsRequest): Promise<FreeIdsResponse> {
+  free({ topic, partition, claim, offsets, fromSlot, toSlot, lookups, ...id }: FreeIdsRequest): Promise<FreeIdsResponse> {
     const queueId = optionsQueueOf(id)
-    return this.#broker.queues.coordinator.change(topic, queueId, (state, nowMs) => {
+    return this.#broker.queues.coordinator.change<FreeIdsResponse>(topic, queueId, (state, nowMs) => {
       const { claims } = state.options
+      if (lookups !== undefined) {
+        if (lookups.length % CLAIM_BYTES !== 0) throw invalidRequest(`a claim must have ${CLAIM_BYTES} bytes`)
+        const windowMs = topicById(this.#broker.view.image, id.topicId)?.config.dedupeWindowMs ?? 0
+        const found = claims.lookUp(lookups, { windowMs, isLost: () => false })
+        return { records: [], respond: () => ({ offsets: [], nextSlot: 0, found }) }
+      }
       if (claim === undefined && offsets.length === 0)
         return { records: [], respond: () => claims.list(partition, fromSlot, DESCRIBED_JOBS_MAX) }
       if (claim !== undefined && claim.length !== CLAIM_BYTES) throw invalidRequest(`a claim must have ${CLAIM_BYTES} bytes`)

@@ -77,6 +77,6 @@ async function claimOfUnread(broker: FreeDedupeDeps, place: QueuePlace, token: s
   throw new TidemarkError('BUSY', 'cannot free the deduplication value yet: the job is behind an open transaction', { retryAfterMs: 200 })
 }
 
-function requestFor({ source, queueId }: QueuePlace) {
+export function requestFor({ source, queueId }: QueuePlace) {
   return { ...queueId, topic: source.name, offsets: [], fromSlot: 0, toSlot: 0 }
 }

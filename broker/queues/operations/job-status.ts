@@ -15,13 +15,15 @@ import {
   type CancelJobRequest,
   checkNotDeleted,
   type DescribeJobsRequest,
+  type OneJobRequest,
   placeOf,
   type QueuePartition,
   type RemoteJobStatus,
 } from '../status/job-queries.ts'
 import { hasEnded, type JobStatus } from '../status/job-status.ts'
+import { type FindDuplicatesDeps, findDuplicates } from './find-duplicates.ts'
 import { freeDedupeOf } from './free-dedupe.ts'
-import { type JobDependencyDeps, withDependencies } from './job-dependencies.ts'
+import { withDependencies } from './job-dependencies.ts'
 import { workPermissions } from './queues.ts'
 import { type UnknownGroupDeps, unknownGroupWarning } from './unknown-group.ts'
 
@@ -32,7 +34,7 @@ export type JobStatusDeps = Pick<
   readonly queues: Queues
   readonly router: Router<RemoteJobStatus>
 } & UnknownGroupDeps &
-  JobDependencyDeps
+  FindDuplicatesDeps
 
 const CANCEL_TIMEOUT_MS = 15_000
 
@@ -97,21 +99,41 @@ export async function describeJobs(
   })
 }
 
-/** Cancels a job unless it has finished, and returns its status without its result. */
+/** Cancels a job and its duplicates unless it has finished, and returns its status without its result. */
 export async function cancelJob(
   context: RequestContext,
   broker: JobStatusDeps,
   { freeDedupe = false, ...request }: CancelJobRequest,
 ): Promise<JobStatus> {
-  const { router, queues } = broker
-  const permissions = workPermissions(request)
+  const { router } = broker
   broker.checkServing()
-  authorize(context.access, permissions)
+  authorize(context.access, workPermissions(request))
   checkIds(broker, request, request.id === undefined ? [] : [request.id])
   await broker.catchUp.ensureTopics([request.topic])
-  const query = await placeOf(broker, request)
+  await placeOf(broker, request)
   context.access.checkCompanion('results', request)
   await enableFeature(broker, freeDedupe ? 'job-retries' : request.id === undefined ? 'job-results' : 'job-options', context.signal)
+  const duplicates = context.isForwarded
+    ? []
+    : await router.retry(context, router.failoverMs, () => findDuplicates(broker, request, freeDedupe))
+  // The job itself is last, so that a repeated call continues an interrupted one, but never cancels a later replacement.
+  for (const duplicate of duplicates) {
+    const other = await cancelOne(context, broker, duplicate, freeDedupe)
+    if (other.state !== 'cancelled' && !(freeDedupe && other.state === 'failed'))
+      return {
+        ...other,
+        id: request.id,
+        offset: request.offset,
+        duplicateOf: other.duplicateOf ?? { partition: duplicate.partition, offset: other.offset },
+      }
+  }
+  return cancelOne(context, broker, request, freeDedupe)
+}
+
+async function cancelOne(context: RequestContext, broker: JobStatusDeps, request: OneJobRequest, freeDedupe: boolean): Promise<JobStatus> {
+  const { router, queues } = broker
+  const permissions = workPermissions(request)
+  const query = await placeOf(broker, request)
   const job = await router.toLeader<JobStatus>(context, await queues.coordinatorOf(query.queueId), {
     kind: 'idempotent',
     permissions,

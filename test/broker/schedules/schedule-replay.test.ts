@@ -1,8 +1,10 @@
 import { expect, it } from 'vitest'
+import { WHOLE_INDEX } from '../../../broker/schedules/due-index.ts'
 import { afterRun, type Schedule } from '../../../broker/schedules/recurring.ts'
 import { decodeKey, encodeMove, encodeSchedule, encodeWaiting, moveKey } from '../../../broker/schedules/schedule-records.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
 import { summarizeWaiting } from '../../../broker/schedules/waiting-summary.ts'
+import { withJobHeaders } from '../../../protocol/jobs/job-headers.ts'
 import { fc } from '../../support/properties.ts'
 
 const RECORD = { topicId: 'A'.repeat(22), partition: undefined, timestampMs: 7, key: null, value: null, headers: [] }
@@ -59,4 +61,21 @@ it('the summary of a stored record has its topic, key and delay start, and a tru
       expect(() => summarizeWaiting(value.subarray(0, -1))).toThrow(/cannot be read/)
     }),
   )
+})
+
+it('finds a delayed job by its deduplication value and by its token, until it has ended', () => {
+  const replay = new ScheduleReplay()
+  const entries = ['x', 'y', 'x'].map((value, offset) => {
+    const headers = withJobHeaders([['empty', null]], 'jobs', `token-${offset}`, {
+      dedupe: Buffer.from(value),
+      after: [],
+      runsAfterFailure: false,
+    })
+    return encodeWaiting(offset, 5000, { ...RECORD, key: Buffer.from('k'), headers })
+  })
+  for (const { key, value } of entries) replay.apply(key, value)
+  replay.apply(entries[0]?.key ?? null, null)
+  const { deduplicated } = replay.finish().pending
+  expect(deduplicated.withValue(WHOLE_INDEX, Buffer.from('x'))).toMatchObject([{ offset: 2 }])
+  expect(deduplicated.withToken(WHOLE_INDEX, 'token-1', 'jobs')).toMatchObject([{ offset: 1 }])
 })

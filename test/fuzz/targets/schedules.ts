@@ -39,7 +39,8 @@ function reencode(entry: records.ScheduledKey, value: Buffer): Buffer {
   must(isDeepStrictEqual(records.decodeWaiting(again.value), record), 'the same delayed record')
   // Real topic ids are ASCII, so the summary reads them as Latin-1.
   const summary = { topicId: Buffer.from(record.topicId).toString('latin1'), key: record.key, delayStartMs: record.delayStartMs }
-  must(isDeepStrictEqual(summarizeWaiting(again.value as Buffer), summary), 'the summary agrees with the full decoder')
+  const { headers = record.headers, ...fields } = summarizeWaiting(again.value as Buffer)
+  must(isDeepStrictEqual([fields, headers], [summary, record.headers]), 'the summary agrees with the full decoder')
   return again.key
 }
 

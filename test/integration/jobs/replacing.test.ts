@@ -51,6 +51,43 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect([await queue.result(await queue.add('third', options)), worker.started]).toEqual(['NEW', ['next', 'new']])
   })
 
+  it.each([
+    ['delayed', 2000, 2000],
+    ['unread', undefined, undefined],
+    ['unread, unlike its duplicate', undefined, 2000],
+  ])('cancelling a duplicate cancels a first job that is %s', async (state, firstDelay, delay) => {
+    const queue = await newQueue(shared(), `twice-${state.length}`, { partitions: 2 })
+    const first = await queue.add('first', { dedupe: 'x', partition: 0, delay: firstDelay })
+    const other = await queue.add('other', { dedupe: 'y', partition: 0, delay })
+    const later = await queue.add('beyond the window', { dedupe: 'x', partition: 0, delay: '6m' })
+    expect(await queue.cancel(await queue.add('second', { dedupe: 'x', partition: 1, delay }), { onWarning() {} })).toBe(true)
+    const worker = startWorker(queue)
+    await queue.result(other)
+    const states = await Promise.all([first, later].map(async (id) => (await queue.status(id)).state))
+    expect([states, worker.started]).toEqual([['cancelled', 'delayed'], ['other']])
+  })
+
+  it('cancelling a delayed duplicate reports the state of a first job that the queue has read', async () => {
+    const queue = await newQueue(shared(), 'read-first')
+    startFailingWorker(queue, ['retrying'], { retry: { backoff: '1h', backoffMax: '1h' } })
+    const retrying = await queue.add('retrying', { dedupe: 'retrying' })
+    await queue.result(await queue.add('done', { dedupe: 'done' }))
+    const cancelCopy = async (dedupe: string): Promise<boolean> => queue.cancel(await queue.add('copy', { dedupe, delay: '1m' }))
+    expect([await cancelCopy('done'), await cancelCopy('retrying')]).toEqual([false, true])
+    expect((await queue.status(retrying)).state).toBe('cancelled')
+  })
+
+  it('replaces a delayed job that was added twice', async () => {
+    const queue = await newQueue(shared(), 'replaced-twice')
+    const add = (value: string): Promise<string> => queue.add(value, { dedupe: 'x', delay: 2000 })
+    const [, second] = [await add('first'), await add('second')]
+    await queue.cancel(second, { freeDedupe: true, onWarning() {} })
+    const replacement = await add('new')
+    await queue.cancel(second, { freeDedupe: true, onWarning() {} })
+    const worker = startWorker(queue)
+    expect([await queue.result(replacement), worker.started]).toEqual(['NEW', ['new']])
+  })
+
   it('frees the values of 2,000 purged jobs, but not that of a completed one', async () => {
     const { queues } = shared().tm.admin
     const name = { topic: 'purged', group: 'g' }

@@ -94,12 +94,34 @@ export interface DelayedJobRequest {
   token: string;
   /** Write the record to its topic now, and respond after that. */
   delivers: boolean;
+  /** Find the job only if it has a deduplication value, which needs no scan. Requires feature level 9, like the next field. */
+  needsDedupe?:
+    | boolean
+    | undefined;
+  /** Instead of the job of `token`, find those with a deduplication value. */
+  duplicates?: DuplicateQuery | undefined;
+}
+
+/** Selects the delayed records with a deduplication value that are due in a range, in milliseconds since 1970. */
+export interface DuplicateQuery {
+  dedupe: Buffer;
+  fromMs: number;
+  beforeMs: number;
+}
+
+/** A delayed record with the requested deduplication value. */
+export interface DelayedDuplicate {
+  /** Unset if the record was not written by adding a job. */
+  token?: string | undefined;
+  partition: number;
+  dueMs: number;
 }
 
 /** What the delayed record says about its job. */
 export interface DelayedJobResponse {
   isFound: boolean;
   dedupe?: Buffer | undefined;
+  duplicates: DelayedDuplicate[];
 }
 
 /** Frees deduplication values. Without `claim` and `offsets`, it lists the next claims of the partition instead. */
@@ -117,6 +139,8 @@ export interface FreeIdsRequest {
   /** The range of the slots to search (see QueueClaimsValue). The end is exclusive. */
   fromSlot: number;
   toSlot: number;
+  /** Looks up these concatenated claims, and changes nothing. Requires feature level 9. */
+  lookups?: Buffer | undefined;
 }
 
 /** The listed claims. */
@@ -124,6 +148,25 @@ export interface FreeIdsResponse {
   /** Empty at the end of the list. */
   offsets: number[];
   nextSlot: number;
+  /** Set for a request with `lookups`. */
+  found?: ClaimLookup | undefined;
+}
+
+/** The result of looking up claims. */
+export interface ClaimLookup {
+  /** The job that has claimed the value of the first lookup. */
+  first?:
+    | ClaimHolder
+    | undefined;
+  /** The indexes of the lookups whose values have been freed. */
+  waived: number[];
+}
+
+/** The job that has made a claim. */
+export interface ClaimHolder {
+  partition: number;
+  offset: number;
+  tokenHash: number;
 }
 
 function createBaseFailedJobs(): FailedJobs {
@@ -853,7 +896,7 @@ export const JobsChanged: MessageFns<JobsChanged> = {
 };
 
 function createBaseDelayedJobRequest(): DelayedJobRequest {
-  return { topic: "", topicId: "", token: "", delivers: false };
+  return { topic: "", topicId: "", token: "", delivers: false, needsDedupe: undefined, duplicates: undefined };
 }
 
 export const DelayedJobRequest: MessageFns<DelayedJobRequest> = {
@@ -869,6 +912,12 @@ export const DelayedJobRequest: MessageFns<DelayedJobRequest> = {
     }
     if (message.delivers !== false) {
       writer.uint32(32).bool(message.delivers);
+    }
+    if (message.needsDedupe !== undefined) {
+      writer.uint32(40).bool(message.needsDedupe);
+    }
+    if (message.duplicates !== undefined) {
+      DuplicateQuery.encode(message.duplicates, writer.uint32(50).fork()).join();
     }
     return writer;
   },
@@ -918,6 +967,158 @@ export const DelayedJobRequest: MessageFns<DelayedJobRequest> = {
             message.delivers = reader.bool();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.needsDedupe = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.duplicates = DuplicateQuery.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDuplicateQuery(): DuplicateQuery {
+  return { dedupe: Buffer.alloc(0), fromMs: 0, beforeMs: 0 };
+}
+
+export const DuplicateQuery: MessageFns<DuplicateQuery> = {
+  encode(message: DuplicateQuery, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.dedupe.length !== 0) {
+      writer.uint32(10).bytes(message.dedupe);
+    }
+    if (message.fromMs !== 0) {
+      writer.uint32(16).uint64(message.fromMs);
+    }
+    if (message.beforeMs !== 0) {
+      writer.uint32(24).uint64(message.beforeMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DuplicateQuery {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDuplicateQuery();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.dedupe = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.fromMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.beforeMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseDelayedDuplicate(): DelayedDuplicate {
+  return { token: undefined, partition: 0, dueMs: 0 };
+}
+
+export const DelayedDuplicate: MessageFns<DelayedDuplicate> = {
+  encode(message: DelayedDuplicate, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.token !== undefined) {
+      writer.uint32(10).string(message.token);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(16).uint32(message.partition);
+    }
+    if (message.dueMs !== 0) {
+      writer.uint32(24).uint64(message.dueMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DelayedDuplicate {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDelayedDuplicate();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.token = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.partition = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.dueMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -932,7 +1133,7 @@ export const DelayedJobRequest: MessageFns<DelayedJobRequest> = {
 };
 
 function createBaseDelayedJobResponse(): DelayedJobResponse {
-  return { isFound: false, dedupe: undefined };
+  return { isFound: false, dedupe: undefined, duplicates: [] };
 }
 
 export const DelayedJobResponse: MessageFns<DelayedJobResponse> = {
@@ -942,6 +1143,9 @@ export const DelayedJobResponse: MessageFns<DelayedJobResponse> = {
     }
     if (message.dedupe !== undefined) {
       writer.uint32(18).bytes(message.dedupe);
+    }
+    for (const v of message.duplicates) {
+      DelayedDuplicate.encode(v!, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -975,6 +1179,14 @@ export const DelayedJobResponse: MessageFns<DelayedJobResponse> = {
             message.dedupe = Buffer.from(reader.bytes());
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.duplicates.push(DelayedDuplicate.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -989,7 +1201,17 @@ export const DelayedJobResponse: MessageFns<DelayedJobResponse> = {
 };
 
 function createBaseFreeIdsRequest(): FreeIdsRequest {
-  return { group: "", topic: "", topicId: "", partition: 0, claim: undefined, offsets: [], fromSlot: 0, toSlot: 0 };
+  return {
+    group: "",
+    topic: "",
+    topicId: "",
+    partition: 0,
+    claim: undefined,
+    offsets: [],
+    fromSlot: 0,
+    toSlot: 0,
+    lookups: undefined,
+  };
 }
 
 export const FreeIdsRequest: MessageFns<FreeIdsRequest> = {
@@ -1021,6 +1243,9 @@ export const FreeIdsRequest: MessageFns<FreeIdsRequest> = {
     }
     if (message.toSlot !== 0) {
       writer.uint32(64).uint32(message.toSlot);
+    }
+    if (message.lookups !== undefined) {
+      writer.uint32(74).bytes(message.lookups);
     }
     return writer;
   },
@@ -1112,6 +1337,14 @@ export const FreeIdsRequest: MessageFns<FreeIdsRequest> = {
             message.toSlot = reader.uint32();
             continue;
           }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.lookups = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1126,7 +1359,7 @@ export const FreeIdsRequest: MessageFns<FreeIdsRequest> = {
 };
 
 function createBaseFreeIdsResponse(): FreeIdsResponse {
-  return { offsets: [], nextSlot: 0 };
+  return { offsets: [], nextSlot: 0, found: undefined };
 }
 
 export const FreeIdsResponse: MessageFns<FreeIdsResponse> = {
@@ -1140,6 +1373,9 @@ export const FreeIdsResponse: MessageFns<FreeIdsResponse> = {
     }
     if (message.nextSlot !== 0) {
       writer.uint32(16).uint32(message.nextSlot);
+    }
+    if (message.found !== undefined) {
+      ClaimLookup.encode(message.found, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -1181,6 +1417,153 @@ export const FreeIdsResponse: MessageFns<FreeIdsResponse> = {
             }
 
             message.nextSlot = reader.uint32();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.found = ClaimLookup.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseClaimLookup(): ClaimLookup {
+  return { first: undefined, waived: [] };
+}
+
+export const ClaimLookup: MessageFns<ClaimLookup> = {
+  encode(message: ClaimLookup, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.first !== undefined) {
+      ClaimHolder.encode(message.first, writer.uint32(10).fork()).join();
+    }
+    if (message.waived.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.waived) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ClaimLookup {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseClaimLookup();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.first = ClaimHolder.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.waived.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.waived.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseClaimHolder(): ClaimHolder {
+  return { partition: 0, offset: 0, tokenHash: 0 };
+}
+
+export const ClaimHolder: MessageFns<ClaimHolder> = {
+  encode(message: ClaimHolder, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partition !== 0) {
+      writer.uint32(8).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(16).uint64(message.offset);
+    }
+    if (message.tokenHash !== 0) {
+      writer.uint32(24).uint32(message.tokenHash);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ClaimHolder {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseClaimHolder();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.tokenHash = reader.uint32();
             continue;
           }
         }

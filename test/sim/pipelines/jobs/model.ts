@@ -121,7 +121,7 @@ export class JobsModel {
     if (state === 'failed' && job.retry !== undefined) return undefined
     if (state === 'cancelled')
       return given(
-        this.#jobs.some((one) => one.cancellation && this.#firstOf(one) === job),
+        this.#jobs.some((one) => one.cancellation && (this.#firstOf(one) === job || this.#isCancelledWith(job, one))),
         'cancelled',
       )
     if (reason.includes('rejected as planned')) return given(plan.handler === 'rejects' && runs.length > 0, 'rejected')
@@ -222,6 +222,14 @@ export class JobsModel {
     if (a === b || a.plan.topic !== b.plan.topic || a.plan.dedupe === undefined || a.plan.dedupe !== b.plan.dedupe) return false
     const { windowMs } = this.#plan.queues.find(({ topic }) => topic === a.plan.topic) as QueuePlan
     return Math.abs(Number(a.record?.timestamp) - Number(b.record?.timestamp)) < windowMs
+  }
+
+  /** A cancellation includes the duplicates that the queue has not recognized yet. It compares due times while they are delayed. */
+  #isCancelledWith(job: Submission, { plan, record, dueMs }: Submission): boolean {
+    if (job.plan.topic !== plan.topic || plan.dedupe === undefined || job.plan.dedupe !== plan.dedupe) return false
+    const { windowMs } = this.#plan.queues.find(({ topic }) => topic === plan.topic) as QueuePlan
+    const times = [dueMs, Number(record?.timestamp)]
+    return [job.dueMs, Number(job.record?.timestamp)].some((ms) => times.some((other) => Math.abs(ms - other) < windowMs + CLOCK_ERROR_MS))
   }
 
   /** The job for which this one's id stands. */
