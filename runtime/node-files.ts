@@ -14,6 +14,9 @@ const FLAGS: Readonly<Record<OpenMode, number>> = {
   create: fs.constants.O_RDWR | fs.constants.O_CREAT,
 }
 
+const PRIVATE_FILE = 0o600
+const PRIVATE_DIRECTORY = 0o700
+
 /** The kernel rejects a call with more buffers than this (IOV_MAX). */
 const BUFFERS_PER_WRITE_MAX = 1024
 
@@ -102,10 +105,21 @@ class NodeFileHandle implements FileHandle {
   }
 }
 
-function open(path: string, mode: OpenMode): Promise<FileHandle> {
+async function open(path: string, mode: OpenMode, sharedRoot: string | undefined): Promise<FileHandle> {
+  const permissions = sharedRoot === undefined ? PRIVATE_FILE : PRIVATE_FILE | ((await groupPermissionsOf(sharedRoot)) & 0o060)
   return new Promise((resolve, reject) => {
-    fs.open(path, FLAGS[mode], 0o644, (error, fd) => (error === null ? resolve(new NodeFileHandle(path, fd)) : reject(error)))
+    fs.open(path, FLAGS[mode], permissions, (error, fd) => (error === null ? resolve(new NodeFileHandle(path, fd)) : reject(error)))
   })
+}
+
+/** The group's permission bits of a directory, or none if it does not exist. */
+async function groupPermissionsOf(directory: string): Promise<number> {
+  try {
+    return (await stat(directory)).mode & 0o070
+  } catch (error) {
+    if (systemCodeOf(error) === 'ENOENT') return 0
+    throw error
+  }
 }
 
 function dropBytes(buffers: readonly Buffer[], count: number): readonly Buffer[] {
@@ -127,14 +141,14 @@ function statOf(stats: fs.Stats): FileStat {
  * Creates the missing directories one by one. Node's recursive `mkdir` loops forever if the system rejects a name with ENOENT, as it does
  * under /proc.
  */
-async function makeDirectory(path: string): Promise<void> {
+async function makeDirectory(path: string, permissions: number): Promise<void> {
   try {
-    await mkdir(path)
+    await mkdir(path, permissions)
   } catch (error) {
     if (systemCodeOf(error) === 'EEXIST' && (await stat(path)).isDirectory()) return
     if (systemCodeOf(error) !== 'ENOENT' || dirname(path) === path) throw error
-    await makeDirectory(dirname(path))
-    await mkdir(path).catch((second: unknown) => {
+    await makeDirectory(dirname(path), permissions)
+    await mkdir(path, permissions).catch((second: unknown) => {
       if (systemCodeOf(second) !== 'EEXIST') throw second
     })
   }
@@ -162,7 +176,7 @@ const flushDrive = flushOf(process.platform)
 
 export const nodeFiles: Files = {
   ...(flushDrive !== undefined && { flushDrive }),
-  open: (path, mode) => retryWhileBusy(() => open(path, mode)),
+  open: (path, mode, sharedRoot) => retryWhileBusy(() => open(path, mode, sharedRoot)),
   list: (path) => readdir(path),
   async stat(path) {
     try {
@@ -172,7 +186,10 @@ export const nodeFiles: Files = {
       throw error
     }
   },
-  makeDirectory: (path) => retryWhileBusy(() => makeDirectory(path)),
+  async makeDirectory(path, sharedRoot) {
+    const permissions = PRIVATE_DIRECTORY | (sharedRoot === undefined ? 0 : await groupPermissionsOf(sharedRoot))
+    await retryWhileBusy(() => makeDirectory(path, permissions))
+  },
   rename: (from, to) => retryWhileBusy(() => rename(from, to)),
   async remove(path) {
     await retryWhileBusy(() => rm(path, { force: true }))

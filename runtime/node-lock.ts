@@ -50,7 +50,7 @@ async function release(path: string, name: string): Promise<void> {
 
 async function takeNumber(path: string): Promise<string> {
   const prepared = `${path}-${randomBytes(16).toString('hex')}`
-  await writeFile(prepared, `${await processIdentity(process.pid)}\n`)
+  await writeFile(prepared, `${await processIdentity(process.pid)}\n`, { mode: 0o600 })
   try {
     if (hasFixedStartTimes()) await stamp(prepared)
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {

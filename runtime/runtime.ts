@@ -87,15 +87,18 @@ export interface DirectoryLock {
  * Failures reject with an `Error` that has a Node.js error `code`: `ENOENT`, `EEXIST`, `ENOSPC`, `EIO`, `EMFILE`, `EACCES`, `EROFS`.
  *
  * Creating, renaming or removing a file is durable only after `syncDirectory` of its parent has resolved.
+ *
+ * Only the owner can access a new file or directory. With `sharedRoot`, it also gets the group permissions of that directory, as far as
+ * the umask allows. Existing files keep their permissions.
  */
 export interface Files {
-  open(path: string, mode: OpenMode): Promise<FileHandle>
+  open(path: string, mode: OpenMode, sharedRoot?: string): Promise<FileHandle>
   /** Names in a directory, without `.` and `..`, in no particular order. */
   list(path: string): Promise<string[]>
   /** Returns the type, size and modification time of `path`, or undefined if it does not exist. */
   stat(path: string): Promise<FileStat | undefined>
   /** Creates the directory and its parents. Succeeds if it exists. */
-  makeDirectory(path: string): Promise<void>
+  makeDirectory(path: string, sharedRoot?: string): Promise<void>
   /** Renames atomically within one file system, replacing `to` if it exists. */
   rename(from: string, to: string): Promise<void>
   /** Removes a file. Succeeds if it does not exist. */

@@ -61,7 +61,7 @@ function pickStrings(found: unknown, names: readonly string[]): Readonly<Record<
 export function writeContexts({ current, clusters }: Contexts): void {
   const path = contextsFile()
   const temporaryPath = `${path}.${process.pid}`
-  mkdirSync(dirname(path), { recursive: true })
+  mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
   const addresses = [...clusters].map(([name, cluster]) => [name, cluster.addresses])
   const tls = [...clusters].flatMap(([name, cluster]) => (cluster.tls === undefined ? [] : [[name, cluster.tls]]))
   const logins = [...clusters].flatMap(([name, { login }]) => (login === undefined ? [] : [[name, login]]))

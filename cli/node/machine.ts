@@ -76,7 +76,7 @@ async function quiesce(nodes: readonly SupervisedNode[], timeoutMs: number, log:
 
 async function createSecret(path: string): Promise<void> {
   try {
-    await mkdir(dirname(path), { recursive: true })
+    await mkdir(dirname(path), { recursive: true, mode: 0o700 })
     await writeFile(`${path}.tmp`, `${randomBytes(32).toString('base64url')}\n`, { mode: 0o600, flush: true })
     await rename(`${path}.tmp`, path)
   } catch (cause) {

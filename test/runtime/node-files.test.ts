@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, describe, expect, it, vi } from 'vitest'
@@ -22,6 +22,27 @@ afterEach(async () => {
 })
 
 describeFiles('real files', async () => ({ files: nodeFiles, directory: await createDirectory() }))
+
+it.skipIf(process.platform === 'win32').each([
+  ['are private', 0o755, false, ['700', '700', '600']],
+  ['are private below a private shared root', 0o700, true, ['700', '700', '600']],
+  ["get the group's permissions of a shared root, and none for other users", 0o755, true, ['750', '750', '640']],
+  ['are writable for a group that may write to the shared root', 0o770, true, ['770', '770', '660']],
+])('new files and directories %s', async (_, rootMode, isShared, expected) => {
+  const root = await createDirectory()
+  await chmod(root, rootMode)
+  const sharedRoot = isShared ? root : undefined
+  const umask = process.umask(0o002)
+  try {
+    await nodeFiles.makeDirectory(join(root, 'a/b'), sharedRoot)
+    await nodeFiles.makeDirectory(root, sharedRoot)
+    await (await nodeFiles.open(join(root, 'a/b/file'), 'create', sharedRoot)).close()
+  } finally {
+    process.umask(umask)
+  }
+  const modeOf = async (name: string): Promise<string> => ((await stat(join(root, name))).mode & 0o777).toString(8)
+  expect(await Promise.all(['.', 'a', 'a/b', 'a/b/file'].map(modeOf))).toEqual([rootMode.toString(8), ...expected])
+})
 
 it('closing a file twice, or using it after close, does not affect a file that has reused its descriptor', async () => {
   const directory = await createDirectory()

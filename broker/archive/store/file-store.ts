@@ -50,7 +50,7 @@ export class FileStore implements ObjectStore {
       const isNewRoot = !(await this.#checkRoot())
       const path = `${this.#root}/${key}`
       const temporaries = `${this.#root}/${TEMPORARY_FOLDER}`
-      await this.#files.makeDirectory(temporaries)
+      await this.#files.makeDirectory(temporaries, this.#root)
       if (isNewRoot) await this.#files.syncDirectory(dirname(this.#root))
       this.#hasSeenRoot = true
       const temporary = `${temporaries}/${this.#runtime.random.bytes(16).toString('hex')}`
@@ -58,7 +58,7 @@ export class FileStore implements ObjectStore {
         await this.#writeFile(temporary, parts)
         await this.#removeStaleFiles(temporaries, temporary)
         signal.throwIfAborted()
-        await this.#files.makeDirectory(dirname(path))
+        await this.#files.makeDirectory(dirname(path), this.#root)
         await this.#files.rename(temporary, path)
       } catch (error) {
         await this.#files.remove(temporary).catch(() => {})
@@ -142,7 +142,7 @@ export class FileStore implements ObjectStore {
   }
 
   async #writeFile(path: string, parts: readonly Buffer[]): Promise<void> {
-    const handle = await this.#files.open(path, 'create')
+    const handle = await this.#files.open(path, 'create', this.#root)
     try {
       await handle.write(parts, 0)
       await handle.datasync()

@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { chmodSync, existsSync, mkdtempSync, readdirSync, renameSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -23,6 +23,15 @@ function open(directory: string, files: Files = nodeRuntime().files, aheadMs = 0
 
 describe('the file store', () => {
   describeStoreContract((_, name = 'archive') => open(join(temporaryDirectory(), name)))
+
+  it.skipIf(process.platform === 'win32')("keeps the group's access to a shared root, and gives none to other users", async () => {
+    const root = temporaryDirectory()
+    chmodSync(root, 0o755)
+    await putText(await open(root), 'a/1')
+    const umask = process.umask(0)
+    process.umask(umask)
+    expect(['a', 'a/1'].map((key) => statSync(join(root, key)).mode & 0o777)).toEqual([0o750 & ~umask, 0o640 & ~umask])
+  })
 
   it('does not list a folder whose objects were deleted', async () => {
     const store = await open(temporaryDirectory())
