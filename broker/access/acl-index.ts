@@ -14,6 +14,7 @@ import { companionSources, truncatedCompanionSource } from '../../protocol/jobs/
 import type { Acl } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { type AclOperation, ANONYMOUS, type ResourceType } from './access.ts'
+import { includesHost } from './acl-hosts.ts'
 
 const WILDCARD_PRINCIPAL = 'User:*'
 const ANY = '*'
@@ -89,7 +90,7 @@ export class AclIndex {
       !rule.denied &&
       rule.resourceType === type &&
       (rule.operation === operation || rule.operation === 'all') &&
-      (rule.host === ANY || rule.host === host)
+      includesHost(rule.host, host)
     return this.#allOf(principal).some((rule) => matches(rule) && (principal !== ANONYMOUS || rule.principal === ANONYMOUS))
   }
 
@@ -167,7 +168,7 @@ function* allIn(rules: Rules | undefined): Generator<Acl> {
 
 /** Whether the host and the operation of the rule match. Only allow rules imply other operations. */
 function covers({ host, operation, denied }: Acl, request: AuthorizationRequest): boolean {
-  if (host !== ANY && host !== request.host) return false
+  if (!includesHost(host, request.host)) return false
   if (operation === request.operation || operation === 'all') return true
   return !denied && IMPLIED_BY[request.operation]?.includes(operation) === true
 }

@@ -64,6 +64,8 @@ async function addVersion(call: RegistryCall, submitted: SubmittedSchema, parsed
   const isImport = isImporting(call)
   if (!isImport && (submitted.id !== undefined || submitted.guid !== undefined || version !== next))
     throw notPermitted(`Subject '${subject}' is not in IMPORT mode, which a given id, GUID or version requires`)
+  if (!isImport && versions.length === 0 && subject !== subject.trim())
+    throw new RegistryError('invalidSubject', `The subject ${JSON.stringify(subject)} starts or ends with a space; remove it`)
   const id = isImport ? await call.reserveId(checkImport(state, subject, submitted, candidate)) : await admit(call, candidate)
   const stored = state.stored(id)
   const { hash, content } = candidate

@@ -47,7 +47,7 @@ function withRuleOptions(command: Command): Command {
       .option('--write', 'the write operation: produce records')
       .option('--operation <name>', 'another operation, such as create, delete, alter, describe or all (repeatable)', collect),
   )
-    .option('--host <address>', 'restrict the ACL to this client IP address')
+    .option('--host <address>', 'restrict the ACL to this client IP address or network, such as 10.0.0.0/8')
     .option('--deny', 'a deny rule, which takes precedence over allow rules')
 }
 

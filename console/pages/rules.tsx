@@ -134,11 +134,12 @@ function AddDialog({ user, onClose, onDone }: ChangeProps & { readonly user: str
   const [resourceType, setType] = useState('topic')
   const [name, setName] = useState('')
   const [host, setHost] = useState('')
-  const prefixed = resourceType !== 'cluster' && name.length > 1 && name.endsWith('*')
-  const resourceName = resourceType === 'cluster' ? CLUSTER_NAME : prefixed ? name.slice(0, -1) : name
+  const pattern = name.trim()
+  const prefixed = resourceType !== 'cluster' && pattern.length > 1 && pattern.endsWith('*')
+  const resourceName = resourceType === 'cluster' ? CLUSTER_NAME : prefixed ? pattern.slice(0, -1) : pattern
   const rule = {
-    principal: `User:${userName}`,
-    host: host || '*',
+    principal: `User:${user ?? userName.trim().replace(/^User:/, '')}`,
+    host: host.trim() || '*',
     operation,
     resourceType,
     resourceName,
@@ -165,7 +166,7 @@ function AddDialog({ user, onClose, onDone }: ChangeProps & { readonly user: str
         {resourceType !== 'cluster' && (
           <TextField label="Resource name (* for any, orders.* for a prefix)" value={name} onValue={setName} />
         )}
-        <TextField label="Host" value={host} onValue={setHost} hint="any" />
+        <TextField label="Host" value={host} onValue={setHost} hint="any, or 10.0.0.0/8" />
       </div>
       {isComplete && (
         <>
@@ -179,7 +180,7 @@ function AddDialog({ user, onClose, onDone }: ChangeProps & { readonly user: str
   )
 }
 
-/** Shows whether the ACL's operation is allowed before and after the change, and why. */
+/** Shows whether the change affects any access that the ACL covers, and why. */
 function AccessPreview({ rule, isRemoved = false }: { readonly rule: Rule; readonly isRemoved?: boolean }) {
   const load = async (signal: AbortSignal) => {
     const { principal, host, operation, resourceType, resourceName } = rule
@@ -190,9 +191,16 @@ function AccessPreview({ rule, isRemoved = false }: { readonly rule: Rule; reado
     ])
   }
   const { value, error } = useLoaded(load, [rule], 0)
-  if (value === undefined) return <Problem error={error} />
+  if (value === undefined || error !== undefined) return <Problem error={error} />
   const [now, then] = value
   const word = (isAllowed: boolean): string => (isAllowed ? 'allowed' : 'denied')
+  const { changed } = then
+  if (changed && now.allowed === then.allowed)
+    return (
+      <p role="status">
+        Access changes from {word(changed.denied)} to {word(!changed.denied)}, for example: {textOf(changed)}.
+      </p>
+    )
   const why =
     now.rule !== undefined && !isRemoved && textOf(now.rule) === textOf(rule)
       ? 'this ACL already exists'

@@ -92,6 +92,11 @@ function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[
   return isDeleted
 }
 
+/** The users who have a password or a token. */
+export function usersWithCredentials({ access }: Pick<MetadataImage, 'access'>): Set<string> {
+  return new Set(access.values().flatMap(({ $case, value }) => ($case === 'scram' || $case === 'token' ? [value.user] : [])))
+}
+
 /** Returns the user that an entry belongs to, or undefined if it is not specific to a user. */
 function ownerOf({ $case, value }: AccessEntry): string | undefined {
   if ($case !== 'acl') return value.user

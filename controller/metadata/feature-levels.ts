@@ -68,6 +68,7 @@ const FEATURES = {
   'group-redrives': { level: 9, title: 'a redrive for one group' },
   'default-replicas': { level: 9, title: 'the automatic raising of replication factors' },
   'duplicate-search': { level: 9, title: 'the cancellation of duplicates that a queue has not read' },
+  'acl-networks': { level: 9, title: 'an ACL for a network or for a non-canonical IPv6 address' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

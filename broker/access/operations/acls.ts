@@ -1,19 +1,20 @@
 /** The operations that list, create, delete and evaluate ACLs. */
 import { enableFeature } from '../../../controller/enable-feature.ts'
-import { type Acl, accessKey } from '../../../controller/metadata/access.ts'
-import { TidemarkError } from '../../../protocol/errors.ts'
-import { checkCount } from '../../limits/request-checks.ts'
+import { type Acl, accessKey, usersWithCredentials } from '../../../controller/metadata/access.ts'
+import type { TidemarkError } from '../../../protocol/errors.ts'
+import { checkCount, invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
-import { ACL_OPERATIONS, type AclOperation, CLUSTER_NAME, RESOURCE_TYPES, type ResourceType } from '../access.ts'
-import { AclIndex, type Verdict } from '../acl-index.ts'
+import { type AclOperation, CLUSTER_NAME, type ResourceType } from '../access.ts'
+import { isAddressOrNetwork, matchesAsText } from '../acl-hosts.ts'
+import type { Verdict } from '../acl-index.ts'
+import { changedAccess, indexOf } from '../acl-preview.ts'
+import { newAclError } from '../acl-validation.ts'
 import type { RequestContext } from '../request-context.ts'
 import { storeEntries } from './store-entries.ts'
 
 export type AclsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'controller' | 'stateMemory' | 'view'>
 
 export const ACLS_PER_REQUEST_MAX = 10_000
-
-const TEXT_LENGTH_MAX = 1024
 
 /** Selects the ACLs that match every field that is set. */
 export interface AclFilter {
@@ -50,6 +51,12 @@ export interface AccessCheck {
   readonly removed: readonly Acl[]
 }
 
+export interface CheckedAccess extends Verdict {
+  readonly isAdmin: boolean
+  /** If the check previews exactly one ACL: an example of the access that it changes, with the new decision. */
+  readonly changed?: Acl | undefined
+}
+
 export async function describeAcls(context: RequestContext, broker: AclsDeps, filter: AclFilter): Promise<Acl[]> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
@@ -64,11 +71,13 @@ export async function createAcls(context: RequestContext, broker: AclsDeps, acls
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   checkCount('rules', acls.length, ACLS_PER_REQUEST_MAX)
-  const results = acls.map((acl) => ({ acl, error: validationError(acl) }))
+  const errorOf = aclChecker(broker)
+  const results = acls.map((acl) => ({ acl, error: errorOf(acl) }))
   const records = results.flatMap(({ acl, error }) =>
     error === undefined ? [{ entry: { $case: 'acl' as const, value: acl }, removed: false }] : [],
   )
   if (records.some(({ entry }) => entry.value.resourceType === 'subject')) await enableFeature(broker, 'schemas', context.signal)
+  if (records.some(({ entry }) => !matchesAsText(entry.value.host))) await enableFeature(broker, 'acl-networks', context.signal)
   await storeEntries(context, broker, records)
   return results.map(({ error }) => ({ error }))
 }
@@ -96,24 +105,31 @@ export async function checkAccess(
   context: RequestContext,
   broker: AclsDeps,
   { added, removed, ...request }: AccessCheck,
-): Promise<Verdict & { readonly isAdmin: boolean }> {
+): Promise<CheckedAccess> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
   checkCount('rules', added.length + removed.length, ACLS_PER_REQUEST_MAX)
-  for (const acl of added) {
-    const problem = validationError(acl)
-    if (problem !== undefined) throw problem
-  }
+  const problem = added.map(aclChecker(broker)).find((error) => error !== undefined)
+  if (problem !== undefined) throw problem
+  if (request.host !== '' && request.host !== '*' && removed.length === 0 && !isAddressOrNetwork(request.host))
+    throw invalidRequest(`the host to check must be an IP address or a network, got ${JSON.stringify(request.host.slice(0, 80))}`)
   await broker.catchUp.sync()
-  const isAdmin = broker.config.auth.admins.some((admin) => request.principal === `User:${admin}`)
+  const { admins } = broker.config.auth
+  const isAdmin = admins.some((admin) => request.principal === `User:${admin}`)
   if (isAdmin) return { isAllowed: true, rule: undefined, isAdmin }
-  const index = new AclIndex()
-  const rules = new Map(broker.view.image.access)
-  const entriesOf = (acls: readonly Acl[]) => acls.map((value) => ({ $case: 'acl', value }) as const)
-  for (const entry of entriesOf(removed)) rules.delete(accessKey(entry))
-  for (const entry of entriesOf(added)) rules.set(accessKey(entry), entry)
-  for (const [key, after] of rules) index.apply({ key, before: undefined, after })
-  return { ...index.decide({ ...request, type: request.resourceType, name: request.resourceName }), isAdmin }
+  const acls = allAcls(broker)
+  const keyOf = (value: Acl): string => accessKey({ $case: 'acl', value })
+  const removedKeys = new Set(removed.map(keyOf))
+  const after = indexOf([...(removed.length === 0 ? acls : acls.filter((acl) => !removedKeys.has(keyOf(acl)))), ...added])
+  const [only, ...more] = [...added, ...removed]
+  const changed = only === undefined || more.length > 0 ? undefined : changedAccess(only, acls, indexOf(acls), after, admins)
+  return { ...after.decide({ ...request, type: request.resourceType, name: request.resourceName }), isAdmin, changed }
+}
+
+/** Returns a function that finds the reason why a client may not add an ACL. */
+function aclChecker({ config, view }: AclsDeps): (acl: Acl) => TidemarkError | undefined {
+  let users: ReadonlySet<string> | undefined
+  return (acl) => newAclError(acl, config.auth.admins, (user) => (users ??= usersWithCredentials(view.image)).has(user))
 }
 
 function allAcls(broker: AclsDeps): Acl[] {
@@ -140,24 +156,4 @@ function namesResource({ resourceName, prefixed }: Acl, name: string | undefined
 
 function sortKey({ principal, resourceType, resourceName, operation }: Acl): string {
   return JSON.stringify([principal, resourceType, resourceName, operation])
-}
-
-/** Returns the reason why the ACL cannot be stored, if there is one. */
-export function validationError(acl: Acl): TidemarkError | undefined {
-  const { principal, host, operation, resourceType, resourceName, prefixed } = acl
-  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_REQUEST', problem)
-  if (!/^User:./u.test(principal))
-    return invalid(`the principal must have the form User:name, got ${JSON.stringify(principal.slice(0, 80))}`)
-  if (!(ACL_OPERATIONS as readonly string[]).includes(operation))
-    return invalid(`unknown operation ${JSON.stringify(operation.slice(0, 80))}`)
-  if (!(RESOURCE_TYPES as readonly string[]).includes(resourceType))
-    return invalid(`unknown resource type ${JSON.stringify(resourceType.slice(0, 80))}`)
-  if (resourceName === '') return invalid('the resource name of an ACL must not be empty; use * for all resources')
-  if (prefixed && resourceName === '*') return invalid('the wildcard * cannot be used as a prefix')
-  if (resourceType === 'cluster' && resourceName !== CLUSTER_NAME) return invalid(`the cluster resource must be named ${CLUSTER_NAME}`)
-  if (host === '') return invalid('the host of an ACL must not be empty; use * for any address')
-  const tooLong = [principal, host, resourceName].find((text) => text.length > TEXT_LENGTH_MAX || /\p{Cc}/u.test(text))
-  return tooLong === undefined
-    ? undefined
-    : invalid(`the principal, host and resource name of an ACL must have at most ${TEXT_LENGTH_MAX} characters and no control characters`)
 }

@@ -1,9 +1,10 @@
 /** The operations that list, set and delete quotas. `broker/access/quotas.ts` enforces them. */
-import type { AccessEntry } from '../../../controller/metadata/access.ts'
+import { type AccessEntry, usersWithCredentials } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { CLUSTER_NAME } from '../access.ts'
+import { lookAlikeProblem } from '../acl-validation.ts'
 import { QUOTA_KEYS, quotaKey } from '../quotas.ts'
 import type { RequestContext } from '../request-context.ts'
 import { storeEntries } from './store-entries.ts'
@@ -69,6 +70,7 @@ export async function alterQuotas(
     try {
       const key = quotaKey(change.user, change.clientId)
       checkChange(change)
+      if (!broker.view.image.access.has(key)) checkNewUser(broker, change)
       if (named.has(key)) throw new TidemarkError('INVALID_REQUEST', 'the same quota appears more than once in the request')
       named.add(key)
       return { error: undefined, record: recordOf(broker.view.image.access.get(key), change) }
@@ -108,6 +110,12 @@ function checkChange({ user, clientId, set, reset }: QuotaChange): void {
     if (!Number.isSafeInteger(value) || value < 1) throw invalid(`${key} must be a positive integer in bytes per second, got ${value}`)
     if (reset.includes(key)) throw invalid(`${key} cannot be set and removed in the same change`)
   }
+}
+
+function checkNewUser({ view }: QuotasDeps, { user = '' }: QuotaChange): void {
+  const problem = lookAlikeProblem(user)
+  if (problem !== undefined && !usersWithCredentials(view.image).has(user))
+    throw new TidemarkError('INVALID_REQUEST', `the user name ${JSON.stringify(user)} ${problem}`)
 }
 
 function sortKey({ user, clientId }: QuotaSubject): string {

@@ -1,18 +1,19 @@
 /** The operations on users, passwords and tokens. The cluster stores only digests, which are not sufficient to authenticate. */
 import { enableFeature } from '../../../controller/enable-feature.ts'
-import type { AccessEntry, AccessRecord, AccessToken, ScramCredential } from '../../../controller/metadata/access.ts'
+import { type AccessEntry, type AccessRecord, type AccessToken, type ScramCredential, usersWithCredentials } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ITERATIONS_MAX, ITERATIONS_MIN, isScramMechanism, type ScramMechanism } from '../../../protocol/scram.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { CLUSTER_NAME } from '../access.ts'
 import { newAccessKey, secretOfKey } from '../access-keys.ts'
+import { lookAlikeProblem } from '../acl-validation.ts'
 import { digestOfToken, TOKEN_PREFIX } from '../logins.ts'
 import type { RequestContext } from '../request-context.ts'
 import { secretsOf } from '../scram-exchange.ts'
 import { storeEntries } from './store-entries.ts'
 
-export type UsersDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'runtime' | 'stateMemory' | 'time' | 'view'>
+export type UsersDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'controller' | 'runtime' | 'stateMemory' | 'time' | 'view'>
 
 export const USERS_PER_REQUEST_MAX = 1000
 
@@ -79,6 +80,9 @@ export async function alterPasswords(
       if (entry.mechanisms.has(mechanism))
         throw new TidemarkError('INVALID_REQUEST', `the ${mechanism} password of ${user} appears more than once in the request`)
       entry.mechanisms.add(mechanism)
+      const refusal = configuredAdminError(broker, user, 'change the password of')
+      if (refusal !== undefined) throw refusal
+      if (!change.isRemoved) checkUserName(broker, user)
       entry.records.push(change.isRemoved ? removalOf(broker, change) : passwordRecord(change))
     } catch (error) {
       entry.error ??= TidemarkError.from(error)
@@ -96,7 +100,10 @@ export async function removeUsers(context: RequestContext, broker: UsersDeps, us
   checkCount('users', users.length, USERS_PER_REQUEST_MAX)
   await broker.catchUp.sync()
   const known = describeAll(broker)
-  const results = users.map((user) => ({ user, error: known.has(user) ? undefined : unknownUser(user) }))
+  const results = users.map((user) => ({
+    user,
+    error: configuredAdminError(broker, user, 'delete') ?? (known.has(user) ? undefined : unknownUser(user)),
+  }))
   const removedUsers = results.filter(({ error }) => error === undefined).map(({ user }) => user)
   if (removedUsers.length > 0) await broker.controller.send('alterAccess', { records: [], removedUsers }, context)
   return results
@@ -145,7 +152,7 @@ async function storeToken(
 ): Promise<void> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
-  checkName('user', user)
+  checkUserName(broker, user)
   checkName('token', name)
   const nowMs = broker.time.atMost()
   if (expiresMs > 0 && expiresMs <= nowMs)
@@ -208,7 +215,6 @@ function removalOf(broker: UsersDeps, { user, mechanism }: PasswordRemoval): Acc
 }
 
 function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: PasswordChange): AccessRecord {
-  checkName('user', user)
   if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
   if (iterations < ITERATIONS_MIN || iterations > ITERATIONS_MAX)
     throw unacceptable(`the iteration count must be between ${ITERATIONS_MIN} and ${ITERATIONS_MAX}, got ${iterations}`)
@@ -219,6 +225,22 @@ function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: P
     throw unacceptable(`the salt must have 1 to ${SALT_BYTES_MAX} bytes, got ${salt.length}`)
   const value: ScramCredential = { user, mechanism, ...secretsOf(mechanism, saltedPassword, salt, iterations) }
   return { entry: { $case: 'scram', value }, removed: false }
+}
+
+/** The password in `auth.admin_password_file` takes precedence over a stored one, so it would keep working after the change. */
+function configuredAdminError({ config: { auth } }: UsersDeps, user: string, change: string): TidemarkError | undefined {
+  if (auth.adminPasswordFile === '' || user !== auth.admins[0]) return undefined
+  return unacceptable(
+    `cannot ${change} ${user}: its password comes from ${auth.adminPasswordFile} (auth.admin_password_file). Change that file or remove the setting on every node, and restart them`,
+  )
+}
+
+/** A user who already has a misleading name can still rotate its credentials. */
+function checkUserName({ view }: UsersDeps, user: string): void {
+  checkName('user', user)
+  const problem = lookAlikeProblem(user)
+  if (problem !== undefined && !usersWithCredentials(view.image).has(user))
+    throw unacceptable(`the user name ${JSON.stringify(user)} ${problem}`)
 }
 
 /** Validates a user name or token name. Throws `UNACCEPTABLE_CREDENTIAL` if it is invalid. */

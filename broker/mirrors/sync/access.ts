@@ -1,7 +1,7 @@
 /** Copies ACLs and quotas, including their removal. Entries that the mirror has not created are never changed. */
 import { type AccessEntry, accessKey, isSameEntry } from '../../../controller/metadata/access.ts'
 import { chunksOf } from '../../../runtime/turns.ts'
-import { validationError } from '../../access/operations/acls.ts'
+import { validationError } from '../../access/acl-validation.ts'
 import { storeEntries } from '../../access/operations/store-entries.ts'
 import { accessOfOwner } from '../../access/owner-access.ts'
 import { QUOTA_KEYS } from '../../access/quotas.ts'

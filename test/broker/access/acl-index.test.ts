@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { Acl } from '../../../controller/metadata/access.ts'
 import type { AclOperation } from '../../../broker/access/access.ts'
 import { AclIndex, type AuthorizationRequest } from '../../../broker/access/acl-index.ts'
+import { changedAccess } from '../../../broker/access/acl-preview.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../../controller/metadata/image.ts'
 import { applyBatch } from '../../../controller/metadata/apply.ts'
 import { alterAccess } from '../../../controller/metadata/access.ts'
@@ -42,6 +43,15 @@ describe('ACLs', () => {
     ['let read where describing is denied', [{}, { operation: 'describe', denied: true }], {}, true],
     ['count for an address', [{ host: '10.0.0.1' }], {}, true],
     ['count for no other address', [{ host: '10.0.0.2' }], {}, false],
+    ['apply to a network', [{ host: '10.0.0.0/8' }], {}, true],
+    ['apply to no other network', [{ host: '10.0.1.0/24' }], {}, false],
+    ['deny a network', [{}, { host: '10.0.0.0/31', denied: true }], {}, false],
+    ['apply to an IPv6 address in any spelling', [{ host: '[2001:0DB8:0:0:0:0:0:1]' }], { host: '2001:db8::1' }, true],
+    ['apply to an IPv6 network on any interface', [{ host: 'fe80::/10' }], { host: 'fe80::1%br-0' }, true],
+    ['apply to no other interface', [{ host: 'fe80::1%eth0' }], { host: 'fe80::1%eth1' }, false],
+    ['apply to an IPv4-mapped network', [{ host: '::ffff:a00:0/104' }], {}, true],
+    ['apply to no other address family', [{ host: '::/0' }], {}, false],
+    ['apply to no address if the stored host is a name', [{ host: 'localhost' }], { host: '127.0.0.1' }, false],
     ['tell topics and groups of one name apart', [{ resourceType: 'group' }], {}, false],
   ])('%s', (_, rules, question, isAllowed) => {
     expect(indexOf(...rules).decide({ ...QUESTION, ...question }).isAllowed).toBe(isAllowed)
@@ -121,4 +131,25 @@ describe('S24 ACLs that are added and removed', () => {
     const principals = [...left.access.values()].map(({ value }) => 'principal' in value && value.principal)
     expect(new Set(principals)).toEqual(new Set(['User:*', 'User:ab']))
   })
+})
+
+it.each<[string, Partial<Acl>[], Partial<Acl>, Partial<Acl> | undefined]>([
+  ['a deny on a prefix', [{}], { resourceName: 'or', prefixed: true }, {}],
+  ['a deny on all topics', [{}], { resourceName: '*' }, {}],
+  ['a deny of all operations', [{}], { operation: 'all' }, {}],
+  ['a deny for all users', [{}], { principal: 'User:*' }, {}],
+  ['a deny within a wider allow', [{ principal: 'User:*', resourceName: '*', operation: 'all' }], {}, {}],
+  ['a deny that overlaps a network', [{ host: '10.1.0.0/16' }], { host: '10.0.0.0/8' }, { host: '10.1.0.0/16' }],
+  ['a deny that a dead-letter topic inherits', [{ resourceName: 'orders.g.dead' }], {}, { resourceName: 'orders.g.dead' }],
+  ['an allow on a prefix that is an allowed name', [{}], { prefixed: true, denied: false }, { prefixed: true, denied: false }],
+  ['a deny on another prefix', [{}], { resourceName: 'pay', prefixed: true }, undefined],
+  ['a deny for another network', [{ host: '10.0.0.0/8' }], { host: '192.168.0.0/16' }, undefined],
+  ['a deny of what is already denied', [{}, { resourceName: '*', denied: true }], {}, undefined],
+  ['a deny that overlaps only the allow of a superuser', [{ principal: 'User:admin' }], { principal: 'User:*' }, undefined],
+])('the preview of %s finds the access that changes, if any', (_, stored, change, expected) => {
+  const added = { ...READ, denied: true, ...change }
+  const acls = stored.map((acl) => ({ ...READ, ...acl }))
+  expect(changedAccess(added, acls, indexOf(...acls), indexOf(...acls, added), ['admin'])).toEqual(
+    expected && { ...READ, denied: true, ...expected },
+  )
 })

@@ -1,7 +1,8 @@
 /** ACL management from the client library, and the errors that a restricted user receives. */
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import type { Rule } from '../../../client/index.ts'
-import { SECURED_CLUSTER } from '../topologies.ts'
+import { SECURED_CLUSTER, shareCluster, TOPOLOGIES } from '../topologies.ts'
+import { ADMIN } from './auth-support.ts'
 
 it('an ACL that is used as a filter selects no other ACL, and a misspelt field is rejected instead of ignored', async () => {
   const { rules } = (await SECURED_CLUSTER.deploy()).admin.admin
@@ -38,4 +39,63 @@ it('a user lists its groups without any permission on internal topics, and error
   expect(await admin.groups.list()).toMatchObject([{ group: 'billing', topics: ['orders'] }])
   await expect(admin.describeTopic('payroll')).rejects.toThrow(/^User:ann may not describe topic "payroll": an ACL denies it$/)
   await expect(admin.describeTopic('invoices')).rejects.toThrow('tidemark acl grant ann')
+})
+
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
+  const deployment = shareCluster(deploy)
+  const post = (path: string, body: object): Promise<Response> =>
+    deployment().fetch(path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
+
+  it.each([
+    [{ host: 'localhost' }, 'must be an IP address'],
+    [{ host: '10.1' }, 'must be an IP address'],
+    [{ host: '10.0.0.0/33' }, 'must be an IP address'],
+    [{ resourceName: 'sales ' }, 'no topic can match'],
+    [{ resourceName: 'sales, secret' }, 'no topic can match'],
+    [{ resourceName: '*.eu' }, 'no topic can match'],
+    [{ resourceType: 'group', resourceName: 'billing ' }, 'a space'],
+    [{ resourceType: 'subject', resourceName: '*-value' }, 'matched literally'],
+    [{ principal: 'User:ann ' }, 'a space'],
+    [{ principal: 'User:User:ann' }, 'starts with User:'],
+    [{ principal: 'User:ann*' }, 'prefix'],
+    [{ principal: 'User:admin' }, 'superuser'],
+  ])('refuses a deny ACL with %j', async (fields, problem) => {
+    const rule = { principal: 'User:ann', host: '*', operation: 'read', resourceType: 'topic', resourceName: 'sales', denied: true }
+    const response = await post('/tidemark.v1.Access/AddRules', { rules: [{ ...rule, ...fields }] })
+    expect(await response.json()).toMatchObject({ results: [{ error: { message: expect.stringContaining(problem) } }] })
+    expect(await deployment().tm.admin.rules.list({ denied: true })).toEqual([])
+  })
+
+  it('refuses a new user, quota or subject that looks like another, and accepts a distinguished name', async () => {
+    const { users, quotas, rules } = deployment().tm.admin
+    await expect(users.setPassword('app ', 'a long password')).rejects.toThrow('a space')
+    await expect(users.createToken(' app', 'ci')).rejects.toThrow('a space')
+    await expect(quotas.set({ user: 'app ' }, { produce: 1000 })).rejects.toThrow('a space')
+    await rules.add([{ user: 'app', operation: 'write', subject: '*' }])
+    await deployment().untilInSync()
+    expect(await (await post('/subjects/sales-value%20/versions', { schema: '"string"' })).text()).toContain('a space')
+    await rules.add([{ user: 'CN=ann,O=shop', operation: 'read', topic: '.*' }])
+  })
+
+  it('applies an allow and a deny for a network', async () => {
+    const cluster = deployment()
+    const { rules } = cluster.admin.admin
+    await cluster.createTopic('sales')
+    const { headers } = await cluster.createUser('eve', [{ operation: 'read', topic: 'sales', host: '127.0.0.0/8' }])
+    const status = async (): Promise<number> => (await cluster.fetch('/topics/sales/records', { headers })).status
+    expect(await status()).toBe(200)
+    await rules.add([{ user: 'eve', operation: 'read', topic: 'sales', host: '127.0.0.0/24', denied: true }])
+    await cluster.untilInSync()
+    expect(await status()).toBe(isSecured ? 403 : 200)
+    expect(await rules.check('eve', 'read', { topic: 'sales' }, { host: '127.0.1.1' })).toMatchObject({ allowed: true })
+    await expect(rules.check('eve', 'read', { topic: 'sales' }, { host: 'localhost' })).rejects.toThrow('IP address')
+    await rules.remove([{ user: 'eve' }])
+  })
+
+  it.runIf(isSecured)('refuses to change the password of the admin in auth.admin_password_file, or to delete that user', async () => {
+    const { users } = deployment().tm.admin
+    await users.createToken(ADMIN.user, 'ci')
+    await expect(users.setPassword(ADMIN.user, 'another long password')).rejects.toThrow('/secrets/admin')
+    await expect(users.delete(ADMIN.user)).rejects.toThrow('/secrets/admin')
+  })
 })

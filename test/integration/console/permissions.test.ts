@@ -51,6 +51,15 @@ it('creates a user who can log in, a token that is shown once, and ACLs with a p
   await page.getByRole('row', { name: /^billing \* allow read topic orders\.\*/ }).waitFor()
   expect((await tm.admin.rules.check('billing', 'read', { topic: 'orders.eu' })).allowed).toBe(true)
 
+  await page.getByRole('button', { name: 'New ACL' }).click()
+  await dialog.getByLabel('Permission').selectOption('deny')
+  await dialog.getByLabel('Resource name').fill('or* ')
+  await dialog.getByText('Access changes from allowed to denied, for example: deny read on topic orders.* for billing.').waitFor()
+  await dialog.getByLabel('Host').fill('localhost')
+  await dialog.getByRole('alert').filter({ hasText: 'must be an IP address' }).waitFor()
+  await dialog.getByRole('button', { name: 'Cancel' }).click()
+  await done()
+
   await page.getByRole('button', { name: 'New token' }).click()
   await dialog.getByLabel('Name').fill('nightly')
   await dialog.getByRole('button', { name: 'Create' }).click()

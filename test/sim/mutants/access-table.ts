@@ -22,7 +22,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     id: 'AC02',
     what: 'an ACL for one host applies to all hosts',
     file: 'broker/access/acl-index.ts',
-    find: 'if (host !== ANY && host !== request.host) return false',
+    find: 'if (!includesHost(host, request.host)) return false',
     replace: '',
     tests: ['test/broker/access/acl-index.test.ts'],
   },

@@ -15,8 +15,7 @@ import {
   RulePattern,
 } from '../../../../protocol/gen/tidemark/v1/access.ts'
 import { ACL_OPERATIONS, type AclOperation, RESOURCE_TYPES, type ResourceType } from '../../../access/access.ts'
-import type { Verdict } from '../../../access/acl-index.ts'
-import type { AccessCheck, AclFilter, AclResult, RemovedAcls } from '../../../access/operations/acls.ts'
+import type { AccessCheck, AclFilter, AclResult, CheckedAccess, RemovedAcls } from '../../../access/operations/acls.ts'
 import type { AuthenticationResult, AuthenticationStep } from '../../../access/operations/authenticate.ts'
 import type { UserDescription, UserResult } from '../../../access/operations/users.ts'
 
@@ -90,13 +89,8 @@ export function decodeCheckAccessRequest({ operation, resourceType, ...rest }: C
   return { ...rest, operation: operation as AclOperation, resourceType: resourceType as ResourceType }
 }
 
-export function encodeCheckAccessResponse({
-  isAllowed,
-  rule,
-  isAdmin,
-  explanation,
-}: Verdict & { readonly isAdmin: boolean }): CheckAccessResponse {
-  return { allowed: isAllowed, rule, admin: isAdmin, explanation }
+export function encodeCheckAccessResponse({ isAllowed, rule, isAdmin, explanation, changed }: CheckedAccess): CheckAccessResponse {
+  return { allowed: isAllowed, rule, admin: isAdmin, explanation, changed }
 }
 
 function unknown(what: string, name: string): TidemarkError {

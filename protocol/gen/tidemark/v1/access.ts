@@ -278,7 +278,7 @@ export interface RemovedRules {
 export interface CheckAccessRequest {
   /** For example `User:billing`. */
   principal: string;
-  /** The client IP address. If empty, only ACLs for any address match. */
+  /** The client IP address or network. If empty, only ACLs for any address match. */
   host: string;
   operation: string;
   resourceType: string;
@@ -298,7 +298,14 @@ export interface CheckAccessResponse {
   /** True if the principal is a superuser (`auth.admins`) on this node. */
   admin: boolean;
   /** Why access is denied, if `rule` alone does not explain it: for example, a dead-letter topic inherits the ACL from its source topic. */
-  explanation?: string | undefined;
+  explanation?:
+    | string
+    | undefined;
+  /**
+   * If the request adds or removes exactly one ACL: an example of the access that this changes, with the new decision in `denied`. It
+   * need not be the access in the request. Absent if no decision changes.
+   */
+  changed: AccessRule | undefined;
 }
 
 function createBaseAuthenticateRequest(): AuthenticateRequest {
@@ -2416,7 +2423,7 @@ export const CheckAccessRequest: MessageFns<CheckAccessRequest> = {
 };
 
 function createBaseCheckAccessResponse(): CheckAccessResponse {
-  return { allowed: false, rule: undefined, admin: false, explanation: undefined };
+  return { allowed: false, rule: undefined, admin: false, explanation: undefined, changed: undefined };
 }
 
 export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
@@ -2432,6 +2439,9 @@ export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
     }
     if (message.explanation !== undefined) {
       writer.uint32(34).string(message.explanation);
+    }
+    if (message.changed !== undefined) {
+      AccessRule.encode(message.changed, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -2479,6 +2489,14 @@ export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
             }
 
             message.explanation = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.changed = AccessRule.decode(reader, reader.uint32());
             continue;
           }
         }

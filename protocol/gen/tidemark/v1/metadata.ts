@@ -462,7 +462,7 @@ export interface AccessToken {
 export interface Acl {
   /** For example `User:orders-service`. `User:*` matches every principal. */
   principal: string;
-  /** The client address, or `*` for any. */
+  /** The client address, a network in CIDR notation, or `*` for any. */
   host: string;
   /** read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs, idempotent-write or all. */
   operation: string;
