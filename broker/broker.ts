@@ -6,6 +6,7 @@ import type { ActiveController } from '../controller/active-controller.ts'
 import type { AccessChange } from '../controller/metadata/access.ts'
 import { levelOf } from '../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../controller/metadata/image.ts'
+import { isRevocation } from '../controller/metadata/revoked-sessions.ts'
 import type { MetadataView } from '../controller/metadata-view.ts'
 import type { DeleteTopicsRequest, TopicResults } from '../controller/requests.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -123,7 +124,7 @@ const RESPONSE_MEMORY_FACTOR = 16
  * after a quota change their throttle time must be recomputed.
  */
 function affectsParked({ before, after }: AccessChange): boolean {
-  return before !== undefined || after?.$case === 'quota' || (after?.$case === 'acl' && after.value.denied)
+  return before !== undefined || isRevocation(after) || after?.$case === 'quota' || (after?.$case === 'acl' && after.value.denied)
 }
 
 export interface BrokerParts {

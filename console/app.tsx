@@ -1,6 +1,6 @@
 /** The console's root component: routing, navigation and the current user. */
 import { useEffect, useState } from 'preact/hooks'
-import { isLoggedIn, logOut, onUnauthenticated } from './api/call.ts'
+import { endSession, isLoggedIn, onUnauthenticated } from './api/call.ts'
 import { loadSession } from './api/session.ts'
 import { useLoaded } from './api/use-loaded.ts'
 import icon from './icon.svg'
@@ -47,6 +47,7 @@ export const PAGES = [
 export function App() {
   const route = useRoute()
   const [needsLogin, setNeedsLogin] = useState(false)
+  const [logOutError, setLogOutError] = useState<Error>()
   const session = useLoaded(() => loadSession(), [needsLogin], 0)
   const [showsShortcuts, setShowsShortcuts] = useState(false)
   useEffect(() => onUnauthenticated(() => setNeedsLogin(true)), [])
@@ -56,12 +57,21 @@ export function App() {
   useEffect(() => {
     document.title = `${route.path[1] ?? title} · tidemark`
   }, [title, route.path[1]])
-  if (needsLogin) return <LogIn onDone={() => setNeedsLogin(false)} />
+  if (needsLogin)
+    return (
+      <LogIn
+        logOutError={logOutError}
+        onDone={() => {
+          setLogOutError(undefined)
+          setNeedsLogin(false)
+        }}
+      />
+    )
   const { value, error } = session
-  const leave = (): void => {
-    logOut()
-    setNeedsLogin(true)
-  }
+  const leave = (): void =>
+    void endSession()
+      .catch(setLogOutError)
+      .then(() => setNeedsLogin(true))
   return (
     <>
       <a class="skip" href="#main" onClick={skip}>

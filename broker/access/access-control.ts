@@ -6,6 +6,7 @@
  */
 import { type AccessChange, accessKey, isSameEntry } from '../../controller/metadata/access.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
+import { revocationOf } from '../../controller/metadata/revoked-sessions.ts'
 import { type CompanionKind, companionTopics } from '../../protocol/jobs/companion-topics.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -96,10 +97,12 @@ export class AccessControl {
     return new CallerAccess(this, login, host)
   }
 
-  /** Returns an error if the login expired at least `graceMs` ago, or its credential was revoked or replaced. */
-  loginError({ user, credential, expiresMs }: Login, graceMs = 0): TidemarkError | undefined {
+  /** Returns an error if the login expired at least `graceMs` ago, was logged out, or its credential was revoked or replaced. */
+  loginError({ user, credential, expiresMs, sessionExpiresMs }: Login, graceMs = 0): TidemarkError | undefined {
     if (expiresMs !== undefined && this.#parts.now() >= expiresMs + graceMs)
       return new TidemarkError('UNAUTHENTICATED', `the session of ${user} has expired`)
+    if (sessionExpiresMs !== undefined && this.#parts.image().access.has(accessKey(revocationOf(user, sessionExpiresMs))))
+      return new TidemarkError('UNAUTHENTICATED', `the session of ${user} was logged out`)
     const isPresent = credential === undefined || isSameEntry(this.#parts.image().access.get(accessKey(credential)), credential)
     return isPresent ? undefined : new TidemarkError('UNAUTHENTICATED', `the credential of ${user} was revoked or replaced`)
   }
@@ -109,10 +112,16 @@ export class AccessControl {
     return expiresMs === undefined ? Number.POSITIVE_INFINITY : Math.max(0, expiresMs - this.#parts.now())
   }
 
-  /** Calls `ended` when the login's credential changes. Returns a function that unsubscribes. */
-  watch({ credential }: Login, ended: () => void): () => void {
-    if (credential === undefined) return () => {}
-    const key = accessKey(credential)
+  /** Calls `ended` when the login's credential changes, or its session is logged out. Returns a function that unsubscribes. */
+  watch({ user, credential, sessionExpiresMs }: Login, ended: () => void): () => void {
+    const entries = [credential, sessionExpiresMs === undefined ? undefined : revocationOf(user, sessionExpiresMs)]
+    const stops = entries.flatMap((entry) => (entry === undefined ? [] : [this.#watchKey(accessKey(entry), ended)]))
+    return () => {
+      for (const stop of stops) stop()
+    }
+  }
+
+  #watchKey(key: string, ended: () => void): () => void {
     const watchers = this.#watchers.get(key) ?? new Set()
     this.#watchers.set(key, watchers.add(ended))
     return () => {

@@ -16,6 +16,8 @@ export interface Login {
   readonly credential: AccessEntry | undefined
   /** Expiry time of the login, in milliseconds since the Unix epoch. Undefined if the login does not expire. */
   readonly expiresMs: number | undefined
+  /** Set for a session token: the expiry time in the token, which identifies the session among those of its user. */
+  readonly sessionExpiresMs?: number | undefined
 }
 
 export const RESOURCE_TYPES = ['topic', 'group', 'cluster', 'transactional-id', 'subject'] as const

@@ -24,6 +24,7 @@ export interface ForwardedCaller {
   /** The password or token that the user authenticated with: its key in the metadata, and a digest that changes when it is replaced. */
   readonly credential?: { readonly key: string; readonly digest: string }
   readonly expiresMs?: number
+  readonly sessionExpiresMs?: number
   /** The metadata version of the forwarding node. */
   readonly version?: number
 }
@@ -33,8 +34,8 @@ const digests = new WeakMap<AccessEntry, string>()
 export function encodeCaller(access: Access, clientId: string | undefined, version: number): string {
   const { host, login } = access.identity ?? {}
   const credential = login?.credential && { key: accessKey(login.credential), digest: credentialDigest(login.credential) }
-  const caller =
-    access === NODE_ACCESS ? { isNode: true } : { clientId, host, user: login?.user, credential, expiresMs: login?.expiresMs, version }
+  const { user, expiresMs, sessionExpiresMs } = login ?? {}
+  const caller = access === NODE_ACCESS ? { isNode: true } : { clientId, host, user, credential, expiresMs, sessionExpiresMs, version }
   return Buffer.from(JSON.stringify(caller)).toString('base64url')
 }
 
@@ -60,14 +61,14 @@ export function unauthenticatedAccess({ isNode }: ForwardedCaller): Access {
 export async function forwardedAccess(control: AccessControl, view: MetadataView, header: string): Promise<Access> {
   const caller = decodeCaller(header)
   if (caller === undefined) throw new TidemarkError('INVALID_REQUEST', 'the forwarded caller is malformed', { outcome: 'failed' })
-  const { host, user, credential: named, expiresMs, version = 0 } = caller
+  const { host, user, credential: named, expiresMs, sessionExpiresMs, version = 0 } = caller
   if (host === undefined) return unauthenticatedAccess(caller)
   // The user or an ACL may be so recent that this node's metadata does not have it yet.
   await view.waitForVersion(version - 1, { timeoutMs: CATCH_UP_MS })
   if (user === undefined) return control.accessOf(undefined, host)
   const credential = named && view.image.access.get(named.key)
   if (named === undefined || (credential !== undefined && credentialDigest(credential) === named.digest))
-    return control.accessOf({ user, credential, expiresMs }, host)
+    return control.accessOf({ user, credential, expiresMs, sessionExpiresMs }, host)
   if (view.image.version < version)
     throw new TidemarkError('UNAVAILABLE', `this node's metadata is too old to verify the credential of ${user}`, { outcome: 'failed' })
   throw new TidemarkError('UNAUTHENTICATED', `the credential of ${user} was revoked or replaced`, { outcome: 'failed' })

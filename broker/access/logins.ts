@@ -2,7 +2,7 @@
  * Verifies credentials: SCRAM exchanges, plaintext passwords and tokens.
  *
  * A client that authenticates with a password gets a short-lived session token. The token is signed (`session-token.ts`), so every node can
- * verify it without storing anything.
+ * verify it without storing anything. Only a logout is stored.
  *
  * Failed attempts are rate-limited per IP address. Verifying a plaintext password takes milliseconds of CPU time, so verifications run one
  * at a time and do not slow down authenticated clients. Verified passwords are cached by digest.
@@ -10,6 +10,7 @@
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import { type AccessChange, type AccessEntry, accessKey } from '../../controller/metadata/access.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
+import { revocationOf } from '../../controller/metadata/revoked-sessions.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, type ScramMechanism, saltPassword } from '../../protocol/scram.ts'
 import { BoundedCache } from '../../runtime/bounded-cache.ts'
@@ -221,6 +222,8 @@ export class Logins {
       )
     const nowMs = this.#parts.now()
     if (session.expiresMs <= nowMs) throw outdatedToken('the session has expired: log in again')
+    if (this.#parts.image().access.has(accessKey(revocationOf(user, session.expiresMs))))
+      throw outdatedToken('the session was logged out: log in again')
     if (this.#parts.requiresClusterSignature() && !session.hasClusterSignature(this.#parts.sessionKeys))
       throw outdatedToken(
         'the session token is not signed with the current key (after an upgrade, restart or secret rotation): log in again',
@@ -228,7 +231,7 @@ export class Logins {
     // Cap the login at `SESSION_MS`, whatever expiry the token claims. This limits the lifetime of streams that were opened while tokens
     // did not need to be signed with the cluster secret.
     const expiresMs = Math.min(session.expiresMs, nowMs + SESSION_MS)
-    return { user, credential: this.#credentialOf(user, mechanism), expiresMs }
+    return { user, credential: this.#credentialOf(user, mechanism), expiresMs, sessionExpiresMs: session.expiresMs }
   }
 
   #checkStored(token: string): Login {

@@ -135,6 +135,15 @@ export function logOut(): void {
   sessionStorage.removeItem(TOKEN)
 }
 
+/** Discards the token, and ends its session on every node. An API token or an OIDC token has no session, and stays valid. */
+export async function endSession(): Promise<void> {
+  try {
+    if (sessionStorage.getItem(TOKEN)?.startsWith('tms_')) await httpRequest('/console/logout', { method: 'POST' }, [401])
+  } finally {
+    logOut()
+  }
+}
+
 export function isLoggedIn(): boolean {
   return sessionStorage.getItem(TOKEN) !== null
 }

@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks'
 import { httpRequest, call, logIn, logOut } from '../api/call.ts'
 import { Problem } from '../parts/notices.tsx'
 
-export function LogIn({ onDone }: { readonly onDone: () => void }) {
+export function LogIn({ logOutError, onDone }: { readonly logOutError: Error | undefined; readonly onDone: () => void }) {
   const [usesToken, setUsesToken] = useState(false)
   const [user, setUser] = useState('')
   const [secret, setSecret] = useState('')
@@ -26,6 +26,7 @@ export function LogIn({ onDone }: { readonly onDone: () => void }) {
     <main class="log-in">
       <form onSubmit={(event) => void submit(event)}>
         <h1>tidemark</h1>
+        <Problem error={logOutError}>This tab is logged out, but its session may stay valid for up to an hour.</Problem>
         {!usesToken && (
           <label class="field">
             <span>User</span>

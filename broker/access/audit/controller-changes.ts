@@ -4,6 +4,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { ActiveController, SendOptions } from '../../../controller/active-controller.ts'
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
+import { isRevocation, revokedUser } from '../../../controller/metadata/revoked-sessions.ts'
 import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
 import type { AlterPushRequest, AlterRouteRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
 import { clusterSetting } from '../../../protocol/settings/cluster-config.ts'
@@ -168,6 +169,7 @@ function changeOfRoute({ name, before, after }: AlterRouteRequest): Change {
 
 /** Describes a change of a credential, ACL or quota. Secrets are omitted. */
 function changeOfAccess({ entry, removed }: AccessRecord): Change | undefined {
+  if (isRevocation(entry)) return removed ? undefined : { action: 'log-out', type: 'user', name: revokedUser(entry), details: '' }
   const action = removed ? 'delete' : 'alter'
   switch (entry?.$case) {
     case 'scram':

@@ -1,6 +1,13 @@
 /** The operations on users, passwords and tokens. The cluster stores only digests, which are not sufficient to authenticate. */
 import { enableFeature } from '../../../controller/enable-feature.ts'
-import { type AccessEntry, type AccessRecord, type AccessToken, type ScramCredential, usersWithCredentials } from '../../../controller/metadata/access.ts'
+import {
+  type AccessEntry,
+  type AccessRecord,
+  type AccessToken,
+  type ScramCredential,
+  usersWithCredentials,
+} from '../../../controller/metadata/access.ts'
+import { isRevocation } from '../../../controller/metadata/revoked-sessions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ITERATIONS_MAX, ITERATIONS_MIN, isScramMechanism, type ScramMechanism } from '../../../protocol/scram.ts'
 import { checkCount } from '../../limits/request-checks.ts'
@@ -13,7 +20,10 @@ import type { RequestContext } from '../request-context.ts'
 import { secretsOf } from '../scram-exchange.ts'
 import { storeEntries } from './store-entries.ts'
 
-export type UsersDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'controller' | 'runtime' | 'stateMemory' | 'time' | 'view'>
+export type UsersDeps = Pick<
+  NodeServices,
+  'catchUp' | 'checkServing' | 'config' | 'controller' | 'runtime' | 'stateMemory' | 'time' | 'view'
+>
 
 export const USERS_PER_REQUEST_MAX = 1000
 
@@ -178,7 +188,7 @@ export async function removeToken(
   const entry = [...broker.view.image.access.values()].find(
     ({ $case, value }) => $case === 'token' && value.user === user && value.name === name,
   )
-  if (entry === undefined) throw new TidemarkError('UNKNOWN_USER', `${user} has no token ${JSON.stringify(name)}`)
+  if (entry === undefined || isRevocation(entry)) throw new TidemarkError('UNKNOWN_USER', `${user} has no token ${JSON.stringify(name)}`)
   await broker.controller.send('alterAccess', { records: [{ entry, removed: true }], removedUsers: [] }, context)
 }
 
@@ -192,7 +202,7 @@ function describeAll(broker: UsersDeps): Map<string, UserDescription> {
     users.set(user, found)
     return found
   }
-  for (const entry of broker.view.image.access.values()) addTo(entryOf, entry)
+  for (const entry of broker.view.image.access.values()) if (!isRevocation(entry)) addTo(entryOf, entry)
   return users
 }
 

@@ -1,6 +1,6 @@
 /**
  * Serves the console's static files, and the endpoints that it needs besides the gRPC API: the caller's principal and permissions,
- * the node's throughput, the lag history of groups and queues, and decoding and encoding.
+ * the node's throughput, the lag history of groups and queues, decoding and encoding, and logging out.
  */
 import { hasArchiveStates } from '../../../controller/metadata/lookup.ts'
 import { gunzipSync } from 'node:zlib'
@@ -9,7 +9,7 @@ import { ACL_OPERATIONS, type Access, ANONYMOUS, CLUSTER_NAME, type ResourceType
 import type { Broker } from '../../broker.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
 import type { ConsoleFiles, ServedConsole } from '../node-network.ts'
-import { accessOf, type Exchange, pathOf, replyJson } from './exchange.ts'
+import { accessOf, contextOf, type Exchange, pathOf, replyJson } from './exchange.ts'
 import type { BodyExchange } from './request-body.ts'
 
 /** The folder of the files whose names contain a content hash, so that browsers can cache them indefinitely. */
@@ -52,6 +52,7 @@ export class Console {
     if (method === 'POST' && path === '/console/decode') await (await import('./console-decoding.ts')).decodeFields(exchange, this.#broker)
     else if (method === 'POST' && path === '/console/encode')
       await (await import('./console-encoding.ts')).encodeFields(exchange, this.#broker)
+    else if (method === 'POST' && path === '/console/logout') await this.#logOut(exchange)
     else if (method !== 'GET' && method !== 'HEAD') return false
     else if (path === '/console/session') await this.#serveSession(exchange)
     else if (path === '/console/rates') await this.#serveRates(exchange)
@@ -104,6 +105,13 @@ export class Console {
         subject: allowed('subject', query.get('subject') ?? ''),
       },
     })
+  }
+
+  async #logOut(exchange: Exchange): Promise<void> {
+    const access = await accessOf(this.#broker, exchange)
+    const { logOut } = await import('../../access/operations/log-out.ts')
+    await logOut(contextOf(exchange, this.#broker, access), this.#broker)
+    replyJson(exchange, 200, {})
   }
 
   async #serveRates(exchange: Exchange): Promise<void> {

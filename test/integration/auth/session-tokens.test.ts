@@ -19,6 +19,31 @@ async function startWithUser(node: TestNode): Promise<void> {
   await admin.createTopic('t', { partitions: 1 })
 }
 
+it('logging out ends one session on every node, with its streams, and for good', async () => {
+  const nodes = await guardedNodes(3)
+  const [first, second] = nodes as [TestNode, TestNode, TestNode]
+  await Promise.all(nodes.map((node) => node.start({ openConsole: async () => new Map() })))
+  const { admin } = await clientAs(ADMIN, nodes)
+  await admin.createTopic('t', { partitions: 3 })
+  const logOut = async (token: string): Promise<number> =>
+    (await fetch(`http://${first.address}/console/logout`, { method: 'POST', headers: showing(token) })).status
+  const statuses = (token: string): Promise<number[]> => Promise.all(nodes.map((node) => statusAt(node, token)))
+  const [ended, other] = [await sessionAt(first, ADMIN), await sessionAt(first, ADMIN)]
+  await expect.poll(() => statuses(ended)).toEqual([200, 200, 200])
+  const headers = { ...showing(ended), accept: 'text/event-stream' }
+  const stream = await fetch(`http://${second.address}/topics/t/records`, { headers })
+  expect(await logOut(ended)).toBe(200)
+  expect(await stream.text()).toContain('logged out')
+  await expect.poll(() => statuses(ended)).toEqual([401, 401, 401])
+  expect(await statusAt(first, `${ended}.suffix`)).toBe(401)
+  expect(await statuses(other)).toEqual([200, 200, 200])
+  expect(await admin.users.list()).toEqual([])
+  expect(await logOut(await admin.users.createToken('ci', 'test'))).toBe(400)
+  await second.stop()
+  await second.start()
+  expect(await statusAt(second, ended)).toBe(401)
+})
+
 it('a session survives a restart with the same cluster secret, but not a restart with a different secret', async () => {
   const [node] = (await guardedNodes(1)) as [TestNode]
   await startWithUser(node)

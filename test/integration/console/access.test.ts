@@ -27,8 +27,11 @@ describe('three secured nodes', () => {
     expect(await page.getByRole('button', { name: /Delete|Add partitions|Write message/ }).count()).toBe(0)
     await page.reload()
     await page.getByText('reader').waitFor()
+    const headers = { authorization: `Bearer ${await page.evaluate<string>("sessionStorage.getItem('tidemark-token')")}` }
+    expect((await cluster.fetch('/console/session', { headers })).status).toBe(200)
     await page.getByRole('button', { name: 'Log out' }).click()
     await logIn(page, ADMIN)
+    expect((await cluster.fetch('/console/session', { headers })).status).toBe(401)
     await page.getByRole('button', { name: 'Delete' }).waitFor()
     expect(await page.context().cookies()).toEqual([])
   })

@@ -444,7 +444,11 @@ export interface ScramCredential {
   serverKey: Buffer;
 }
 
-/** An access token, which an application presents instead of a password. Keyed by user and name. */
+/**
+ * An access token, which an application presents instead of a password. Keyed by user and name.
+ *
+ * An entry without a user and a digest revokes the session that it names, until `expires_ms`.
+ */
 export interface AccessToken {
   user: string;
   name: string;
