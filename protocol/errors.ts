@@ -321,7 +321,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the node belongs to another cluster',
-    help: 'Check the configured addresses and the data directory of the node.',
+    help: 'Check the configured addresses and the data directory of the node. After a cluster restore or a reset, restart the clients.',
   },
   QUORUM_REPLACED: {
     number: 1004,

@@ -89,7 +89,7 @@ function interNodeHosts({ nodeId, voters, join }: NodeConfig, broker: Broker | u
 async function openGrpc(node: ServedNode, { limits, listen }: NodeConfig, runtime: BudgetRuntime): Promise<ProtocolServer> {
   const { addNodeServices, addServices, openGrpcServer } = await import('./grpc/services.ts')
   const { broker, guard } = node
-  const grpc = openGrpcServer(limits, runtime, listen.length, guard, () => broker() === undefined)
+  const grpc = openGrpcServer(limits, runtime, listen.length, guard, broker)
   addNodeServices(grpc.server, node)
   addServices(grpc.server, broker)
   return {

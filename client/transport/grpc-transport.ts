@@ -6,6 +6,7 @@ import * as grpc from '@grpc/grpc-js'
 import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../protocol/grpc/error-wire.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { OUTCOME_TRAILER } from '../../protocol/forwarding.ts'
+import { CLUSTER_ID_HEADER } from '../../protocol/grpc/cluster-id.ts'
 import type { DirectMethod } from '../../protocol/grpc/direct-stream.ts'
 import { CHANNEL_OPTIONS, type Dial, dialGrpc, dialSecurely, type GrpcClient, watchRulesOf } from '../../protocol/grpc/grpc-dial.ts'
 import { CLIENT_SERVICES } from '../../protocol/gen/client-services.ts'
@@ -27,6 +28,7 @@ import { CALL_STREAM_CODEC, CallStream, STREAMED_WAIT_MS_MAX } from '../../proto
 import { type DirectCodec, DirectStream } from '../../protocol/grpc/direct-client.ts'
 import { securityOf, tlsClientOf } from '../auth/tls.ts'
 import type { TlsOptions } from '../types.ts'
+import { ClusterPin } from './cluster-pin.ts'
 import { isTlsError, unreachableText } from './unreachable.ts'
 import type { CallOptions, Connection, MessageStream, StreamEvents, Transport, UnaryCalls } from './transport.ts'
 import { zeroCopyWriter } from './zero-copy-requests.ts'
@@ -104,6 +106,7 @@ export function createGrpcTransport(
   const optionsFor = (address: string): grpc.ChannelOptions => (isProxied(address) ? { ...options, 'grpc.enable_http_proxy': 1 } : options)
   const connections = new Map<string, GrpcConnection>()
   const tlsFailures = new TlsFailureTracker(bootstrap ?? [])
+  const pin = new ClusterPin(bootstrap ?? [])
   let isClosed = false
   return {
     connection(address) {
@@ -120,6 +123,7 @@ export function createGrpcTransport(
           isDirect: direct && !isProxied(address),
           tls: tlsClient,
           tlsFailures,
+          pin,
           dial: () => dial(address, optionsFor(address), clock),
         })
         connections.set(address, connection)
@@ -183,6 +187,7 @@ interface ConnectionParts {
   readonly isDirect: boolean
   readonly tls: TlsClient | undefined
   readonly tlsFailures: TlsFailureTracker
+  readonly pin: ClusterPin
   readonly dial: () => GrpcClient
 }
 
@@ -193,6 +198,7 @@ class GrpcConnection implements Connection {
   readonly #clientId: string
   readonly #tls: TlsClient | undefined
   readonly #tlsFailures: TlsFailureTracker
+  readonly #pin: ClusterPin
   readonly #dial: () => GrpcClient
   readonly #direct = new Map<MessageStream<never>, DirectMethod>()
   #callStream: CallStream | undefined
@@ -207,9 +213,10 @@ class GrpcConnection implements Connection {
   /** The address was advertised by a node and has never responded, which suggests a wrong `advertise` setting. */
   #isUnverifiedAdvertised: boolean
 
-  constructor({ address, clock, timers, clientId, isAdvertised, isDirect, tls, tlsFailures, dial }: ConnectionParts) {
+  constructor({ address, clock, timers, clientId, isAdvertised, isDirect, tls, tlsFailures, pin, dial }: ConnectionParts) {
     this.#tls = tls
     this.#tlsFailures = tlsFailures
+    this.#pin = pin
     this.#address = address
     this.#isUnverifiedAdvertised = isAdvertised
     this.#clock = clock
@@ -255,7 +262,7 @@ class GrpcConnection implements Connection {
         definition.requestSerialize,
         definition.responseDeserialize,
         request,
-        metadataOf(options.authorization),
+        this.#metadataOf(options.authorization),
         { deadline: this.#clock.now() + options.timeoutMs },
         (error, response) => {
           options.signal?.removeEventListener('abort', abort)
@@ -264,9 +271,11 @@ class GrpcConnection implements Connection {
           if (error === null) {
             this.#isUnverifiedAdvertised = false
             this.#tlsFailures.hasConnected = true
-            resolve(response as UnaryCalls[Name][1])
+            const mismatch = this.#pin.responded(this.#address, name, response)
+            if (mismatch === undefined) resolve(response as UnaryCalls[Name][1])
+            else reject(mismatch)
           } else {
-            const failure = this.#errorOf(error, options.timeoutMs)
+            const failure = this.#pin.explain(this.#address, this.#errorOf(error, options.timeoutMs))
             const isPartial = options.isChange === true && error.metadata?.get(OUTCOME_TRAILER)[0] === 'indeterminate'
             reject(isPartial ? withOutcome(failure, 'indeterminate') : failure)
           }
@@ -283,7 +292,7 @@ class GrpcConnection implements Connection {
     const { path, requestSerialize, responseDeserialize } = logService.produceStream
     return this.#openDirect('ProduceStream', logService.produceStream, events, authorization, () => {
       const channel = this.#channelWithCapacity('produce')
-      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadataOf(authorization))
+      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, this.#metadataOf(authorization))
       return this.#open(channel, call, events, zeroCopyWriter(call, requestSerialize))
     })
   }
@@ -292,7 +301,7 @@ class GrpcConnection implements Connection {
     const { path, requestSerialize, responseDeserialize } = logService.fetchStream
     return this.#openDirect('FetchStream', logService.fetchStream, events, authorization, () => {
       const channel = this.#channelWithCapacity('fetch')
-      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadataOf(authorization))
+      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, this.#metadataOf(authorization))
       return this.#open(channel, call, events)
     })
   }
@@ -301,7 +310,7 @@ class GrpcConnection implements Connection {
     const { path, requestSerialize, responseDeserialize } = QueuesService.workStream
     return this.#openDirect('WorkStream', QueuesService.workStream, events, authorization, () => {
       const channel = this.#channelWithCapacity('work')
-      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadataOf(authorization))
+      const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, this.#metadataOf(authorization))
       return this.#open(channel, call, events)
     })
   }
@@ -347,6 +356,7 @@ class GrpcConnection implements Connection {
       address: this.#address,
       clientId: this.#clientId,
       authorization,
+      clusterId: this.#pin.clusterId,
       tls: this.#tls,
       codec,
       watch: watchRulesOf(OPTIONS),
@@ -358,7 +368,7 @@ class GrpcConnection implements Connection {
         },
         closed: (error) => {
           ended()
-          events.closed(error)
+          events.closed(this.#pin.explain(this.#address, error))
         },
       },
       onUnsupported: (unsent, isOnlyMethod) => {
@@ -428,7 +438,7 @@ class GrpcConnection implements Connection {
       this.#isUnverifiedAdvertised = false
       if (!isClosed) events.message(message)
     })
-    call.on('error', (error: grpc.ServiceError) => closeWith(this.#errorOf(error)))
+    call.on('error', (error: grpc.ServiceError) => closeWith(this.#pin.explain(this.#address, this.#errorOf(error))))
     call.on('end', () => closeWith(new TidemarkError('UNAVAILABLE', `${this.#address} ended the stream`)))
     return {
       send: (message) => {
@@ -439,6 +449,13 @@ class GrpcConnection implements Connection {
         call.cancel()
       },
     }
+  }
+
+  #metadataOf(authorization: string | undefined): grpc.Metadata {
+    const metadata = new grpc.Metadata()
+    if (authorization !== undefined) metadata.set('authorization', authorization)
+    if (this.#pin.clusterId !== undefined) metadata.set(CLUSTER_ID_HEADER, this.#pin.clusterId)
+    return metadata
   }
 
   #errorOf(error: grpc.ServiceError, timeoutMs?: number): TidemarkError {
@@ -464,10 +481,4 @@ class GrpcConnection implements Connection {
 function isStreamable(name: keyof UnaryCalls, request: unknown): boolean {
   if (name !== 'describeJobs') return name === 'endTransaction'
   return (request as UnaryCalls['describeJobs'][0]).maxWaitMs <= STREAMED_WAIT_MS_MAX
-}
-
-function metadataOf(authorization: string | undefined): grpc.Metadata {
-  const metadata = new grpc.Metadata()
-  if (authorization !== undefined) metadata.set('authorization', authorization)
-  return metadata
 }

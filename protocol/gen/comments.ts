@@ -141,6 +141,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.OpenStream.address": "The address that the client connected to, as host:port.",
  "tidemark.v1.OpenStream.authorization": "The value that a gRPC call would send in its `authorization` header. Empty if there is none.",
  "tidemark.v1.OpenStream.node_proof": "For the streams of nodes only: the proof of the cluster secret that a node's gRPC calls carry in a header.",
+ "tidemark.v1.OpenStream.cluster_id": "The cluster that the client has connected to, which a gRPC call sends in the header `tidemark-cluster-id`. A node of another cluster fails with INCONSISTENT_CLUSTER_ID. Empty to accept any cluster.",
  "tidemark.v1.StreamedCall": "A unary call on a direct stream. Calls run concurrently, and their results may arrive out of order.",
  "tidemark.v1.StreamedCall.correlation_id": "Identifies the result. Start at 1: with 0, a message could be empty, and thus a keepalive.",
  "tidemark.v1.StreamedCall.path": "The gRPC path. Only /tidemark.v1.Transactions/EndTransaction and /tidemark.v1.Jobs/DescribeJobs are supported, and older nodes refuse the latter with UNSUPPORTED. An empty path does nothing, and tests the stream.",

@@ -32,6 +32,8 @@ export interface DirectStreamOptions<Out, In> {
   readonly authorization: string | undefined
   /** The proof of the cluster secret, if a node opens the stream. */
   readonly nodeProof?: string | undefined
+  /** The cluster that the node must belong to, if any. */
+  readonly clusterId?: string | undefined
   /** The TLS configuration. Undefined for a plaintext connection. */
   readonly tls: TlsClient | undefined
   readonly codec: DirectCodec<Out, In>
@@ -62,7 +64,7 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
 
   constructor(options: DirectStreamOptions<Out, In>) {
     this.#options = options
-    const { method, address, clientId, authorization = '', nodeProof = '', maxBytes } = options
+    const { method, address, clientId, authorization = '', nodeProof = '', clusterId = '', maxBytes } = options
     this.#reader = new MessageReader({
       maxBytes,
       message: (bytes, flags) => this.#message(bytes, flags),
@@ -85,7 +87,7 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
       isAwaited: () => this.#unsent !== undefined || this.#pendingCount > 0,
       ping: () => this.#write(EMPTY_MESSAGE),
     })
-    const first = { method, clientId, address, authorization, nodeProof }
+    const first = { method, clientId, address, authorization, nodeProof, clusterId }
     const opening = messageFrame((message: OpenStream) => OpenStream.encode(message).finish(), first)
     // Send the preface and the opening message in one write. A node without direct streams closes the connection after the preface, and
     // data that arrived after that would cause its response to be lost.

@@ -7,6 +7,7 @@
  */
 import type net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
+import { otherClusterError } from '../../../protocol/grpc/cluster-id.ts'
 import { DIRECT_PREFACE, type DirectMethod, EMPTY_MESSAGE, errorFrame, messageFrame } from '../../../protocol/grpc/direct-stream.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { OpenStream } from '../../../protocol/gen/tidemark/v1/log.ts'
@@ -127,6 +128,8 @@ export class DirectConnection {
 
   #open(bytes: Buffer): void {
     const opening = decodeRequest({ path: 'OpenStream', requestDeserialize: (encoded) => OpenStream.decode(encoded) }, bytes)
+    const mismatch = otherClusterError(opening.clusterId, this.#broker.view.image.clusterId)
+    if (mismatch !== undefined) throw mismatch
     if (opening.method === 'ReplicaStream') {
       this.#beginLater(opening, this.#admitFollower(opening))
       return

@@ -32,8 +32,13 @@ const ADMISSION_SLICE_MS = 5
 /** How long a shutdown waits for the calls that it has cancelled. */
 const CANCEL_WAIT_MS = 200
 
-/** `identify` is the interceptor that authenticates callers. It is undefined if authentication is disabled. */
-export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCount: number, identify?: grpc.ServerInterceptor): GrpcServer {
+/** `admission` has the interceptors that may refuse a call because of its headers. */
+export function createGrpcServer(
+  limits: Limits,
+  runtime: BudgetRuntime,
+  portCount: number,
+  admission: readonly grpc.ServerInterceptor[] = [],
+): GrpcServer {
   const server = new (grpcJs().Server)({
     'grpc.max_receive_message_length': limits.requestBytesMax,
     // No limit here: `limits.fetch_bytes` already bounds the responses, and a single batch may exceed it.
@@ -47,7 +52,7 @@ export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCou
     'grpc.max_connection_idle_ms': limits.idleTimeoutMs,
     // Channelz would keep an unused trace of every connection and call.
     'grpc.enable_channelz': 0,
-    interceptors: [sendWithoutCopy, boundRequestMemory(limits, runtime), ...(identify === undefined ? [] : [identify]), refuseUndecodable],
+    interceptors: [sendWithoutCopy, boundRequestMemory(limits, runtime), ...admission, refuseUndecodable],
   })
   widenStreamWindow(server, limits.flowControlWindowBytes)
   const injectors = Array.from({ length: portCount }, () => server.createConnectionInjector(grpcJs().ServerCredentials.createInsecure()))

@@ -13,6 +13,7 @@ import type { ClusterMember } from '../../membership/controller-node.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
 import { createClusterService } from './services/cluster-service.ts'
 import { CONTROLLER_SERVICE, createControllerService } from './services/controller-service.ts'
+import { checkClusterId } from './check-cluster-id.ts'
 import { createGrpcServer, type GrpcServer } from './grpc-server.ts'
 import { createHealthService } from './services/health-service.ts'
 import { identifyCallers } from './identify-callers.ts'
@@ -43,9 +44,10 @@ export function openGrpcServer(
   runtime: BudgetRuntime,
   portCount: number,
   guard: Guard | undefined,
-  isStarting: () => boolean,
+  broker: () => Broker | undefined,
 ): GrpcServer {
-  return createGrpcServer(limits, runtime, portCount, guard && identifyCallers(guard, isStarting))
+  const identify = guard === undefined ? [] : [identifyCallers(guard, () => broker() === undefined)]
+  return createGrpcServer(limits, runtime, portCount, [checkClusterId(() => broker()?.view.image.clusterId), ...identify])
 }
 
 /**

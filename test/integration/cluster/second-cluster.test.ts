@@ -1,8 +1,10 @@
 /** A node that belongs to a cluster does not form a second cluster, and loses no data when it rejoins. */
 import { describe, expect, it } from 'vitest'
+import { connect } from '../../../client/index.ts'
 import { readIdentity, writeIdentity } from '../../../log/directory/directory-owner.ts'
 import { freePort } from '../../support/node-process.ts'
-import { client, clusterOf, healthOf, nodes, numbers, send, startAll, TestNode, valuesIn } from '../cluster-support.ts'
+import { ADMIN, guardedNodes } from '../auth/auth-support.ts'
+import { client, clients, clusterOf, healthOf, nodes, numbers, send, startAll, TestNode, valuesIn } from '../cluster-support.ts'
 
 type Three = [TestNode, TestNode, TestNode]
 
@@ -57,12 +59,19 @@ describe('the first node of a grown cluster, restarted on an empty disk with its
     expect(await valuesIn(await client(first), 'orders')).toEqual(numbers(50))
   })
 
-  it('keeps the records written to it before the other nodes started', async () => {
+  it('gets no request from a running client, and keeps what new clients write before the other nodes start', async () => {
     const [first, second, third] = await grown()
+    const running = await connect(first.address, { requestTimeout: '1s' })
+    clients.push(running)
+    const producer = running.producer()
+    await producer.send('orders', { value: '50' })
     await Promise.all([first, second, third].map((node) => node.stop()))
     first.wipe()
     await first.start()
     const tm = await client(first)
+    const waiting = producer.send('orders', { value: '51' })
+    await expect(running.admin.createTopic('orders')).rejects.toMatchObject({ code: expect.stringMatching(/UNAVAILABLE|TIMED_OUT/) })
+    expect(await tm.admin.listTopics()).toEqual([])
     await tm.admin.createTopic('astray', { partitions: 1 })
     await send(tm, 'astray', 0, 10)
     await startAll([second, third])
@@ -77,7 +86,8 @@ describe('the first node of a grown cluster, restarted on an empty disk with its
     first.settings = {}
     await first.start()
     expect(await valuesIn(await client(first), 'astray')).toEqual(numbers(10))
-    expect(await valuesIn(await client(second), 'orders')).toEqual(numbers(50))
+    await waiting
+    expect(await valuesIn(await client(second), 'orders')).toEqual(numbers(52))
   })
 
   it('keeps running if its own cluster is old, and reports TWO_CLUSTERS', async () => {
@@ -98,6 +108,31 @@ describe('the first node of a grown cluster, restarted on an empty disk with its
     await expect.poll(() => healthOf(old)).toEqual(['TWO_CLUSTERS'])
     expect(await valuesIn(await client(old), 'ledger')).toEqual(numbers(10))
   })
+})
+
+it.each([false, true])('a client fails with the cause when its only node is reset (authentication: %s)', async (isGuarded) => {
+  const [node, replacement] = (await (isGuarded ? guardedNodes(2, {}, { voters: [] }) : clusterOf(2, { voters: [] }))) as Three
+  await node.start()
+  const options = isGuarded ? { auth: ADMIN } : {}
+  const tm = await connect(node.address, options)
+  clients.push(tm)
+  await tm.admin.createTopic('orders', { partitions: 1 })
+  const producer = tm.producer()
+  await producer.send('orders', { value: 'before' })
+  const reader = tm.consumer('orders', { start: 'earliest' })[Symbol.asyncIterator]()
+  await reader.next()
+  const read = reader.next().catch((error: unknown) => error)
+  await node.stop()
+  replacement.port = node.port
+  await replacement.start()
+  const fresh = await connect(node.address, options)
+  clients.push(fresh)
+  await fresh.admin.createTopic('orders', { partitions: 1 })
+  const refusal = { code: 'INCONSISTENT_CLUSTER_ID', message: expect.stringMatching(/restored or reset, connect again/) }
+  await expect(tm.admin.deleteTopic('orders')).rejects.toMatchObject(refusal)
+  await expect(producer.send('orders', { value: 'after' })).rejects.toMatchObject(refusal)
+  expect(await read).toMatchObject(refusal)
+  expect(await valuesIn(fresh, 'orders')).toEqual([])
 })
 
 describe('join', () => {

@@ -62,6 +62,7 @@ function opening(method: string): Buffer {
     address: '',
     authorization: '',
     nodeProof: '',
+    clusterId: '',
   })
   return Buffer.concat([Buffer.from(DIRECT_PREFACE), ...frame])
 }

@@ -67,6 +67,11 @@ export interface OpenStream {
   authorization: string;
   /** For the streams of nodes only: the proof of the cluster secret that a node's gRPC calls carry in a header. */
   nodeProof: string;
+  /**
+   * The cluster that the client has connected to, which a gRPC call sends in the header `tidemark-cluster-id`. A node of another cluster
+   * fails with INCONSISTENT_CLUSTER_ID. Empty to accept any cluster.
+   */
+  clusterId: string;
 }
 
 /** A unary call on a direct stream. Calls run concurrently, and their results may arrive out of order. */
@@ -459,7 +464,7 @@ export interface PartitionLogDescription {
 }
 
 function createBaseOpenStream(): OpenStream {
-  return { method: "", clientId: "", address: "", authorization: "", nodeProof: "" };
+  return { method: "", clientId: "", address: "", authorization: "", nodeProof: "", clusterId: "" };
 }
 
 export const OpenStream: MessageFns<OpenStream> = {
@@ -478,6 +483,9 @@ export const OpenStream: MessageFns<OpenStream> = {
     }
     if (message.nodeProof !== "") {
       writer.uint32(42).string(message.nodeProof);
+    }
+    if (message.clusterId !== "") {
+      writer.uint32(50).string(message.clusterId);
     }
     return writer;
   },
@@ -533,6 +541,14 @@ export const OpenStream: MessageFns<OpenStream> = {
             }
 
             message.nodeProof = reader.string();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.clusterId = reader.string();
             continue;
           }
         }
