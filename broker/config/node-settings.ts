@@ -296,7 +296,7 @@ const ROWS = {
     field: 'join',
     type: { kind: 'addresses' },
     defaultText: '',
-    text: 'Addresses of nodes in an existing cluster to join, instead of bootstrapping a new cluster. Keep it set after joining, so that the node can rejoin after losing its disk.',
+    text: 'Addresses of nodes in an existing cluster to join, instead of bootstrapping a new cluster. Keep it set after joining, so that the node can rejoin after losing its disk. A single node needs it before nodes of other machines can join.',
   },
   session_timeout: {
     field: 'sessionTimeoutMs',

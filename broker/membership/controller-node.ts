@@ -22,6 +22,7 @@ export interface ClusterMember {
   readonly controllerNode: () => ControllerNode | undefined
   /** Tests whether another node accepts a connection. */
   readonly probeNode: (request: ProbeNodeRequest) => Promise<ProbeNodeResponse>
+  readonly config: Pick<NodeConfig, 'nodeId' | 'join' | 'voters'>
 }
 
 export interface ControllerNodeParts {

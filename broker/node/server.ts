@@ -356,6 +356,7 @@ class Node implements RunningNode {
       broker: () => this.#broker,
       controllerNode: () => cluster.controllerNode,
       probeNode: (node) => cluster.probeNode(node),
+      config: this.#config,
       guard: this.#guard,
       console: open && { open, traffic: () => this.#traffic, lags: () => this.#lags },
     }

@@ -4,10 +4,23 @@ import { SimCluster } from '../cluster.ts'
 import { checkLiveness } from '../liveness.ts'
 import type { SimNode } from '../node.ts'
 
-async function clusterOfOne(seed: number): Promise<SimCluster> {
+async function singleNode(seed: number): Promise<SimCluster> {
   const cluster = new SimCluster({ seed, nodeCount: 1, config: { voters: [] } })
   await cluster.begin()
   return cluster
+}
+
+async function prepareToGrow(cluster: SimCluster): Promise<SimCluster> {
+  const first = cluster.node(1)
+  await cluster.run(first.stop())
+  first.join = [2, 3]
+  first.start()
+  expect(await cluster.until(() => first.isUp, 30_000)).toBe(true)
+  return cluster
+}
+
+async function clusterOfOne(seed: number): Promise<SimCluster> {
+  return prepareToGrow(await singleNode(seed))
 }
 
 function join(cluster: SimCluster, nodeId: number, contacts: readonly number[]): SimNode {
@@ -46,3 +59,19 @@ it.each(['Controller/RegisterNode', 'Cluster/AlterQuorum'])('a node that cannot 
   await cluster.advance(15_000)
   expect(reasons).toHaveLength(length)
 })
+
+it.each([[['broker', 'controller']], [['broker']]] as const)(
+  'a node with the roles %j joins only once the first node has `join`',
+  async (roles) => {
+    const cluster = await singleNode(1)
+    const second = cluster.makeNode(2)
+    second.join = [1]
+    const life = second.start({ roles })
+    await cluster.until(() => life.failure !== undefined || second.isUp, 30_000)
+    expect(life.failure).toMatchObject({ code: 'INVALID_CONFIG', message: expect.stringContaining('Restart node 1 with --set join=') })
+    expect([...cluster.image.nodes.keys()]).toEqual([1])
+    await prepareToGrow(cluster)
+    second.start({ roles })
+    expect(await cluster.until(() => second.isUp, 30_000)).toBe(true)
+  },
+)

@@ -163,6 +163,7 @@ it('a controller that was taken out comes back to a cluster whose leader has mov
   play({ nodeCount: 1, replicas: 1, config: { voters: [], advertise: [{ host: 'elsewhere', port: 9092 }] } }, async (s) => {
     const first = s.node(1)
     await s.cluster.run(first.stop())
+    first.join = [2, 3, 4]
     first.start({ advertise: [] })
     await s.until('it is up', () => first.isUp)
     const roles = { advertise: [], roles: ['broker', 'controller'] } as const

@@ -5,6 +5,7 @@ import type { ControllerCall } from '../../../../controller/requests.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { type ControllerServer, ControllerService } from '../../../../protocol/gen/tidemark/v1/controller.ts'
 import type { ClusterMember, ControllerNode } from '../../../membership/controller-node.ts'
+import { checkMayGrow } from '../../../membership/first-node.ts'
 import { signalOf, unary } from '../calls.ts'
 
 export const CONTROLLER_SERVICE: typeof ControllerService = {
@@ -12,7 +13,7 @@ export const CONTROLLER_SERVICE: typeof ControllerService = {
   fetchMetadata: { ...ControllerService.fetchMetadata, responseSerialize: serializeFeedResponse },
 }
 
-export function createControllerService({ controllerNode, probeNode }: ClusterMember): ControllerServer {
+export function createControllerService({ controllerNode, probeNode, config }: ClusterMember): ControllerServer {
   const existing = (): ControllerNode => {
     const found = controllerNode()
     if (found === undefined)
@@ -24,8 +25,13 @@ export function createControllerService({ controllerNode, probeNode }: ClusterMe
     return unary<WireRequestOf<Call>, WireResponseOf<Call>>((request, serverCall) => handler(request, signalOf(serverCall)), version)
   }
   const version = (): number => existing().controller.image.version
+  const register = toWireHandler('registerNode', () => existing().controller)
   return {
-    registerNode: handle('registerNode'),
+    registerNode: unary(async (request, call) => {
+      const { log, controller } = existing()
+      checkMayGrow({ config, image: controller.image, voterIds: log.status.confState.voters }, request)
+      return register(request, signalOf(call))
+    }),
     heartbeat: handle('heartbeat'),
     alterPartitions: handle('alterPartitions'),
     distrustReplicas: handle('distrustReplicas'),
