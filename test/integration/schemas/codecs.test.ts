@@ -213,6 +213,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect.poll(() => table.get('a')).toEqual({ n: 2 })
   })
 
+  it.runIf(isSecured)('limits a principal that may only write to the first schema of a key', async () => {
+    await items('blind')
+    const { token } = await cluster.createUser('blind', [
+      { operation: 'write', topic: 'blind' },
+      { operation: 'write', subject: 'blind-key' },
+    ])
+    const producer = (await cluster.connect({ auth: { token } })).producer()
+    const send = (key: ReturnType<typeof itemCodec>) => producer.send(topic('blind', { key }), { key: { n: 1 }, value: null })
+    for (const key of [itemCodec(), itemCodec()]) await send(key)
+    await expect(send(itemCodec({}, NOTE))).rejects.toMatchObject({ code: 'INCOMPATIBLE_SCHEMA' })
+  })
+
   it.runIf(isSecured)('waits for the permissions on subjects', async () => {
     const warnings = captureWarnings()
     const Items = await items('guarded')

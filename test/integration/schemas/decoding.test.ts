@@ -262,9 +262,12 @@ it('waits for an external registry, and never shows its credentials', async () =
   await fill(cluster, 'orders', [framed(2, '{"country":"DE"}'), order(1, 'DE'), order(1, 'FR')])
   const untilDelivered = await startReaders(cluster, 'orders')
   const events = await Array.fromAsync(eventsAt(cluster, recordsPath('orders', GERMAN, { from: 'earliest' })))
-  expect(events.slice(1)).toMatchObject([{ id: '0:1' }, { name: 'error', data: expect.stringContaining('REGISTRY_UNAVAILABLE') }])
+  expect(events.slice(1)).toMatchObject([
+    { data: undefined },
+    { name: 'error', data: expect.stringMatching(/REGISTRY_UNAVAILABLE.*offset 0/) },
+  ])
   expect(JSON.stringify([entries, events])).not.toContain('s3cret')
-  await untilDelivered('0')
+  await untilDelivered()
   isUp = true
   await untilDelivered('0', '1')
 })

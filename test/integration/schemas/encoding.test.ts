@@ -232,22 +232,28 @@ it('encodes with an external registry, and while it is down writes only to the t
   const external = await OPEN_NODE.deploy()
   const id = await new TestRegistry(external.url('')).register('known-value', COUNT)
   const cluster = await OPEN_NODE.deploy({ settings: { schemaRegistryUrl: external.url('') } })
-  for (const topic of ['known', 'plain', 'unknown']) await cluster.createTopic(topic, { partitions: 1 })
+  for (const topic of ['known', 'plain', 'unknown', 'adopted']) await cluster.createTopic(topic, { partitions: 1 })
   const send = async (topic: string, query = '') => (await post(cluster, `/topics/${topic}/records${query}`, { value: { n: 1 } })).body
   await send('known', '?encode=true')
-  await send('plain')
+  for (const topic of ['plain', 'adopted']) await send(topic)
   await external.entry.stop()
   await send('known', '?encode=true')
   expect(await recordsOf(cluster, 'known')).toMatchObject([{ value: framed(id, 2) }, { value: framed(id, 2) }])
   expect(await send('unknown')).toMatchObject({ code: 'REGISTRY_UNAVAILABLE', retriable: true })
   expect(await send('plain', '?encode=true')).toMatchObject({ code: 'REGISTRY_UNAVAILABLE', retriable: true })
   expect(await send('plain')).toMatchObject({ offset: 1, warning: matching(/not checked for a subject plain-value/) })
+  await cluster.tm.producer().send('adopted', { value: framed(id, 2) })
+  for (const query of ['?encode=true', '']) expect(await send('adopted', query)).toMatchObject({ code: 'REGISTRY_UNAVAILABLE' })
   await cluster.tm.producer().send('unknown', { value: framed(id + 1, ...Buffer.from('{"n":"ciphertext"}')) })
   const unavailable = { code: 'REGISTRY_UNAVAILABLE' }
   const read = async (query: string) => (await cluster.fetch(`/topics/unknown/records?${query}`)).json()
   expect(await read('decode=true')).toMatchObject({ records: [{ valueSchema: { error: unavailable } }] })
   expect(await read('filter=value.n%3D1')).toMatchObject(unavailable)
-  const decoder = new RecordDecoder(cluster.tm, { registry: external.url(''), conditions: [], printsDecoded: true })
+  const decoder = new RecordDecoder(await cluster.connect({ requestTimeout: 200 }), {
+    registry: external.url(''),
+    conditions: [],
+    printsDecoded: true,
+  })
   const [stored] = await recordsOf(cluster, 'unknown')
   await expect(decoder.decode({ topic: 'unknown', key: null, value: stored?.value ?? null }, 'value')).rejects.toMatchObject(unavailable)
   await cluster.createTopic('required', { configs: { 'schema.required': 'value' } })
