@@ -5,7 +5,7 @@ import type { ControllerCall } from '../../../../controller/requests.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { type ControllerServer, ControllerService } from '../../../../protocol/gen/tidemark/v1/controller.ts'
 import type { ClusterMember, ControllerNode } from '../../../membership/controller-node.ts'
-import { checkMayGrow } from '../../../membership/first-node.ts'
+import { checkMayGrow } from '../../../membership/operations/first-node.ts'
 import { signalOf, unary } from '../calls.ts'
 
 export const CONTROLLER_SERVICE: typeof ControllerService = {
