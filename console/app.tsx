@@ -44,34 +44,32 @@ export const PAGES = [
   { name: 'access', title: 'Access', key: 'a' },
 ] as const
 
-export function App() {
-  const route = useRoute()
+function useLogin() {
   const [needsLogin, setNeedsLogin] = useState(false)
   const [logOutError, setLogOutError] = useState<Error>()
+  const askForLogin = (): void => setNeedsLogin(true)
+  useEffect(() => onUnauthenticated(askForLogin), [])
+  const loggedIn = (): void => {
+    setLogOutError(undefined)
+    setNeedsLogin(false)
+  }
+  const leave = (): void => void endSession().catch(setLogOutError).then(askForLogin)
+  return { needsLogin, logOutError, askForLogin, loggedIn, leave }
+}
+
+export function App() {
+  const route = useRoute()
+  const { needsLogin, logOutError, askForLogin, loggedIn, leave } = useLogin()
   const session = useLoaded(() => loadSession(), [needsLogin], 0)
   const [showsShortcuts, setShowsShortcuts] = useState(false)
-  useEffect(() => onUnauthenticated(() => setNeedsLogin(true)), [])
   useShortcuts(PAGES, () => setShowsShortcuts(true))
   const [page = 'overview'] = route.path
   const title = PAGES.find(({ name }) => name === page)?.title ?? 'Not found'
   useEffect(() => {
     document.title = `${route.path[1] ?? title} · tidemark`
   }, [title, route.path[1]])
-  if (needsLogin)
-    return (
-      <LogIn
-        logOutError={logOutError}
-        onDone={() => {
-          setLogOutError(undefined)
-          setNeedsLogin(false)
-        }}
-      />
-    )
+  if (needsLogin) return <LogIn logOutError={logOutError} onDone={loggedIn} />
   const { value, error } = session
-  const leave = (): void =>
-    void endSession()
-      .catch(setLogOutError)
-      .then(() => setNeedsLogin(true))
   return (
     <>
       <a class="skip" href="#main" onClick={skip}>
@@ -104,7 +102,7 @@ export function App() {
               </button>
             )}
             {value?.hasUsers === true && !isLoggedIn() && (
-              <button type="button" class="plain" onClick={() => setNeedsLogin(true)}>
+              <button type="button" class="plain" onClick={askForLogin}>
                 Log in
               </button>
             )}

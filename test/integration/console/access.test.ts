@@ -44,7 +44,7 @@ describe('three secured nodes', () => {
     const producer = tm.producer()
     for (let partition = 0; partition < 6; partition++) await producer.send('orders', { value: 'one', partition })
     const groups = Array.from({ length: 8 }, (_, at) => `group-${at}`)
-    for (const group of groups) await tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+    for (const group of groups) await tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic: 'orders' }] })
 
     const page = await visit(context, first, '#/groups', { expected: /401/ })
     await logIn(page, ADMIN)

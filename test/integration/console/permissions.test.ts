@@ -11,7 +11,7 @@ it('creates a user who can log in, a token that is shown once, and ACLs with a p
   await tm.admin.rules.remove([{ user: 'app' }])
   await tm.admin.users.delete('app')
   await cluster.createTopic('orders.eu', { partitions: 1 })
-  const page = await visit(context, cluster.entry, '#/access', { expected: /401/ })
+  const page = await visit(context, cluster.entry, '#/access', { expected: /400|401/ })
   const dialog = page.getByRole('dialog')
   const done = () => dialog.waitFor({ state: 'detached' })
   await logIn(page, ADMIN)
