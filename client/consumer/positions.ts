@@ -16,6 +16,8 @@ import { argumentError, isObject, showNumber } from '../arguments.ts'
 export interface LookupPartition extends TopicPartition {
   /** Includes the records of open and aborted transactions. */
   readonly uncommitted?: boolean | undefined
+  /** Fails without the permission to read the topic. */
+  readonly forRead?: boolean
   /** Replaces the lookup's target for this partition. */
   readonly target?: Target
 }
@@ -57,7 +59,11 @@ async function endOffsets(
   signal: AbortSignal | undefined,
 ): Promise<number[]> {
   if (end === 'never') return selected.map(() => Number.POSITIVE_INFINITY)
-  if (end === 'now') return (await listOffsets(client, selected, LATEST, signal)).map((offset) => offset ?? 0)
+  if (end === 'now') {
+    // An empty range is never fetched, so only this lookup can tell a consumer that it is denied.
+    const lookups = selected.map((entry) => ({ ...entry, forRead: true }))
+    return withDefaultZero(await listOffsets(client, lookups, LATEST, signal))
+  }
   return selected.map(({ topic, partition }) => toReadOffset(end.offset(topic, partition)))
 }
 

@@ -206,6 +206,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.ListOffsetsPartition.last_records": "The offset at which the last records start. Older nodes return the earliest offset instead, so rely on the result only if it has a `high_watermark`. Otherwise, subtract the count from the latest offset.",
  "tidemark.v1.ListOffsetsPartition.uncommitted": "By default, the lookup ends at the last stable offset and ignores aborted records. If true, it covers all records up to the high watermark.",
  "tidemark.v1.ListOffsetsPartition.topic_id": "The 16-byte id that the caller knows for the topic. A node that does not know it updates its metadata first, so that it does not report the offsets of a deleted topic with the same name. Older nodes ignore it.",
+ "tidemark.v1.ListOffsetsPartition.for_read": "Also requires `read` on the topic, so that a denied consumer fails even if its range is empty. Older nodes ignore it.",
  "tidemark.v1.LastRecords": "The last records of a partition. Transaction markers and aborted records are not counted.",
  "tidemark.v1.LastRecords.before_offset": "Counts backwards from this offset. If absent, counts from the latest offset.",
  "tidemark.v1.ListOffsetsResponse": "One offset per entry of the request.",

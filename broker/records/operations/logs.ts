@@ -65,6 +65,8 @@ export interface ListOffsetsPartition {
   readonly target: OffsetTarget
   /** Searches up to the high watermark and includes aborted records. By default, the lookup ends at the last stable offset. */
   readonly isUncommitted?: boolean
+  /** Also requires `read` on the topic. */
+  readonly isForRead?: boolean
 }
 
 export interface ListOffsetsResult {
@@ -129,7 +131,8 @@ export async function listOffsets(
 ): Promise<readonly ListOffsetsResult[]> {
   return onlyAllowed(
     partitions,
-    ({ topic }) => access.refusal('describe', 'topic', topic),
+    ({ topic, isForRead }) =>
+      access.refusal('describe', 'topic', topic) ?? (isForRead ? access.refusal('read', 'topic', topic) : undefined),
     (allowed) => findOffsets(broker, allowed),
     ({ topic, partition }, error) => ({ topic, partition, error, found: undefined, leaderEpoch: undefined }),
   )

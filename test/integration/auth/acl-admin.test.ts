@@ -81,12 +81,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     const cluster = deployment()
     const { rules } = cluster.admin.admin
     await cluster.createTopic('sales')
-    const { headers } = await cluster.createUser('eve', [{ operation: 'read', topic: 'sales', host: '127.0.0.0/8' }])
+    const { headers, token } = await cluster.createUser('eve', [{ operation: 'read', topic: 'sales', host: '127.0.0.0/8' }])
     const status = async (): Promise<number> => (await cluster.fetch('/topics/sales/records', { headers })).status
     expect(await status()).toBe(200)
     await rules.add([{ user: 'eve', operation: 'read', topic: 'sales', host: '127.0.0.0/24', denied: true }])
     await cluster.untilInSync()
     expect(await status()).toBe(isSecured ? 403 : 200)
+    const eve = await cluster.connect({ auth: { token } })
+    const read = await Array.fromAsync(eve.consumer('sales', { start: 'earliest', end: 'now' })).catch((error: unknown) => error)
+    expect(read).toMatchObject(isSecured ? { code: 'TOPIC_AUTHORIZATION_FAILED' } : [])
     expect(await rules.check('eve', 'read', { topic: 'sales' }, { host: '127.0.1.1' })).toMatchObject({ allowed: true })
     await expect(rules.check('eve', 'read', { topic: 'sales' }, { host: 'localhost' })).rejects.toThrow('IP address')
     await rules.remove([{ user: 'eve' }])

@@ -132,12 +132,13 @@ export function encodeFetchResults(correlationId: number, results: readonly Fetc
 }
 
 export function decodeListOffsetsRequest({ partitions }: ListOffsetsRequest): ListOffsetsPartition[] {
-  return partitions.map(({ topic, topicId, partition, leaderEpochPlusOne, target, uncommitted }) => ({
+  return partitions.map(({ topic, topicId, partition, leaderEpochPlusOne, target, uncommitted, forRead }) => ({
     topic,
     ...(topicId !== undefined && { topicId: topicIdOf(topicId) }),
     partition,
     leaderEpoch: decodeEpoch(leaderEpochPlusOne),
     target: decodeTarget(target),
+    ...(forRead === true && { isForRead: true }),
     ...(uncommitted === true && { isUncommitted: true }),
   }))
 }

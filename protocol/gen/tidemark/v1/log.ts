@@ -289,7 +289,11 @@ export interface ListOffsetsPartition {
    * The 16-byte id that the caller knows for the topic. A node that does not know it updates its metadata first, so that it does not
    * report the offsets of a deleted topic with the same name. Older nodes ignore it.
    */
-  topicId?: Buffer | undefined;
+  topicId?:
+    | Buffer
+    | undefined;
+  /** Also requires `read` on the topic, so that a denied consumer fails even if its range is empty. Older nodes ignore it. */
+  forRead?: boolean | undefined;
 }
 
 /** The last records of a partition. Transaction markers and aborted records are not counted. */
@@ -1628,6 +1632,7 @@ function createBaseListOffsetsPartition(): ListOffsetsPartition {
     target: undefined,
     uncommitted: undefined,
     topicId: undefined,
+    forRead: undefined,
   };
 }
 
@@ -1661,6 +1666,9 @@ export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
     }
     if (message.topicId !== undefined) {
       writer.uint32(74).bytes(message.topicId);
+    }
+    if (message.forRead !== undefined) {
+      writer.uint32(80).bool(message.forRead);
     }
     return writer;
   },
@@ -1748,6 +1756,14 @@ export const ListOffsetsPartition: MessageFns<ListOffsetsPartition> = {
             }
 
             message.topicId = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.forRead = reader.bool();
             continue;
           }
         }
