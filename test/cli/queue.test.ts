@@ -188,7 +188,8 @@ describe('queue', () => {
     )
     const only = ['-g', 'g', '--reason', 'status 4']
     expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--dry-run'])).stderr).toBe('1 record would be redriven (--dry-run)\n')
-    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--rate', '10'])).stderr).toBe('1 record redriven\n')
+    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--rate', '10', '--all-groups'])).stderr).toBe('1 record redriven\n')
+    expect((await cli(['queue', 'work', topic, '-g', 'others', '-n', '4', ...PROGRAM, READ])).stdout.match(/^a /gm)).toHaveLength(2)
     expect((await cli(['queue', 'work', topic, '-g', 'g', '-n', '1', ...PROGRAM, READ])).stdout).toBe('a k 1\n')
     expect((await cli(['queue', 'dead', 'drop', topic, '-g', 'g', '--yes'])).stderr).toBe('2 records dropped\n')
     expect(await dead()).toEqual([])

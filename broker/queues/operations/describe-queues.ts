@@ -16,7 +16,7 @@ import { countRecords, lookUpPositions } from '../../records/log-positions.ts'
 import type { PeekFilter, TrackedJob } from '../coordinator/coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues, queueIdsOf } from '../list-queues.ts'
-import { scanFiltered } from '../leader/filtered-scan.ts'
+import { type FilteredScan, scanFiltered } from '../leader/filtered-scan.ts'
 import { callShared, hasPolicies } from '../coordinator/shared-calls.ts'
 import type { QueueSummary } from '../coordinator/queue-summary.ts'
 import type { Queues } from '../queues.ts'
@@ -187,22 +187,8 @@ export async function peekJobs(
     if (!includesUnread) return []
     const conditions = hasPolicies(broker) ? (await callShared(broker, { ...queueId, topic }, {})).filter : []
     const filter = new DecodingFilter(broker, conditions, { access: NODE_ACCESS })
-    if (filter.isEmpty) {
-      const { records } = await reader.ahead(from, count, mayWait)
-      if (!records.some((record) => isForOtherGroup(record, group))) return records
-    }
-    const scan = {
-      group,
-      filter,
-      from,
-      count,
-      convert: ({ offset }: RecordView) => offset,
-      mayContinue: () => true,
-      timers: broker.runtime.timers,
-    }
-    const { matches, blocked } = await scanFiltered(reader, scan)
-    if (blocked !== undefined && jobs.length + matches.length === 0) throw blocked
-    return [...(await reader.at(matches, PEEKED_BYTES, mayWait)).records.values()].sort((a, b) => a.offset - b.offset)
+    const scan = { group, filter, from, count, timers: broker.runtime.timers }
+    return readUnscanned(reader, scan, mayWait, jobs.length === 0)
   }
   const all = await readJobs(reader, stored, unscanned, max).finally(() => reader.close())
   // An empty page would end the list, although only the records of these jobs are deleted. An earlier coordinator ignores `fromOffset`.
@@ -223,6 +209,22 @@ export async function peekJobs(
 
 /** Reads at most `count` of the records that will become the next jobs. */
 type ReadAhead = (count: number, mayWait: boolean) => Promise<readonly RecordView[]>
+
+/** With `isFirst`, throws the error of a blocked filter instead of returning no records. */
+async function readUnscanned(
+  reader: RecordReader,
+  scan: Omit<FilteredScan<number>, 'convert' | 'mayContinue'>,
+  mayWait: boolean,
+  isFirst: boolean,
+): Promise<readonly RecordView[]> {
+  if (scan.filter?.isEmpty !== false) {
+    const { records } = await reader.ahead(scan.from, scan.count, mayWait)
+    if (!records.some((record) => isForOtherGroup(record, scan.group))) return records
+  }
+  const { matches, blocked } = await scanFiltered(reader, { ...scan, convert: ({ offset }) => offset, mayContinue: () => true })
+  if (blocked !== undefined && isFirst && matches.length === 0) throw blocked
+  return [...(await reader.at(matches, PEEKED_BYTES, mayWait)).records.values()].sort((a, b) => a.offset - b.offset)
+}
 
 /**
  * Reads the records of the coordinator's jobs, followed by the records that the queue has not scanned. Stops early if the read memory
