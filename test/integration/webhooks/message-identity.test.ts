@@ -39,13 +39,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await tm.producer().send(queue.topic, { value: 'order' })
     for (let round = 0; round < 2; round++) {
       await rejectAll(tm, queue)
-      await tm.admin.queues.deadLetters.redrive(queue)
+      await tm.admin.queues.deadLetters.redrive(queue, { allGroups: true })
     }
     const { headers } = (await Array.fromAsync(tm.consumer(queue.topic, { start: 'earliest', end: 'now' }))).at(-1) ?? expect.fail()
     expect(String(headers.get('tidemark-dead-first'))).toBe('0-0')
     await tm.producer().send(queue.topic, { value: 'copy', headers })
     await rejectAll(tm, queue)
-    await tm.admin.queues.deadLetters.redrive(queue)
+    await tm.admin.queues.deadLetters.redrive(queue, { allGroups: true })
     expect(await ids(6)).toEqual(['copy 0-3', 'copy 0-3', 'order 0-0', 'order 0-0', 'order 0-0', 'order 0-0'])
   })
 
@@ -54,7 +54,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await tm.producer().send(queue.topic, { value: 'order' })
     await cluster.createTopic(`${queue.topic}.g.dead`, { partitions: 1 })
     await tm.producer().send(`${queue.topic}.g.dead`, [forgedLetter(queue), forgedLetter(queue, { value: 'order', first: '9-9' })])
-    await tm.admin.queues.deadLetters.redrive(queue)
+    await tm.admin.queues.deadLetters.redrive(queue, { allGroups: true })
     expect(await ids(3)).toEqual(['forged 0-1', 'order 0-0', 'order 0-0'])
   })
 
@@ -65,7 +65,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await cluster.createTopic(queue.topic, { partitions: 1 })
     await watch(queue.topic)
     await (await cluster.connect()).producer().send(queue.topic, { value: 'new' })
-    await tm.admin.queues.deadLetters.redrive(queue)
+    await tm.admin.queues.deadLetters.redrive(queue, { allGroups: true })
     expect(await ids(2)).toEqual(['new 0-0', 'old 0-1'])
   })
 
@@ -74,7 +74,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await watch(`${queue.topic}.g.dead`)
     await tm.producer().send(queue.topic, { value: 'order' })
     await rejectAll(tm, queue)
-    await tm.admin.queues.deadLetters.redrive(queue)
+    await tm.admin.queues.deadLetters.redrive(queue, { allGroups: true })
     await rejectAll(tm, queue)
     expect(await ids(2)).toEqual(['order 0-0', 'order 0-1'])
   })
