@@ -9,7 +9,7 @@
  */
 import { enableFeature } from '../../../controller/enable-feature.ts'
 import { machineCount } from '../../../controller/machines.ts'
-import { allNodesSupport, levelOf } from '../../../controller/metadata/feature-levels.ts'
+import { allNodesSupport, type Feature, levelOf } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { topicById, undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { idAfterLoss } from '../../../controller/metadata/schema-ids.ts'
@@ -20,6 +20,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic, SCHEDULED_TOPIC, SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { mapConcurrently } from '../../../runtime/concurrently.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
+import { matchesAsText } from '../../access/acl-hosts.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import type { ArchivedTopic, Catalog } from '../catalog.ts'
@@ -98,12 +99,7 @@ export async function restoreCluster(
   // The newest state of the transactions would not match the other topics. Without it, the open ones are aborted.
   const topics = point?.topics() ?? (await catalog.topics()).filter(({ isDeleted, name }) => !isDeleted && name !== TRANSACTION_STATE_TOPIC)
   checkTarget(restore, image, topics)
-  await enableFeature(broker, 'archive', context.signal)
-  if (archived.mirrors.size > 0) await enableFeature(broker, 'mirrors', context.signal)
-  if (archived.topology.bytes > 0) await enableFeature(broker, 'exchanges', context.signal)
-  // Older nodes would drop the salts of access keys.
-  if (archived.access.values().some(({ $case, value }) => $case === 'token' && value.keySalt !== undefined))
-    await enableFeature(broker, 'sqs', context.signal)
+  for (const feature of featuresOf(archived)) await enableFeature(broker, feature, context.signal)
   if (image.topics.values().every(({ internal }) => internal)) await noteClusterPoint(services, catalog, point, context.signal)
   await skipSchemaIds(restore)
   const { records } = imageToSnapshot(archived)
@@ -146,6 +142,15 @@ export async function restoreCluster(
     pointMs: point?.name.timeMs ?? 0,
     laterOffsets: restored.reduce((sum, { info, laterCount }) => sum + (isInternalTopic(info.name) ? 0 : laterCount), 0),
   }
+}
+
+/** The features that the archived metadata needs. Older nodes would drop the salts of access keys, and ignore an ACL for a network. */
+function* featuresOf({ mirrors, topology, access }: MetadataImage): Generator<Feature> {
+  yield 'archive'
+  if (mirrors.size > 0) yield 'mirrors'
+  if (topology.bytes > 0) yield 'exchanges'
+  if (access.values().some(({ $case, value }) => $case === 'token' && value.keySalt !== undefined)) yield 'sqs'
+  if (access.values().some(({ $case, value }) => $case === 'acl' && !matchesAsText(value.host))) yield 'acl-networks'
 }
 
 /** Running producers and restored records can use schema ids that the archive does not know. */
