@@ -1,16 +1,21 @@
 /**
- * JSON for `json()` and job progress. Every value takes the native function first, and a slow path only if a traversal finds that it may
- * have changed. A traversal costs less than searching the text for long numbers, `null` and `{}`. `scripts/bench/json-codec.ts` measures it.
+ * JSON for `json()` and job progress. An ordinary value takes the native functions, and only one that they might change takes a slow path.
+ * `scripts/bench/json-codec.ts` measures the cost of the checks.
  */
 import { isUnrepresentable, stringifyChecked } from './lossless-json.ts'
 
-/** `JSON.parse` accepts more levels than the stack has room for. */
-const DEPTH_MAX = 500
+/** The length of 2^53. Every shorter integer is safe. */
+const LONG_DIGITS = 16
+const ZERO = 0x30
+const NINE = 0x39
+const BEFORE_INTEGER: ReadonlySet<number> = new Set(Buffer.from(':,[- \t\r\n'))
 
-/** Like `JSON.parse`, but returns a `bigint` for an integer that would be written back with other digits. */
-export function parseJson(text: string): unknown {
-  const value: unknown = JSON.parse(text)
-  return isSafe(value, 0) || !/\d{16}/.test(text) ? value : JSON.parse(text, exactInteger)
+/**
+ * Like `JSON.parse`, but returns a `bigint` for an integer that would be written back with other digits. `bytes` is `text` as UTF-8, which
+ * is faster to scan.
+ */
+export function parseJson(text: string, bytes: Uint8Array = Buffer.from(text)): unknown {
+  return mayHaveUnsafeInteger(bytes) ? JSON.parse(text, exactInteger) : JSON.parse(text)
 }
 
 function exactInteger(_name: string, value: unknown, { source = '' }: { readonly source?: string } = {}): unknown {
@@ -18,21 +23,26 @@ function exactInteger(_name: string, value: unknown, { source = '' }: { readonly
   return /^-?\d+$/.test(source) && String(value) !== source ? BigInt(source) : value
 }
 
-function isSafe(value: unknown, depth: number): boolean {
-  if (typeof value === 'number') return Math.abs(value) <= Number.MAX_SAFE_INTEGER
-  return typeof value !== 'object' || value === null || (depth < DEPTH_MAX && areSafe(value, depth + 1))
+/** `end` is the last byte of a window that could be a long integer. Any other byte than a digit moves the window past itself. */
+function mayHaveUnsafeInteger(bytes: Uint8Array): boolean {
+  const { length } = bytes
+  for (let end = LONG_DIGITS - 1; end < length; end += LONG_DIGITS) {
+    if (!isDigit(bytes[end] as number)) continue
+    let start = end
+    while (start > 0 && isDigit(bytes[start - 1] as number)) start--
+    if (end - start + 1 < LONG_DIGITS) end = start - 1
+    else {
+      while (end < length && isDigit(bytes[end] as number)) end++
+      // Timestamps in microseconds have 16 digits, and are safe.
+      const isLarge = end - start > LONG_DIGITS || bytes[start] === NINE
+      if (isLarge && (start === 0 || BEFORE_INTEGER.has(bytes[start - 1] as number))) return true
+    }
+  }
+  return false
 }
 
-function areSafe(container: object, depth: number): boolean {
-  if (Array.isArray(container)) {
-    for (let at = 0; at < container.length; at++) if (!isSafe(container[at], depth)) return false
-    return true
-  }
-  for (const name in container) {
-    const member = (container as Record<string, unknown>)[name]
-    if (typeof member !== 'string' && !isSafe(member, depth)) return false
-  }
-  return true
+function isDigit(code: number): boolean {
+  return (code ^ ZERO) <= 9
 }
 
 /** Like `JSON.stringify`, but writes a `bigint` as an integer, and throws `SERIALIZATION_FAILED` instead of dropping contents. */
@@ -46,7 +56,10 @@ export function stringifyJson(value: unknown): string | undefined {
   return stringifyChecked(value)
 }
 
-/** Whether `JSON.stringify` has certainly kept the contents. A function may be a `toJSON`. */
+/**
+ * Whether `JSON.stringify` has certainly kept the contents. A function may be a `toJSON`. Searching the text for `null` and `{}` first would
+ * cost almost as much, and miss an `Error` that has properties.
+ */
 function isIntact(value: unknown): boolean {
   if (typeof value === 'number') return Number.isFinite(value)
   if (typeof value !== 'object') return typeof value !== 'function'

@@ -132,7 +132,7 @@ export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOp
   const schema = isSchema(first) ? first : undefined
   const options = (isSchema(first) ? second : (first ?? second)) ?? {}
   checkKnown<JsonOptions>(options, { lossless: true }, 'json()')
-  const parse = options.lossless === true ? parseLossless : options.lossless === false ? JSON.parse : parseJson
+  const parse = options.lossless === true ? parseLossless : options.lossless === false ? parseRounding : parseJson
   const stringify = options.lossless === true ? stringifyLossless : stringifyJson
   const codec: Codec<T, unknown> = {
     encode: (value) => {
@@ -144,7 +144,7 @@ export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOp
       // Consumers validate the parsed text, in which a Date, for example, is a string.
       const isChanged = !survivesJson(value)
       const checked = check(schema, value)
-      const stored = isChanged ? andThen(checked, () => check(schema, parse(text), ' after conversion to JSON')) : checked
+      const stored = isChanged ? andThen(checked, () => check(schema, parse(text, bytes), ' after conversion to JSON')) : checked
       return stored instanceof Promise ? stored.then(() => bytes) : bytes
     },
     decode: (bytes) => {
@@ -214,10 +214,14 @@ function isSchema<T>(argument: StandardSchema<T> | JsonOptions | undefined): arg
   return argument !== undefined && '~standard' in Object(argument)
 }
 
-function fromJson(bytes: Buffer, parse: (text: string) => unknown): unknown {
+function parseRounding(text: string): unknown {
+  return JSON.parse(text)
+}
+
+function fromJson(bytes: Buffer, parse: (text: string, bytes: Buffer) => unknown): unknown {
   const text = decodeText(bytes)
   try {
-    return parse(text)
+    return parse(text, bytes)
   } catch (error) {
     throw new TidemarkError('SERIALIZATION_FAILED', `a value is not JSON: ${thrownMessage(error)}`, {
       cause: error,

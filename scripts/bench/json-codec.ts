@@ -46,7 +46,15 @@ const PREVIOUS: Codec<unknown> = {
     if (bytes.includes(EMPTY_OBJECT)) throw new Error('a sample has an empty object')
     return bytes
   },
-  decode: (bytes) => JSON.parse(bytes.toString()),
+  decode: (bytes) => fromJson(bytes, JSON.parse),
+}
+
+function fromJson(bytes: Buffer, parse: (text: string) => unknown): unknown {
+  try {
+    return parse(bytes.toString())
+  } catch (cause) {
+    throw new Error('a sample is not JSON', { cause })
+  }
 }
 
 /** Reports the round with the median ratio. Both codecs run in every round, in alternating order, so that other load affects both. */

@@ -31,7 +31,9 @@ it('by default reads a bigint only if a number would change the digits, and roun
   expect(json().decode(Buffer.from('['.repeat(100_000) + ']'.repeat(100_000)))).toBeInstanceOf(Array)
   await fc.assert(
     fc.asyncProperty(fc.bigInt(), fc.double({ noNaN: true, noDefaultInfinity: true }), async (id, double) => {
-      expect(String(await json().encode(json().decode(Buffer.from(`{"id":${id}}`))))).toBe(`{"id":${id}}`)
+      const text = `["${'1'.repeat(Number(BigInt.asUintN(6, id)))}",${id},9007199254740993]`
+      for (const one of [text, text.replace(',9007199254740993', ''), text.replace(`,${id},`, ','), `${id}`])
+        expect(String(await json().encode(json().decode(Buffer.from(one))))).toBe(one)
       for (const number of [double + 0, Number(id)]) expect(json().decode(await json().encode(number))).toBe(number)
     }),
     { seed: 1, numRuns: 200 },
