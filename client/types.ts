@@ -127,8 +127,8 @@ export interface ProducerOptions {
    */
   readonly maxInFlight?: number
   /**
-   * Whether aborting a send's `signal` also withdraws the records that have not been sent, or that the leader has refused. Default false:
-   * the abort only ends the wait, and buffered records are still written.
+   * Whether aborting a send's `signal` withdraws the records that have not been sent, or that the leader has refused. Default true. If
+   * false, the abort only ends the wait, and buffered records are still written.
    */
   readonly withdrawOnAbort?: boolean
   /**

@@ -20,12 +20,18 @@ class ObservedPromise<Value> extends Promise<Value> {
   }
 }
 
-export function warnIfAbandoned<Value>({ warnings, runtime }: ClusterClient, topic: string, sent: Promise<Value>): Promise<Value> {
+/** An abort counts as a failure if it has dropped records. Without `withdraws`, those that are in the buffer are still written. */
+export function warnIfAbandoned<Value>(
+  { warnings, runtime }: ClusterClient,
+  topic: string,
+  sent: Promise<Value>,
+  withdraws: boolean,
+): Promise<Value> {
   const result: ObservedPromise<Value> = new ObservedPromise<Value>((resolve, reject) => {
     sent.then(resolve, (error: TidemarkError) => {
       void Promise.prototype.then.call(result, undefined, () => {})
       reject(error)
-      if (result.isObserved || error.code === 'CANCELLED') return
+      if (result.isObserved || (error.code === 'CANCELLED' && error.outcome !== 'failed' && !withdraws)) return
       runtime.timers.nextTurn(() => {
         if (!result.isObserved)
           warnings.warn('TIDEMARK_DELIVERY_FAILED', `topic ${topic}`, `an unawaited send has failed: ${summaryOf(error)}`)

@@ -55,6 +55,8 @@ export class Producer implements AsyncDisposable {
   #enqueueCondition: EnqueueCondition = DEFAULT_CONDITION
   /** The first failure of an enqueued record since the last `flush`. */
   #firstFailure: TidemarkError | undefined
+  /** The number of enqueued records that have failed since the last `flush`. */
+  #failedCount = 0
   #closing: Promise<void> | undefined
   readonly #isShared: () => boolean
   readonly #ended: () => void
@@ -82,6 +84,8 @@ export class Producer implements AsyncDisposable {
    *
    * A record with `delay` or `deliverAt` is acknowledged once the cluster has stored it. It is then delivered on time even if this
    * application exits.
+   *
+   * Aborting `signal` withdraws the records that have not been written, unless they are in flight.
    *
    * If you ignore the promise, a failure is an unhandled rejection, or with a `signal` the warning `TIDEMARK_DELIVERY_FAILED`.
    */
@@ -116,7 +120,7 @@ export class Producer implements AsyncDisposable {
       else this.#submit(ref, records, group, signal)
       if (signal === undefined) return sent
       group.listenTo(signal)
-      return warnIfAbandoned(this.#client, ref.name, sent)
+      return warnIfAbandoned(this.#client, ref.name, sent, group.abortable !== undefined)
     } catch (error) {
       return Promise.reject(TidemarkError.from(error))
     }
@@ -195,12 +199,13 @@ export class Producer implements AsyncDisposable {
     await this.#pipeline.accumulator.flushed(options.signal)
     const failure = this.#firstFailure
     this.#firstFailure = undefined
+    this.#failedCount = 0
     if (failure !== undefined) throw failure
   }
 
   /**
-   * Flushes for up to 10 s and closes the producer. Records that are still unacknowledged then fail. The shared producer stays open until
-   * its client closes.
+   * Flushes for up to 10 s and closes the producer. Records that are still unacknowledged then fail: a `send` rejects, and enqueued
+   * records go to `onFailure` or else make `close` reject. The shared producer stays open until its client closes.
    */
   close(): Promise<void> {
     if (this.#isShared() && !this.#client.closed.aborted) return this.#flushWithTimeout()
@@ -272,11 +277,9 @@ export class Producer implements AsyncDisposable {
    */
   #lost(error: TidemarkError, topic: string, partition: number, recordCount: number): void {
     this.#firstFailure ??= error
+    this.#failedCount += recordCount
     if (this.#onFailure !== undefined) queueMicrotask(() => this.#onFailure?.(error, { topic, partition, recordCount }))
-    else {
-      const records = recordCount === 1 ? 'an enqueued record was' : `${recordCount} enqueued records were`
-      this.#client.warnings.warn('TIDEMARK_DELIVERY_FAILED', `topic ${topic}`, `${records} not acknowledged: ${summaryOf(error)}`)
-    }
+    else this.#client.warnings.warn('TIDEMARK_DELIVERY_FAILED', `topic ${topic}`, describeLoss(recordCount, error))
   }
 
   #checkOpen(): void {
@@ -291,6 +294,11 @@ export class Producer implements AsyncDisposable {
       this.#pipeline.close(new TidemarkError('CLOSED', 'the producer was closed before the record was acknowledged'), closedError())
       this.#ended()
     }
+    // Delayed records fail asynchronously.
+    await this.#pipeline.accumulator.flushed(undefined)
+    const cause = this.#firstFailure
+    if (cause !== undefined && this.#onFailure === undefined)
+      throw new TidemarkError(cause.code, describeLoss(this.#failedCount, cause), { cause, outcome: 'indeterminate' })
   }
 
   async #flushWithTimeout(): Promise<void> {
@@ -299,12 +307,16 @@ export class Producer implements AsyncDisposable {
     try {
       await withAnySignal([timeout.signal, this.#client.closed], (signal) => this.flush({ signal }))
     } catch (error) {
-      // Ignore the flush timeout, because each pending `send` reports its own failure. Rethrow only failures of enqueued records.
+      // The timeout is not a failure in itself. The records that are dropped afterwards report theirs.
       if (TidemarkError.is(error) && error.code !== 'CANCELLED') throw error
     } finally {
       timer.cancel()
     }
   }
+}
+
+function describeLoss(recordCount: number, error: TidemarkError): string {
+  return `${recordCount === 1 ? 'an enqueued record was' : `${recordCount} enqueued records were`} not acknowledged: ${summaryOf(error)}`
 }
 
 function closedError(): TidemarkError {

@@ -51,7 +51,7 @@ export interface SenderOverrides {
 }
 
 export class Sender {
-  /** Undefined without the option `withdrawOnAbort`. */
+  /** Undefined with `withdrawOnAbort: false`. */
   readonly withdrawals: Withdrawals | undefined
   readonly #client: ClusterClient
   readonly #accumulator: Accumulator

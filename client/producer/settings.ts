@@ -59,6 +59,6 @@ export function producerSettings(options: ProducerOptions): ProducerSettings {
     inFlightMax,
     deliveryTimeoutMs: parseDuration(options.deliveryTimeout ?? '2m', 'deliveryTimeout'),
     requestTimeoutMs: Math.min(parseDuration(options.requestTimeout ?? '30s', 'requestTimeout'), UINT32_MAX),
-    withdrawsOnAbort: options.withdrawOnAbort === true,
+    withdrawsOnAbort: options.withdrawOnAbort !== false,
   }
 }

@@ -7,7 +7,7 @@ export type Addable<T> = T extends Buffer ? Uint8Array | string : T
 
 /** The options of `add`. */
 export interface AddOptions<K = unknown> extends JobOptions, Pick<OutgoingRecord<K, never>, 'key' | 'headers' | 'partition'> {
-  /** Stops waiting. The job may still be added. */
+  /** Withdraws the job. If it may have been written already, the error has the outcome `indeterminate`. */
   readonly signal?: AbortSignal
 }
 

@@ -145,10 +145,18 @@ export class JobAdder {
       this.#keepQueue()
       return use(this.#complete(entry, entry.record, info, undefined))
     }
-    const result = new Promise<Result>((resolve, reject) => {
-      if (lane.push({ ...entry, proceed: (built) => resolve(use(built)), reject }) === 1) this.#host.keepOpen(this.#drain(lane))
+    let isBuilt = false
+    const { promise, resolve, reject } = Promise.withResolvers<Result>()
+    const proceed = (built: BuiltJob): void => {
+      isBuilt = true
+      resolve(use(built))
+    }
+    if (lane.push({ ...entry, proceed, reject }) === 1) this.#host.keepOpen(this.#drain(lane))
+    return untilAborted(promise, signal).catch((error: unknown) => {
+      // From then on, only `use` knows the outcome of an abort.
+      if (isBuilt) return promise
+      throw withOutcome(TidemarkError.from(error), 'failed')
     })
-    return untilAborted(result, signal)
   }
 
   /** Repeats `PrepareJobs` if that is due. Jobs do not wait for it, and the next call makes up for a failure. */

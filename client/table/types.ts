@@ -19,7 +19,7 @@ export interface TableOptions<Key = unknown> {
 export interface TableWriteOptions {
   /** The headers of the record. */
   readonly headers?: OutgoingHeaders | undefined
-  /** Cancels the wait. The record may still be written. */
+  /** Cancels the write. If the record may have been written already, the error has the outcome `indeterminate`. */
   readonly signal?: AbortSignal | undefined
 }
 

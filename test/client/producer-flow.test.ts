@@ -183,7 +183,7 @@ describe('signals', () => {
     // The first send is abandoned. Its failure must not be an unhandled rejection.
     const failures = sendAll().slice(1).map(failureOf)
     abort.abort()
-    for (const failure of await Promise.all(failures)) expect(failure).toMatchObject({ code: 'CANCELLED', outcome: 'indeterminate' })
+    for (const failure of await Promise.all(failures)) expect(failure).toMatchObject({ code: 'CANCELLED', outcome: 'failed' })
     expect(getEventListeners(signal, 'abort')).toHaveLength(0)
     responses.release()
   })
@@ -392,6 +392,19 @@ describe('close', () => {
     await producer.close()
     expect(await sent).toMatchObject({ code: 'CLOSED', outcome: 'indeterminate' })
     expect(await blocked).toMatchObject({ code: 'CLOSED', outcome: 'failed' })
+  })
+
+  it('rejects with the number of dropped enqueued records, unless onFailure reports them', async () => {
+    let reportedCount = 0
+    const producers = [tm.producer(), tm.producer({ onFailure: (_, { recordCount }) => void (reportedCount += recordCount) })]
+    for (const producer of producers) await producer.send('t', { value: 'warm' })
+    broker.produceFault = () => ({ hang: 'after' })
+    broker.refuseCall = (name) => (name === 'initProducer' ? new TidemarkError('BUSY') : undefined)
+    for (const producer of producers)
+      for (const record of [{ value: 'a' }, { value: 'b' }, { value: 'c', delay: '1h' }]) expect(producer.enqueue('t', record)).toBe(true)
+    const [, closed] = await Promise.all([producers[1]?.close(), failureOf(tm.close())])
+    expect(closed).toMatchObject({ code: 'CLOSED', outcome: 'indeterminate', message: expect.stringContaining('3 enqueued records') })
+    expect(reportedCount).toBe(3)
   })
 
   it('of the client closes its producers', async () => {

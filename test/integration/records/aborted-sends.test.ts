@@ -1,4 +1,4 @@
-/** With `withdrawOnAbort`, an aborted send is withdrawn unless it may have been written. */
+/** An aborted send is withdrawn unless it may have been written. */
 import { describe, expect, it } from 'vitest'
 import { failureOf } from '../../client/support.ts'
 import { shareCluster, TOPOLOGIES } from '../topologies.ts'
@@ -7,15 +7,15 @@ const WITHDRAWN = { code: 'CANCELLED', outcome: 'failed' }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   const shared = shareCluster(deploy)
-  const producerFor = async (name: string, configs = {}, withdrawOnAbort = true) => {
+  const producerFor = async (name: string, configs = {}, options = {}) => {
     await shared().createTopic(name, { partitions: 1, configs })
-    const producer = shared().tm.producer({ compression: 'gzip', withdrawOnAbort })
+    const producer = shared().tm.producer({ compression: 'gzip', ...options })
     await producer.send(name, { value: 'first' })
     return producer
   }
 
-  it('still writes the record without the option', async () => {
-    const producer = await producerFor('kept', {}, false)
+  it('still writes the record with withdrawOnAbort: false', async () => {
+    const producer = await producerFor('kept', {}, { withdrawOnAbort: false })
     const abort = new AbortController()
     const aborted = failureOf(producer.send('kept', { value: 'x' }, { signal: abort.signal }))
     abort.abort()
@@ -33,6 +33,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     abort.abort()
     await producer.flush()
     expect([await aborted, await before, await after, producer.bufferedBytes]).toMatchObject([WITHDRAWN, { offset: 1n }, { offset: 3n }, 0])
+  })
+
+  it('withdraws a job, before and after its queue is prepared', async () => {
+    await producerFor('jobs')
+    const queue = shared().tm.queue('jobs', { group: 'workers' })
+    for (const value of ['a', 'b']) {
+      const abort = new AbortController()
+      const aborted = failureOf(queue.add('x', { signal: abort.signal }))
+      abort.abort()
+      expect(await aborted).toMatchObject(WITHDRAWN)
+      await queue.add(value)
+    }
+    const written = await Array.fromAsync(shared().tm.consumer('jobs', { start: 'earliest', end: 'now' }), ({ value }) => String(value))
+    expect(written).toEqual(['first', 'a', 'b'])
   })
 
   it('withdraws a delayed record', async () => {

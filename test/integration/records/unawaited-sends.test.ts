@@ -10,7 +10,7 @@ const CHANNEL = 'tracing:tidemark:send:start'
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   const shared = shareCluster(deploy)
 
-  it.each(['plain', 'traced'])('a %s send with a signal is reported as a warning, unless it is awaited or cancelled', async (name) => {
+  it.each(['plain', 'traced'])('a %s send with a signal is reported as a warning, unless it is awaited', async (name) => {
     const warnings = captureWarnings()
     const onSend = (): void => {}
     if (name === 'traced') subscribe(CHANNEL, onSend)
@@ -29,6 +29,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await producer.flush()
     await nextTurn()
     const codes = warnings.map((text) => /unawaited send has failed.*\((\w+)\)/.exec(text)?.[1] ?? text)
-    expect(codes.sort()).toEqual(['RECORD_TOO_LARGE', 'UNKNOWN_TOPIC', 'USAGE'])
+    expect(codes.sort()).toEqual(['CANCELLED', 'RECORD_TOO_LARGE', 'UNKNOWN_TOPIC', 'USAGE'])
   })
 })
