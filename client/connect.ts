@@ -158,8 +158,9 @@ export class Tidemark implements AsyncDisposable {
   }
 
   /**
-   * Loads a compacted topic into memory and keeps it up to date. Resolves when the table contains all records that were readable at the
-   * time of the call. Rejects with `UNKNOWN_TOPIC`, `TOPIC_NOT_COMPACTED` or `TABLE_TOO_LARGE`.
+   * Loads a compacted topic into memory and keeps it up to date. Resolves when the table contains all records that were acknowledged
+   * before the call. Rejects with `UNKNOWN_TOPIC`, `TOPIC_NOT_COMPACTED` or `TABLE_TOO_LARGE`, or with `REQUEST_TIMED_OUT` if an open
+   * transaction holds back such records for longer than `requestTimeout`.
    */
   table<K, V, KeyWritten, ValueWritten>(
     topic: TopicRef<K, V, KeyWritten, ValueWritten>,

@@ -18,7 +18,6 @@ import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { collect, headersOf, sizeOf } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { note } from '../terminal/output.ts'
-import { waitForTransactions } from './held-back.ts'
 import { keyOf, type KeyFlags, readValue, type ValueFlags } from './table-input.ts'
 import { printEntries, printEntry } from './table-output.ts'
 
@@ -72,7 +71,6 @@ function get(topic: string, text: string, flags: GetFlags, options: GlobalOption
   const key = keyOf(text, flags)
   if (flags.raw && options.output !== 'table') throw new TidemarkError('USAGE', `--raw and --output ${options.output} cannot be combined`)
   return withClient(options, async (tm) => {
-    await waitForTransactions(tm, topic)
     const value = (await tm.table(topic, { keys: [key] })).get(key)
     const decoder = await recordDecoderOf(tm, flags)
     if (value !== undefined)
@@ -96,14 +94,13 @@ async function set(topic: string, key: Buffer, text: string | undefined, flags: 
     await table.set(key, encoded.value as Buffer, { headers })
     if (previous !== undefined && isJson(previous) && !isJson(value))
       note(
-        'warning: the previous value was JSON, but the new one is not, so tables with a JSON codec omit this key; check the shell quoting, or use --file',
+        'warning: the previous value was JSON, but the new one is not, so tables with a JSON codec cannot read this key; check the shell quoting, or use --file',
       )
   })
 }
 
 function remove(topic: string, key: Buffer, options: GlobalOptions): Promise<void> {
   return withClient(options, async (tm) => {
-    await waitForTransactions(tm, topic)
     const remedy = 'write the tombstone with `tidemark produce --tombstone`'
     if (key[0] !== 0) await (await encoderOf(tm, topic, {}))?.checkPlain('table delete', ['key'], remedy)
     await (await tm.table(topic, { keys: [key] })).delete(key)
@@ -113,7 +110,6 @@ function remove(topic: string, key: Buffer, options: GlobalOptions): Promise<voi
 function list(topic: string, { filter, maxBytes, ...flags }: ListFlags, options: GlobalOptions): Promise<void> {
   const tableOptions = { filter, maxBytes: sizeOf(maxBytes, '--max-bytes') }
   return withClient(options, async (tm) => {
-    await waitForTransactions(tm, topic)
     const table = await tm.table(topic, tableOptions).catch((error: unknown) => {
       if (!TidemarkError.is(error) || error.code !== 'TABLE_TOO_LARGE') throw error
       throw new TidemarkError(error.code, error.message.replace('maxBytes', '--max-bytes'), { cause: error })

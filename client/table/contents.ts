@@ -31,6 +31,10 @@ export class Hidden {
   }
 }
 
+export function isUndecodable(stored: unknown): boolean {
+  return stored instanceof Hidden && stored.problem !== undefined
+}
+
 /** The stored value of a key that has no version, or whose record does not match the filter. */
 export const ABSENT = new Hidden()
 
@@ -54,7 +58,8 @@ export class Contents {
   #numbers = new Float64Array(16 * NUMBERS_PER_SLOT)
   /** The other versions of the keys that have several, in order of precedence. */
   readonly #shadowed = new Map<string, readonly Version[]>()
-  #hiddenCount = 0
+  #excludedCount = 0
+  #undecodableCount = 0
   /** The memory of the ids, the values and the shadowed versions. */
   #dataBytes = 0
 
@@ -64,13 +69,14 @@ export class Contents {
     this.#maxBytes = maxBytes
   }
 
-  /** The number of keys that are not hidden. */
+  /** The number of keys that the filter does not exclude. */
   get size(): number {
-    return this.#slots.size - this.#hiddenCount
+    return this.#slots.size - this.#excludedCount
   }
 
-  get hasHiddenKeys(): boolean {
-    return this.#hiddenCount > 0
+  /** The number of keys whose winning version cannot be decoded. */
+  get undecodableCount(): number {
+    return this.#undecodableCount
   }
 
   /** The estimated memory usage. */
@@ -129,10 +135,10 @@ export class Contents {
 
   #write(slot: number, { partition, timestampMs, value, bytes }: Version): void {
     if (slot < this.#values.length) {
-      if (this.#values[slot] instanceof Hidden) this.#hiddenCount--
+      this.#count(this.#values[slot], -1)
       this.#dataBytes -= this.#number(slot, BYTES)
     }
-    if (value instanceof Hidden) this.#hiddenCount++
+    this.#count(value, 1)
     this.#dataBytes += bytes
     this.#values[slot] = value
     const at = slot * NUMBERS_PER_SLOT
@@ -144,6 +150,11 @@ export class Contents {
     this.#numbers[at + PARTITION] = partition
     this.#numbers[at + TIMESTAMP] = timestampMs
     this.#numbers[at + BYTES] = bytes
+  }
+
+  #count(value: unknown, step: number): void {
+    if (isUndecodable(value)) this.#undecodableCount += step
+    else if (value instanceof Hidden) this.#excludedCount += step
   }
 
   #number(slot: number, field: number): number {

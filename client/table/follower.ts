@@ -148,7 +148,8 @@ export class Follower {
       let reader: LogReader | undefined
       try {
         reader = await this.#newReader()
-        if (await reader.load()) {
+        // A reload does not wait for transactions, because the contents that it replaces are even older.
+        if (await reader.load(this.#reader === undefined)) {
           await this.#onLoaded(reader)
           opened.resolve()
           attempt = 0

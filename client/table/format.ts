@@ -54,6 +54,15 @@ export class TableFormat<K, V, KeyWritten, ValueWritten> {
     return this.#hasStringKeys && !NOT_ASCII.test(id) ? (id as K) : (this.#ref.key.decode(bytesOfId(id)) as K)
   }
 
+  isDecodableKey(id: string): boolean {
+    try {
+      this.keyOf(id)
+      return true
+    } catch {
+      return false
+    }
+  }
+
   /** Throws `SERIALIZATION_FAILED` if the key cannot be decoded, and `USAGE` if the key codec is asynchronous. */
   checkKey(key: Buffer, partition: number, offset: number): void {
     if ((this.#hasStringKeys && isUtf8(key)) || isPassThrough(this.#ref.key)) return
@@ -69,7 +78,7 @@ export class TableFormat<K, V, KeyWritten, ValueWritten> {
         outcome: 'failed',
       })
     const own = bytes instanceof Promise || !isUint8Array(value) ? bytes : Buffer.from(bytes)
-    // An undecodable value would remove the key. The built-in codecs cannot produce one.
+    // An undecodable value would make the key unreadable. The built-in codecs cannot produce one.
     return this.#valueKind === 'custom' ? checkDecodable(this.#ref.value, own, this.#client, this.topic) : own
   }
 

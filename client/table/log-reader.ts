@@ -125,9 +125,13 @@ export class LogReader {
     if (!topicId.equals(this.info.topicId) || partitions.length > this.#partitions.length) this.#becomeObsolete()
   }
 
-  /** Reads up to the initial end offsets. Returns false if the reader became obsolete first. */
-  async load(): Promise<boolean> {
+  /**
+   * Reads up to the initial end offsets and, with `waitsForTransactions`, the acknowledged records that open transactions hold back beyond
+   * them. Returns false if the reader became obsolete first.
+   */
+  async load(waitsForTransactions: boolean): Promise<boolean> {
     await this.#readUntil(() => this.#hasFetched && this.#pendingProbe !== this.#initial)
+    if (waitsForTransactions) await this.#readHeldBack()
     const { gaps } = this.#options
     if (!gaps.isVerified) this.#probeSoon()
     await this.#readUntil(() => gaps.isVerified)
@@ -175,6 +179,25 @@ export class LogReader {
         for (let count = partition.buffered.length; count > 0 && !this.#isEnding; count--) await this.#readBatch(partition)
       }
     }
+  }
+
+  /** Throws `REQUEST_TIMED_OUT` if a partition does not advance within the request timeout. */
+  async #readHeldBack(): Promise<void> {
+    const { runtime, requestTimeoutMs } = this.#client
+    for (const partition of this.#partitions) {
+      const endOffset = this.#initial.ends[partition.partition]?.heldBack?.endOffset ?? 0
+      while (partition.position < endOffset && !this.#isObsolete) {
+        const from = partition.position
+        const timer = runtime.timers.after(requestTimeoutMs, () => {
+          const cause = `an open transaction holds back the records of ${this.info.name}-${partition.partition} from offset ${from}`
+          const remedy = 'try again, or find it with `tidemark transaction list`'
+          this.#failure ??= new TidemarkError('REQUEST_TIMED_OUT', `the table would be out of date, because ${cause}; ${remedy}`)
+          this.#wake()
+        })
+        await this.#readUntil(() => partition.position > from).finally(() => timer.cancel())
+      }
+    }
+    this.#completeMs = Math.max(this.#completeMs, this.#initial.atMs)
   }
 
   async #readBatch(partition: PartitionFetch): Promise<void> {

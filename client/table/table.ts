@@ -6,7 +6,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Producer } from '../producer/producer.ts'
 import { refOf, type TopicLike } from '../topic.ts'
-import { Hidden } from './contents.ts'
+import { ABSENT } from './contents.ts'
 import { TableEmitter } from './events.ts'
 import { Follower } from './follower.ts'
 import { TableFormat } from './format.ts'
@@ -34,6 +34,9 @@ export interface TableHost {
  * The latest value of each key of a compacted topic, held in memory and updated continuously. Created by `Tidemark.table`.
  *
  * Two keys are equal if their encoded bytes are equal. Values are shared between reads and must not be modified.
+ *
+ * If the latest record of a key cannot be decoded, `get` and `has` throw `SERIALIZATION_FAILED` for that key, and so does an iteration
+ * that reaches it.
  */
 export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[K, V]>, AsyncDisposable {
   readonly #host: TableHost
@@ -97,21 +100,21 @@ export class Table<K, V, KeyWritten = K, ValueWritten = V> implements Iterable<[
 
   /** Returns the value of a key from memory, or undefined if the table does not have the key. */
   get(key: KeyWritten): V | undefined {
-    const stored = this.#view.contents.get(this.#format.idOf(key))
-    return stored instanceof Hidden ? undefined : this.#format.fromStored(stored)
+    const stored = this.#view.read(this.#format.idOf(key))
+    return stored === ABSENT ? undefined : this.#format.fromStored(stored)
   }
 
   /** Whether the table has the key. */
   has(key: KeyWritten): boolean {
-    return !(this.#view.contents.get(this.#format.idOf(key)) instanceof Hidden)
+    return this.#view.read(this.#format.idOf(key)) !== ABSENT
   }
 
   /** Iterates over the keys and their values, in no particular order. */
   *entries(): Generator<[K, V], void, undefined> {
     for (const id of this.#view.contents.ids()) {
       // Look up the current contents, because a reload may have replaced them since the iteration started.
-      const stored = this.#view.contents.get(id)
-      if (!(stored instanceof Hidden)) yield [this.#format.keyOf(id), this.#format.fromStored(stored)]
+      const stored = this.#view.read(id)
+      if (stored !== ABSENT) yield [this.#format.keyOf(id), this.#format.fromStored(stored)]
     }
   }
 

@@ -7,7 +7,7 @@ import { parseSize } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { SchemaFilter } from '../record-filter.ts'
 import { placeOf } from '../serialization.ts'
-import { ABSENT, Contents, Hidden, type Version } from './contents.ts'
+import { ABSENT, Contents, Hidden, isUndecodable, type Version } from './contents.ts'
 import type { TableEmitter } from './events.ts'
 import type { TableFormat } from './format.ts'
 import { stringBytes } from './memory.ts'
@@ -73,7 +73,7 @@ export class TableView<K, V, KeyWritten> {
     this.#contents = after
     if (!this.#events.hasChangeListeners) return
     for (const id of before.ids()) {
-      if (after.get(id) instanceof Hidden) this.#emitChange(id, ABSENT, before.get(id))
+      if (after.get(id) instanceof Hidden) this.#emitChange(id, after.get(id), before.get(id))
       yield
     }
     for (const id of after.ids()) {
@@ -87,15 +87,17 @@ export class TableView<K, V, KeyWritten> {
   /** Returns one error for all keys whose latest record cannot be decoded, or undefined if there are none. */
   undecodableError(): TidemarkError | undefined {
     const contents = this.#contents
-    if (!contents.hasHiddenKeys) return undefined
-    let [first, count]: [Version | undefined, number] = [undefined, 0]
-    for (const id of contents.ids()) {
-      const value = contents.get(id)
-      if (!(value instanceof Hidden) || value.problem === undefined) continue
-      first ??= contents.versionsOf(id)[0]
-      count++
-    }
-    return first && this.#decodeError(first, count)
+    const count = contents.undecodableCount
+    if (count === 0) return undefined
+    const id = Iterator.from(contents.ids()).find((one) => isUndecodable(contents.get(one))) as string
+    return this.#decodeError(contents.versionsOf(id)[0] as Version, count)
+  }
+
+  /** The stored value of a key, or `ABSENT`. Throws `SERIALIZATION_FAILED` if its latest record cannot be decoded. */
+  read(id: string): unknown {
+    const stored = this.#contents.get(id)
+    if (isUndecodable(stored)) throw this.#decodeError(this.#contents.versionsOf(id)[0] as Version, 1)
+    return stored
   }
 
   /** Applies one record. Returns a promise only if the value codec is asynchronous. Fails with `TABLE_TOO_LARGE`. */
@@ -155,8 +157,10 @@ export class TableView<K, V, KeyWritten> {
   }
 
   #emitChange(id: string, value: unknown, previous: unknown): void {
-    if (value instanceof Hidden && previous instanceof Hidden) return
     const format = this.#format
+    // An undecodable record is an error, not a deletion. Listeners keep the last valid value until a record replaces or deletes it.
+    if (isUndecodable(value) || (value === ABSENT && previous === ABSENT)) return
+    if (isUndecodable(previous) && !format.isDecodableKey(id)) return
     const change = emptyWithJson<TableChange<K, V>>()
     change.key = format.keyOf(id)
     change.value = value instanceof Hidden ? undefined : format.fromStored(value)
@@ -166,9 +170,9 @@ export class TableView<K, V, KeyWritten> {
 
   #decodeError({ partition, value }: Version, keyCount: number): TidemarkError {
     const { message, offset } = (value as Hidden).problem as NonNullable<Hidden['problem']>
-    const omitted = keyCount === 1 ? 'this key' : `${keyCount} keys whose records cannot be decoded`
+    const keys = keyCount === 1 ? 'this key' : `${keyCount} such keys`
     const record = placeOf(this.#format.topic, partition, offset)
-    return new TidemarkError('SERIALIZATION_FAILED', `${message}; the table omits ${omitted}`, { record })
+    return new TidemarkError('SERIALIZATION_FAILED', `${message}; reading ${keys} fails until a valid record or a tombstone is written`, { record })
   }
 }
 

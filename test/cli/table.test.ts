@@ -38,19 +38,19 @@ it('warns when it replaces JSON with something else', async () => {
   expect(await set('text')).toMatchObject({ code: 0, stderr: '' })
 })
 
-it('warns when an open transaction holds back records', async () => {
+it('fails when an open transaction holds back records', async () => {
   const tm = await node().connect()
   await tm.admin.createTopic('held', { ...COMPACT, partitions: 1 })
   await tm.producer().send('held', { key: 'a', value: 'old' })
-  const read = () => Promise.all([cli(['table', 'get', 'held', 'a']), cli(['table', 'list', 'held'])])
+  const read = (...flags: string[]) => Promise.all([cli(['table', 'get', 'held', 'a', ...flags]), cli(['table', 'list', 'held', ...flags])])
   const whileOpen = async (tx: Transaction) => {
     void tx.send('held', { key: 'b', value: 'open' })
     await expect.poll(() => tm.admin.offsets('held')).toMatchObject([{ highWatermark: 2n }])
     await tm.producer().send('held', { key: 'a', value: 'new' })
-    return read()
+    return read('--timeout', '2s')
   }
   const stderr = expect.stringContaining('an open transaction holds back the records of held-0 from offset 1')
-  expect(await tm.transaction(whileOpen, { bufferBytes: 1 })).toMatchObject([{ code: 0, stdout: 'old\n', stderr }, { stderr }])
+  expect(await tm.transaction(whileOpen, { bufferBytes: 1 })).toMatchObject([{ stdout: '', stderr }, { stdout: '', stderr }])
   expect(await read()).toMatchObject([{ stdout: 'new\n', stderr: '' }, { stderr: '' }])
 })
 

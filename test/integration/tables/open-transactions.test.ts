@@ -26,30 +26,29 @@ async function advance({ nodes }: Deployment, client: ControlledClient, ms: numb
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
-  it('running and new tables are not current once acknowledged records have been held back for 15 s', async () => {
+  it('a new table waits for held-back records, and a running one is not current after 15 s', async () => {
     const cluster = await deploy({ settings: SETTINGS, failover: true })
     const Flags = await compactedTopic(cluster, 'flags')
     await produce(cluster.tm, Flags, { payments: 'on' })
     const client = new ControlledClient(cluster)
     const running = await client.tm.table(Flags)
-    const areCurrent = async (): Promise<boolean[]> => {
-      await using opened = await cluster.tm.table(Flags)
-      return [running.isCurrent, opened.isCurrent]
-    }
     const open = await openTransaction(cluster, Flags, 'banner')
     await produce(cluster.tm, Flags, { payments: 'off' })
     await client.untilProbed()
     await advance(cluster, client, CONFIRMATION_MS + 1)
     expect(running.isCurrent).toBe(false)
-    // The cluster time follows the clocks of the nodes with a delay.
-    await expect.poll(areCurrent).toEqual([false, false])
+    const impatient = await cluster.connect({ requestTimeout: '1s' })
+    await expect(impatient.table(Flags)).rejects.toThrow('an open transaction holds back the records of flags-0 from offset 1')
     if (isSecured) {
       await (await cluster.leaderOf('flags')).stop()
       await client.untilProbed()
-      expect(await areCurrent()).toEqual([false, false])
+      expect(running.isCurrent).toBe(false)
     }
+    const opening = cluster.tm.table(Flags).then((table) => [table.get('payments'), table.isCurrent])
+    await client.untilProbed()
     await open.abort()
-    await expect.poll(areCurrent).toEqual([true, true])
+    expect(await opening).toEqual(['off', true])
+    await expect.poll(() => running.isCurrent).toBe(true)
     expect(running.get('payments')).toBe('off')
   })
 
@@ -72,7 +71,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       open = next
       await advance(cluster, client, 4000)
     }
-    await expectCurrent()
+    expect(running.isCurrent).toBe(true)
     await open.commit()
   })
 

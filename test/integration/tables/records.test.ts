@@ -48,7 +48,7 @@ describe('keys and values', () => {
     expect([[...table], table.has('null')]).toEqual([[['null', null]], true])
   })
 
-  it('omits a key whose latest record cannot be decoded, and reports it', async () => {
+  it('fails to read a key whose latest record cannot be decoded, and does not report it as deleted', async () => {
     const Raw = await compactedTopic(cluster, 'undecodable')
     await produce(cluster.tm, Raw, { '"fixed"': '{', '"bad"': '1', 'bad key': '1' })
     await produce(cluster.tm, Raw, { '"fixed"': '2', '"bad"': '{' })
@@ -56,17 +56,19 @@ describe('keys and values', () => {
     const [errors, changes]: [TidemarkError[], unknown[]] = [[], []]
     table.on('error', (error) => errors.push(error))
     table.on('change', (change) => changes.push(change))
-    expect([contentsOf(table), table.size]).toEqual([{ fixed: 2 }, 1])
+    expect([table.get('fixed'), table.size]).toEqual([2, 3])
+    for (const read of [() => table.get('bad'), () => table.has('bad'), () => [...table]])
+      expect(read).toThrow(expect.objectContaining({ code: 'SERIALIZATION_FAILED' }))
     await expect
       .poll(() => errors)
-      .toMatchObject([{ code: 'SERIALIZATION_FAILED', offset: 4n, message: expect.stringContaining('omits 2 keys') }])
+      .toMatchObject([{ code: 'SERIALIZATION_FAILED', offset: 4n, message: expect.stringContaining('2 such keys') }])
     await produce(cluster.tm, Raw, { '"fixed"': '}' })
     await table.set('bad', 3)
     expect(errors.slice(1)).toMatchObject([{ code: 'SERIALIZATION_FAILED', topic: 'undecodable', partition: 0, offset: 5n }])
-    expect(changes).toEqual([
-      { key: 'fixed', value: undefined, previous: 2 },
-      { key: 'bad', value: 3, previous: undefined },
-    ])
+    expect(changes.splice(0)).toEqual([{ key: 'bad', value: 3, previous: undefined }])
+    await cluster.tm.producer().send(Raw, { key: 'bad key', value: null })
+    await table.delete('fixed')
+    expect([changes, contentsOf(table), table.size]).toEqual([[{ key: 'fixed', value: undefined, previous: undefined }], { bad: 3 }, 1])
     expect(table.isCurrent).toBe(true)
   })
 
