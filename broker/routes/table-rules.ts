@@ -5,7 +5,8 @@ import { isCompacted } from '../../protocol/settings/topic-config.ts'
 
 type Image = Pick<MetadataImage, 'routes' | 'topics'>
 
-function tablesOf({ topics }: Image, route: StoredRoute): readonly [source: TopicMetadata, target: TopicMetadata] | undefined {
+/** The topics of a route, if both are compacted. */
+export function tablesOf({ topics }: Image, route: Pick<StoredRoute, 'source' | 'target'>): readonly [source: TopicMetadata, target: TopicMetadata] | undefined {
   const [source, target] = [topics.get(route.source), topics.get(route.target)]
   return source && target && isCompacted(source.config) && isCompacted(target.config) ? [source, target] : undefined
 }
@@ -57,11 +58,11 @@ export function tableWarnings(image: Image, route: StoredRoute, lost: number): s
   const warnings = tableHazards(image, route)
   if (route.isPartial)
     warnings.push(
-      `the route started after existing records of the compacted topic ${source}, changed its filter or shared its target with a deleted route, so ${target} is correct only for the keys that have changed since; create the route again with --from-start`,
+      `the route started after existing records of the compacted topic ${source}, changed its filter or shared its target with a deleted route, so ${target} is correct only for the keys that have changed since; create the route again`,
     )
   if (lost > 0)
     warnings.push(
-      `records of the compacted topic ${source} were removed before the route read them, so ${target} can have keys that were deleted; create the route again with --from-start and a new target`,
+      `records of the compacted topic ${source} were removed before the route read them, so ${target} can have keys that were deleted; create the route again and a new target`,
     )
   return warnings
 }

@@ -31,7 +31,8 @@ export function addRoute(program: Command): void {
       'copy only matching records, such as value.level=error or header.type=order.*; may be repeated',
       collect,
     )
-    .option('--from-start', 'also copy the records that are already in the source topic')
+    .option('--from-start', 'also copy the records that are already in the source topic; the default between compacted topics')
+    .option('--no-from-start', 'copy only new records, even between compacted topics')
     .action((name: string, flags: CreateFlags, command: Command) => create(name, flags, command.optsWithGlobals()))
   parent
     .command('list')
@@ -63,11 +64,13 @@ export function addRoute(program: Command): void {
 
 function create(name: string, { from, to, filter = [], fromStart }: CreateFlags, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const { created } = await admin.routes.create(name, { from, to, filter, start: fromStart ? 'earliest' : 'latest' })
+    const start = fromStart ? 'earliest' : 'latest'
+    const { created } = await admin.routes.create(name, { from, to, filter, ...(fromStart !== undefined && { start }) })
     if (options.output !== 'table') await printOne({ name, created }, options.output)
     const records = `${fromStart ? 'existing and new' : 'new'} ${filter.length > 0 ? 'matching ' : ''}records`
+    const existing = fromStart === undefined ? ', and existing ones if both topics are compacted' : ''
     note(
-      created ? `route ${name} created: it copies ${records} from ${from} to ${to}` : `route ${name} already exists with the same settings`,
+      created ? `route ${name} created: it copies ${records} from ${from} to ${to}${existing}` : `route ${name} already exists with the same settings`,
     )
     await warnAfterChange(admin.routes, name)
   })

@@ -17,8 +17,11 @@ export interface CreateRouteOptions extends AdminCall {
   readonly to: TopicName
   /** Copies only records that match these conditions, such as `value.level=error`. Default: all records are copied. */
   readonly filter?: string | readonly string[]
-  /** `latest` copies the records that are produced from now on. `earliest` also copies the existing records. Default: `latest`. */
-  readonly start?: 'latest' | 'earliest'
+  /**
+   * `latest` copies the records that are produced from now on. `earliest` also copies the existing records. Default: `earliest` between two
+   * compacted topics, and otherwise `latest`.
+   */
+  readonly start?: 'latest' | 'earliest' | undefined
 }
 
 /** The options of `admin.routes.update`. */
@@ -83,10 +86,11 @@ export class RouteAdmin {
   async create(name: string, options: CreateRouteOptions): Promise<{ readonly created: boolean }> {
     checkNames({ name })
     checkKnown(options, KNOWN_CREATE, 'a route')
-    const { from, to, filter, start = 'latest', signal } = options
-    checkChoice(start, ['latest', 'earliest'], 'start')
+    const { from, to, filter, start, signal } = options
+    if (start !== undefined) checkChoice(start, ['latest', 'earliest'], 'start')
     if (from === undefined || to === undefined) throw new TidemarkError('USAGE', `route ${name} needs the options from and to`)
-    const route = { name, source: nameOf(from), target: nameOf(to), filter: await conditionsOf(filter), fromStart: start === 'earliest' }
+    const fromStart = start === undefined ? undefined : start === 'earliest'
+    const route = { name, source: nameOf(from), target: nameOf(to), filter: await conditionsOf(filter), fromStart }
     const { created } = await change(this.#client, 'createRoute', route, { signal })
     return { created }
   }

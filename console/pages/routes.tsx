@@ -71,7 +71,7 @@ function NewRoute({ onClose }: { readonly onClose: () => void }) {
   const [filter, setFilter] = useState('')
   const [fromStart, setFromStart] = useState(false)
   const create = async (): Promise<void> => {
-    await call('Routes', 'createRoute', { name, source, target, filter: conditionsOf(filter), fromStart })
+    await call('Routes', 'createRoute', { name, source, target, filter: conditionsOf(filter), ...(fromStart && { fromStart }) })
     go(hrefOf(['routes', name]))
   }
   return (
@@ -86,7 +86,7 @@ function NewRoute({ onClose }: { readonly onClose: () => void }) {
         <input type="checkbox" checked={fromStart} onChange={({ currentTarget }) => setFromStart(currentTarget.checked)} /> Also copy the
         existing records
       </label>
-      <p>Each matching record is copied exactly once, using your permissions.</p>
+      <p>Each matching record is copied exactly once, using your permissions. Between two compacted topics, that includes the existing records.</p>
     </Dialog>
   )
 }

@@ -1096,7 +1096,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.CreateRouteRequest.source": "The topic to read.",
  "tidemark.v1.CreateRouteRequest.target": "The topic to write.",
  "tidemark.v1.CreateRouteRequest.filter": "Conditions that a record must match, such as `header.type=order.*`, `key=c1` or `value.level=error`. If empty, all records are copied.",
- "tidemark.v1.CreateRouteRequest.from_start": "Also copy the records that are already in the source topic.",
+ "tidemark.v1.CreateRouteRequest.from_start": "Also copy the records that are already in the source topic. If absent, they are copied only between two compacted topics.",
  "tidemark.v1.CreateRouteResponse": "Returned when the route is durable.",
  "tidemark.v1.CreateRouteResponse.created": "False if an identical route already existed.",
  "tidemark.v1.UpdateRouteRequest": "The changes to a route.",

@@ -20,14 +20,14 @@ import { TopicWriter } from '../../records/topic-writer.ts'
 import { checkGroupUnused, type GroupNameDeps } from '../group-names.ts'
 import { mayDescribe, routePermissions } from '../permissions.ts'
 import { clearPositions } from '../position-store.ts'
-import { twinsOf } from '../table-rules.ts'
+import { tablesOf, twinsOf } from '../table-rules.ts'
 import { awaitApplied, type ReportDeps } from './reports.ts'
 
 export type RouteOperationDeps = ReportDeps & GroupNameDeps
 
 export interface CreateRouteRequest extends Pick<StoredRoute, 'name' | 'source' | 'target' | 'filter'> {
-  /** If true, the existing records of the source are copied too. */
-  readonly fromStart: boolean
+  /** If true, the existing records of the source are copied too. Default: only between two compacted topics. */
+  readonly fromStart?: boolean | undefined
 }
 
 export interface UpdateRouteRequest {
@@ -62,11 +62,12 @@ export async function createRoute(context: RequestContext, broker: RouteOperatio
     checkAllNodesSupport(image, 'routes')
     // The controller repeats this check atomically. Its error would name routes that the caller may not describe.
     checkNewRoute(image, request, (hop) => (isVisible(access, broker, hop) ? describeHop(hop) : 'a route that you may not describe'))
-    const start = await startOf(context, broker, request)
+    const logs = await sourceLogsOf(context, broker, source)
     await claimName(broker, name)
     // Like a producer, the route creates its target if `auto_create_topics` allows it.
     await TopicWriter.open(context, broker, target, () => Promise.resolve([]))
     await enableFeature(broker, 'routes', context.signal)
+    const start = startOf(broker, logs, request.fromStart ?? tablesOf(broker.view.image, request) !== undefined)
     const routeId = broker.runtime.random.bytes(ROUTE_ID_BYTES).toString('hex')
     const after = { name, routeId, source, target, filter, ...start, ...ownerOf(context) }
     await broker.controller.send('alterRoute', { name, before: undefined, after }, context).catch(recheckLoop)
@@ -87,12 +88,11 @@ function isVisible(access: Access, { view }: RouteOperationDeps, { from, to, rou
   return route === undefined ? [from, to].every((topic) => access.allows('describe', 'topic', topic)) : mayDescribe(access, route)
 }
 
-/** Looks up the offsets at which a new route starts. */
-async function startOf(
-  context: RequestContext,
-  broker: RouteOperationDeps,
-  { source: topic, fromStart }: CreateRouteRequest,
-): Promise<Pick<StoredRoute, 'sourceId' | 'startOffsets' | 'isPartial'>> {
+interface SourceLogs extends Pick<StoredRoute, 'sourceId'> {
+  readonly ranges: readonly { readonly logStartOffset: number; readonly stableOffset: number }[]
+}
+
+async function sourceLogsOf(context: RequestContext, broker: RouteOperationDeps, topic: string): Promise<SourceLogs> {
   return broker.router.retry(context, broker.router.failoverMs, async () => {
     const source = broker.view.image.topics.get(topic)
     if (source === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
@@ -104,10 +104,19 @@ async function startOf(
       if (TidemarkError.is(log)) throw log
       return log
     })
-    const startOffsets = ranges.map((log) => (fromStart ? log.logStartOffset : log.stableOffset))
-    const skipsRecords = !fromStart && ranges.some((log) => log.stableOffset > log.logStartOffset)
-    return { sourceId: source.topicId, startOffsets, ...(skipsRecords && partial(broker)) }
+    return { sourceId: source.topicId, ranges }
   })
+}
+
+/** The offsets at which a new route starts. */
+function startOf(
+  broker: RouteOperationDeps,
+  { sourceId, ranges }: SourceLogs,
+  fromStart: boolean,
+): Pick<StoredRoute, 'sourceId' | 'startOffsets' | 'isPartial'> {
+  const startOffsets = ranges.map((log) => (fromStart ? log.logStartOffset : log.stableOffset))
+  const skipsRecords = !fromStart && ranges.some((log) => log.stableOffset > log.logStartOffset)
+  return { sourceId, startOffsets, ...(skipsRecords && partial(broker)) }
 }
 
 /** An older node would drop the field, and its changes to the route would then fail the comparison with the stored one. */

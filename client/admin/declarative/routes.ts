@@ -52,7 +52,7 @@ export async function planRoutes(planner: Planner, desired: readonly DesiredRout
 
 function stepOf(planner: Planner, desired: DesiredRoute, current: RouteDescription | undefined): Step | undefined {
   const { client, call } = planner
-  const { field, name, from, to, filter = [], start = 'latest', paused } = desired
+  const { field, name, from, to, filter = [], start, paused } = desired
   for (const key of ['from', 'to'] as const) {
     if (current === undefined || current[key] === desired[key]) continue
     field.get(key).fail(`the route copies ${key} ${current[key]}, which cannot be changed: use a new name, or delete the route first`)

@@ -57,6 +57,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(new Set(tombstones.flatMap(({ headers }) => [...headers].map(([name]) => name)))).toEqual(new Set([ORIGIN]))
   })
 
+  it('starts at the beginning only between two tables, and can be created again', async () => {
+    const { from, to } = await tablesOf('whole')
+    const events = await tablesOf('whole-events', {})
+    await write(from, { ann: EU })
+    await tm.admin.routes.create('whole', { from, to })
+    await tm.admin.routes.create('whole-events', { from, to: events.from })
+    await write(from, { bob: US }, 'whole', 'whole-events')
+    expect(await contentsOf(to)).toEqual({ ann: EU, bob: US })
+    expect(await tm.admin.routes.describe('whole-events')).toMatchObject({ copied: 1 })
+    expect(await tm.admin.routes.create('whole', { from, to })).toEqual({ created: false })
+  })
+
   it('leaves the keys of other writers of the target', async () => {
     const { from, to } = await tablesOf('merged')
     await write(to, { own: US })
@@ -82,7 +94,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await contentsOf(to)).toEqual({ ann: US })
     await untilRoute(tm, 'twin-eu', { warnings: [expect.stringContaining('another route also copies')] })
     await tm.admin.routes.delete('twin-us')
-    await untilRoute(tm, 'twin-eu', { warnings: [expect.stringContaining('--from-start')] })
+    await untilRoute(tm, 'twin-eu', { warnings: [expect.stringContaining('create the route again')] })
     await tm.admin.routes.delete('twin-eu')
     await tm.admin.routes.create('twin-eu', { from, to, filter, start: 'earliest' })
     await untilRoute(tm, 'twin-eu', { lag: 0, warnings: [] })
@@ -107,9 +119,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 
   it('warns if it has skipped records or changed its filter, until it is created again from the start', async () => {
     const { from, to } = await tablesOf('partial')
-    const warnings = [expect.stringContaining('--from-start')]
+    const warnings = [expect.stringContaining('create the route again')]
     await write(from, { ann: EU, bob: US })
-    await tm.admin.routes.create('partial', { from, to, filter })
+    await tm.admin.routes.create('partial', { from, to, filter, start: 'latest' })
     await untilRoute(tm, 'partial', { warnings })
     await tm.admin.routes.delete('partial')
     await tm.admin.routes.create('partial', { from, to, filter, start: 'earliest' })

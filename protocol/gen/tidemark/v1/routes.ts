@@ -19,8 +19,8 @@ export interface CreateRouteRequest {
   target: string;
   /** Conditions that a record must match, such as `header.type=order.*`, `key=c1` or `value.level=error`. If empty, all records are copied. */
   filter: string[];
-  /** Also copy the records that are already in the source topic. */
-  fromStart: boolean;
+  /** Also copy the records that are already in the source topic. If absent, they are copied only between two compacted topics. */
+  fromStart?: boolean | undefined;
 }
 
 /** Returned when the route is durable. */
@@ -124,7 +124,7 @@ export interface DeleteRouteResponse {
 }
 
 function createBaseCreateRouteRequest(): CreateRouteRequest {
-  return { name: "", source: "", target: "", filter: [], fromStart: false };
+  return { name: "", source: "", target: "", filter: [], fromStart: undefined };
 }
 
 export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
@@ -141,7 +141,7 @@ export const CreateRouteRequest: MessageFns<CreateRouteRequest> = {
     for (const v of message.filter) {
       writer.uint32(34).string(v!);
     }
-    if (message.fromStart !== false) {
+    if (message.fromStart !== undefined) {
       writer.uint32(40).bool(message.fromStart);
     }
     return writer;
