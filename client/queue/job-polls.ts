@@ -64,8 +64,8 @@ export class JobPolls {
   readonly #client: ClusterClient
   readonly #queue: QueuePartition
   readonly #polls: SharedPolls<Wait>
-  /** The node's warning about the group. Concurrent waits share one request for it. */
-  #groupWarning: Promise<string | undefined> | undefined
+  /** The node's warning about the group. Concurrent waits share one request for it, but a node checks ids and offsets differently. */
+  readonly #groupWarnings = new Map<string, Promise<string | undefined>>()
 
   constructor(client: ClusterClient, queue: QueuePartition, onIdle: () => void) {
     this.#client = client
@@ -104,19 +104,19 @@ export class JobPolls {
     })
   }
 
-  /** Rejects only if the node does not support ids. */
+  /** Rejects only if the group is mistyped, or the node does not support ids. */
   #checkGroup(key: JobKey): Promise<string | undefined> {
     const request = { ...this.#queue, ...selectJobs([key]), maxWaitMs: 0, finishedOnly: false }
-    this.#groupWarning ??= this.#client.call('describeJobs', request).then(
-      ({ jobs: [job] }) => {
-        if (job === undefined) throw idsUnsupportedError()
-        // A worker may start at any time, so only the absence of a warning stays valid.
-        if (job.warning !== undefined) this.#groupWarning = undefined
-        return job.warning
-      },
-      () => undefined,
-    )
-    return this.#groupWarning
+    const check = async (kind: string): Promise<string | undefined> => {
+      const response = await this.#client.call('describeJobs', request).catch(TidemarkError.from)
+      if (TidemarkError.is(response) && response.code !== 'GROUP_ID_NOT_FOUND') return undefined
+      // A worker may start at any time, so only the absence of a problem stays valid.
+      if (TidemarkError.is(response) || response.jobs[0]?.warning !== undefined) this.#groupWarnings.delete(kind)
+      if (TidemarkError.is(response)) throw response
+      if (response.jobs[0] === undefined) throw idsUnsupportedError()
+      return response.jobs[0].warning
+    }
+    return this.#groupWarnings.getOrInsertComputed(typeof key, check)
   }
 
   #timedOut(job: JobKey, timeoutMs: number): TidemarkError {

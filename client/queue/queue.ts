@@ -212,7 +212,8 @@ export class Queue<K, V, Result = Buffer, Returned = unknown> {
 
   /**
    * Cancels a job: it is not delivered again, and the signal of a running handler aborts. Resolves with false if the job had already
-   * finished in another way. Warns if the group has no workers on the topic, because its name may be mistyped.
+   * finished in another way. If the group has no workers on the topic, it warns, or rejects with `GROUP_ID_NOT_FOUND` if `job` is a
+   * receipt and a group with a similar name has some.
    */
   cancel(job: JobId | string, options: CancelJobOptions = {}): Promise<boolean> {
     return this.#jobs.cancel(job, options)

@@ -38,12 +38,12 @@ it('each queue command points out a mistyped group, and suggests the existing on
     ['-p', '0', '--offset', '0'],
   ]
   for (const [command, flags, code] of [
-    ['status', job, 0],
+    ['status', job, 3],
     ['peek', [], 0],
     ['purge', ['--yes'], 3],
     ['reset', ['--to', 'latest', '--dry-run'], 0],
     ['dead redrive', [], 0],
-    ['cancel', job, 0],
+    ['cancel', job, 3],
   ] as const) {
     const stderr = expect.stringContaining('did you mean group "mailers"?')
     expect(await cli(['queue', ...command.split(' '), ...typo, ...flags]), command).toMatchObject({ code, stderr })

@@ -25,7 +25,7 @@ import { type FindDuplicatesDeps, findDuplicates } from './find-duplicates.ts'
 import { freeDedupeOf } from './free-dedupe.ts'
 import { withDependencies } from './job-dependencies.ts'
 import { workPermissions } from './queues.ts'
-import { type UnknownGroupDeps, unknownGroupWarning } from './unknown-group.ts'
+import { checkQueueGroup, type UnknownGroupDeps } from './unknown-group.ts'
 
 export type JobStatusDeps = Pick<
   PartitionServices,
@@ -83,7 +83,7 @@ export async function describeJobs(
     if (request.finishedOnly) return jobs.filter((job) => hasEnded(job) || (request.omitsResults === true && job.duplicateOf !== undefined))
     if (request.listsDependencies === true) jobs = await Promise.all(jobs.map((job) => withDependencies(context, broker, query, job)))
     if (request.omitsResults === true) return jobs
-    const warning = await unknownGroupWarning(context.access, broker, query)
+    const warning = await checkQueueGroup(context.access, broker, query, request.offsets.length === 0)
     return warning === undefined ? jobs : jobs.map((job) => ({ ...job, warning }))
   }
   return router.toLeader(context, await queues.coordinatorOf(query.queueId), {
@@ -140,7 +140,7 @@ async function cancelOne(context: RequestContext, broker: JobStatusDeps, request
     timeoutMs: CANCEL_TIMEOUT_MS,
     retryMs: router.failoverMs,
     local: async () => {
-      const warning = await unknownGroupWarning(context.access, broker, query)
+      const warning = await checkQueueGroup(context.access, broker, query, request.id !== undefined)
       return { ...visibleTo(context.access, await queues.jobs.cancel(query, request)), result: null, warning }
     },
     remote: (node) => node.cancelJob(request),

@@ -1,10 +1,11 @@
 /**
- * The warning for a request about a job of a group that has no workers on the topic. It is not an error, because a job can be submitted,
- * awaited and cancelled before the group's first worker starts.
+ * Checks a request about a job of a group that has no workers on the topic. A job can be submitted, awaited and cancelled before the
+ * group's first worker starts, so the request fails only if the name looks like a typo.
  */
 import { groupHint } from '../../../protocol/group-hint.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import type { Access } from '../../access/access.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
 import { type ListQueuesDeps, listQueues } from '../list-queues.ts'
 import type { QueueSummary } from '../coordinator/queue-summary.ts'
@@ -15,11 +16,15 @@ export type UnknownGroupDeps = ListQueuesDeps & Pick<NodeServices, 'runtime'>
 /** How long to wait for the other coordinators. Without them, the warning is based on the job's partition alone. */
 const LIST_MS = 2000
 
-/** Runs on the coordinator of the job's queue. Resolves with undefined if the group has a queue that a cancellation has not created. */
-export async function unknownGroupWarning(
+/**
+ * Runs on the coordinator of the job's queue. Resolves with a warning if the group's queue is missing or provisional. Throws
+ * `GROUP_ID_NOT_FOUND` if it is missing and a similar group has one, unless the request has a job id, whose group `add` has chosen.
+ */
+export async function checkQueueGroup(
   access: Access,
   broker: UnknownGroupDeps,
   { source, queueId }: QueuePlace,
+  isById: boolean,
 ): Promise<string | undefined> {
   const { group, topicId } = queueId
   if ((await broker.queues.coordinator.peek(queueId, 0)).nextOffset !== undefined) return undefined
@@ -29,8 +34,11 @@ export async function unknownGroupWarning(
     () => {},
   )
   await waitAtMost(broker.runtime.timers, LIST_MS, listing)
-  const groups = new Set(queues.filter(({ isProvisional }) => isProvisional !== true).map((queue) => queue.group))
-  if (groups.has(group)) return undefined
-  const visible = [...groups].filter((other) => access.allows('describe', 'group', other))
-  return `no worker of group ${group} has requested a job from topic ${source.name}${groupHint(group, visible)}`
+  const own = queues.filter((queue) => queue.group === group)
+  if (own.some(({ isProvisional }) => isProvisional !== true)) return undefined
+  const visible = queues.map((queue) => queue.group).filter((other) => access.allows('describe', 'group', other))
+  const hint = groupHint(group, visible)
+  const problem = `no worker of group ${group} has requested a job from topic ${source.name}${hint}`
+  if (hint === '' || own.length > 0 || isById) return problem
+  throw invalidRequest(`${problem} If the name is right, start a worker, or create the queue with \`queue reset\``, 'GROUP_ID_NOT_FOUND')
 }
