@@ -6,7 +6,10 @@ import { isCompacted } from '../../protocol/settings/topic-config.ts'
 type Image = Pick<MetadataImage, 'routes' | 'topics'>
 
 /** The topics of a route, if both are compacted. */
-export function tablesOf({ topics }: Image, route: Pick<StoredRoute, 'source' | 'target'>): readonly [source: TopicMetadata, target: TopicMetadata] | undefined {
+export function tablesOf(
+  { topics }: Image,
+  route: Pick<StoredRoute, 'source' | 'target'>,
+): readonly [source: TopicMetadata, target: TopicMetadata] | undefined {
   const [source, target] = [topics.get(route.source), topics.get(route.target)]
   return source && target && isCompacted(source.config) && isCompacted(target.config) ? [source, target] : undefined
 }

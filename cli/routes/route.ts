@@ -70,7 +70,9 @@ function create(name: string, { from, to, filter = [], fromStart }: CreateFlags,
     const records = `${fromStart ? 'existing and new' : 'new'} ${filter.length > 0 ? 'matching ' : ''}records`
     const existing = fromStart === undefined ? ', and existing ones if both topics are compacted' : ''
     note(
-      created ? `route ${name} created: it copies ${records} from ${from} to ${to}${existing}` : `route ${name} already exists with the same settings`,
+      created
+        ? `route ${name} created: it copies ${records} from ${from} to ${to}${existing}`
+        : `route ${name} already exists with the same settings`,
     )
     await warnAfterChange(admin.routes, name)
   })

@@ -172,7 +172,9 @@ export class TableView<K, V, KeyWritten> {
     const { message, offset } = (value as Hidden).problem as NonNullable<Hidden['problem']>
     const keys = keyCount === 1 ? 'this key' : `${keyCount} such keys`
     const record = placeOf(this.#format.topic, partition, offset)
-    return new TidemarkError('SERIALIZATION_FAILED', `${message}; reading ${keys} fails until a valid record or a tombstone is written`, { record })
+    return new TidemarkError('SERIALIZATION_FAILED', `${message}; reading ${keys} fails until a valid record or a tombstone is written`, {
+      record,
+    })
   }
 }
 

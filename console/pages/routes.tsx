@@ -86,7 +86,10 @@ function NewRoute({ onClose }: { readonly onClose: () => void }) {
         <input type="checkbox" checked={fromStart} onChange={({ currentTarget }) => setFromStart(currentTarget.checked)} /> Also copy the
         existing records
       </label>
-      <p>Each matching record is copied exactly once, using your permissions. Between two compacted topics, that includes the existing records.</p>
+      <p>
+        Each matching record is copied exactly once, using your permissions. Between two compacted topics, that includes the existing
+        records.
+      </p>
     </Dialog>
   )
 }

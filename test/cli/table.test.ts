@@ -50,7 +50,10 @@ it('fails when an open transaction holds back records', async () => {
     return read('--timeout', '2s')
   }
   const stderr = expect.stringContaining('an open transaction holds back the records of held-0 from offset 1')
-  expect(await tm.transaction(whileOpen, { bufferBytes: 1 })).toMatchObject([{ stdout: '', stderr }, { stdout: '', stderr }])
+  expect(await tm.transaction(whileOpen, { bufferBytes: 1 })).toMatchObject([
+    { stdout: '', stderr },
+    { stdout: '', stderr },
+  ])
   expect(await read()).toMatchObject([{ stdout: 'new\n', stderr: '' }, { stderr: '' }])
 })
 
