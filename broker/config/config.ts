@@ -72,7 +72,8 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
           : file[key] !== undefined
             ? [file[key], 'file']
             : [defaultText, 'default']
-    values[key] = parseValue(key, setting.type, text)
+    const isUnset = text === '' && setting.defaultText === '' && setting.type.kind === 'duration'
+    values[key] = isUnset ? undefined : parseValue(key, setting.type, text)
     const value = key === 'schema_registry_url' && text !== '' ? parseRegistryUrl(text).base : text
     return { key, value, defaultText, source, text: setting.text, type: setting.type.kind }
   })

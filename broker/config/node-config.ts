@@ -55,7 +55,8 @@ export interface GroupSettings {
   readonly heartbeatIntervalMs: number
   /** How long a new group of Kafka consumers waits for more members before the first assignment. */
   readonly joinDelayMs: number
-  readonly offsetsRetentionMs: number
+  /** Undefined keeps unused offsets until the node is close to a limit. */
+  readonly offsetsRetentionMs: number | undefined
   /** Partition count used when `__consumer_offsets` is created. */
   readonly offsetsPartitions: number
 }

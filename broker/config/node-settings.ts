@@ -385,8 +385,8 @@ const ROWS = {
   'groups.offsets_retention': {
     field: 'groups.offsetsRetentionMs',
     type: duration(1000, 3650 * DAY_MS),
-    defaultText: '7d',
-    text: 'How long committed offsets are kept for an empty group, and for topics that no member subscribes to any more.',
+    defaultText: '',
+    text: 'How long committed offsets are kept for an empty group, and for topics that no member subscribes to any more. If empty, they are kept until the node has used 80% of a limit, and at least seven days.',
   },
   'groups.offsets_partitions': {
     field: 'groups.offsetsPartitions',
@@ -604,7 +604,7 @@ const ROWS = {
     field: 'limits.groupsMax',
     type: integer(1, 10_000_000),
     defaultText: '100000',
-    text: 'Maximum number of consumer groups that one node coordinates. An empty group counts until its offsets expire.',
+    text: 'Maximum number of consumer groups that one node coordinates. An empty group counts until it is deleted or evicted, or its offsets expire.',
   },
   'limits.group_members': {
     field: 'limits.groupMembersMax',

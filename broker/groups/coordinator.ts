@@ -10,7 +10,6 @@ import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import { Lazy } from '../../runtime/lazy.ts'
 import type { Clock, Runtime, Timer } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
-import { nextTurn } from '../../runtime/turns.ts'
 import type { AccessControl } from '../access/access-control.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
@@ -22,17 +21,16 @@ import { TimeSlices } from '../limits/time-slices.ts'
 import type { NodeServices } from '../membership/services.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { ClassicEnvironment } from './classic-group.ts'
-import type { GroupRecord, GroupState } from './group-state.ts'
+import type { GroupLimits } from './eviction.ts'
+import type { GroupRecord } from './group-state.ts'
 import type { GroupTransactions, GroupTransactionsParts } from './group-transactions.ts'
 import { ImageTopics } from './image-topics.ts'
 import type { GroupLag } from './lag.ts'
 import { GROUPS, type LiveGroup } from './live-group.ts'
 import { rebalanceForTopics } from './member-changes.ts'
-import { groupConfigOf } from './group-config.ts'
-import { expireOffsets, keepOffsets } from './offsets.ts'
-import { partitionOf } from './partition-keys.ts'
+import { OffsetExpiry } from './offset-expiry.ts'
 import { TopicPatterns } from './topic-patterns.ts'
-import { liveOffsets, type TopicView } from './topic-view.ts'
+import type { TopicView } from './topic-view.ts'
 
 /** How long lag results are cached. Computing lag requires requests to the partition leaders. */
 const LAG_CACHE_TTL_MS = 1000
@@ -47,9 +45,6 @@ const RETRY_MS = 1000
 const EXPIRY_PERIOD_MAX_MS = 60_000
 const EXPIRY_PERIOD_FRACTION = 0.1
 
-/** The number of groups that are checked for expired offsets in one event loop turn. Their tombstones share an fsync. */
-const EXPIRY_GROUPS_PER_TURN = 50
-
 export type GroupShard = Shard<LiveGroup, GroupRecord>
 
 export interface CoordinatorParts {
@@ -62,7 +57,9 @@ export interface CoordinatorParts {
   /** The ACL authorizer. Undefined on a node without authentication. */
   readonly acls?: AccessControl | undefined
   readonly topic: InternalTopic
-  readonly offsetsRetentionMs: number
+  /** Undefined keeps unused offsets until they are evicted. */
+  readonly offsetsRetentionMs: number | undefined
+  readonly limits: GroupLimits
   readonly joinDelayMs: number
   readonly membersMax: number
   /** False if this node may have missed a leadership change. An isolated node must not keep renewing sessions. */
@@ -76,9 +73,11 @@ export interface CoordinatorParts {
 export function createCoordinator({
   config,
   cluster,
+  stateMemory,
   ...parts
 }: Pick<CoordinatorParts, 'runtime' | 'failingTasks' | 'time' | 'partitions' | 'acls' | 'inquire'> & {
   readonly config: NodeConfig
+  readonly stateMemory: GroupLimits['stateMemory']
   readonly cluster: Pick<NodeServices, 'view' | 'controller'> & { readonly isUpToDate: boolean; readonly staleLeaderMaxMs: number }
 }): GroupCoordinator {
   const { view, controller } = cluster
@@ -96,6 +95,7 @@ export function createCoordinator({
     view,
     topic,
     offsetsRetentionMs: groups.offsetsRetentionMs,
+    limits: { ...config.limits, stateMemory },
     joinDelayMs: groups.joinDelayMs,
     membersMax: config.limits.groupMembersMax,
     isUpToDate: () => cluster.isUpToDate,
@@ -115,21 +115,19 @@ export class GroupCoordinator {
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveGroup, GroupRecord>
   readonly #unsubscribe: () => void
-  readonly #expiry: Timer
+  readonly #expiry: OffsetExpiry
+  readonly #expiryTimer: Timer
   /** The metadata image that was last applied to the groups. */
   #appliedImage: MetadataImage
   /** Topics that may have changed since `#appliedImage`. */
   readonly #dirtyTopics = new Set<string>()
   /** Whether ACLs have changed since `#appliedImage`. */
   #haveAclsChanged = false
-  /** The number of each shard's offsets whose topic may be undeleted, as of the last check for expired offsets. */
-  readonly #keptCounts = new WeakMap<GroupShard, number>()
   #isUpdateScheduled = false
-  #isExpiring = false
   #isClosed = false
 
   constructor(parts: CoordinatorParts) {
-    const { runtime, view, time, offsetsRetentionMs } = parts
+    const { runtime, view, time } = parts
     this.#parts = parts
     this.topic = parts.topic
     this.slices = new TimeSlices(runtime)
@@ -142,10 +140,11 @@ export class GroupCoordinator {
       activated: (shard) => {
         // Recompute all assignments, because topics may have changed while the groups had no coordinator.
         this.#rebalanceAll(shard, () => true)
-        this.#keptCounts.set(shard, this.#countKept([...shard.entities.values()]))
+        this.#expiry.onActivated(shard)
       },
       tick: (shard) => this.#onTick(shard),
     })
+    this.#expiry = new OffsetExpiry({ ...parts, shards: this.#shards, groups: this })
     this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics, changedGroups, changedAccess }) => {
       for (const group of changedGroups) for (const shard of this.shards()) shard.entities.get(group)?.parked.wakeAll()
       for (const { name } of [...changedTopics, ...removedTopics]) this.#dirtyTopics.add(name)
@@ -153,8 +152,13 @@ export class GroupCoordinator {
       if (this.#dirtyTopics.size > 0 || this.#haveAclsChanged) this.#scheduleMetadataUpdate()
     })
     this.lags = new TtlCache(runtime.clock, LAG_CACHE_TTL_MS)
-    const expiryPeriodMs = Math.min(EXPIRY_PERIOD_MAX_MS, offsetsRetentionMs * EXPIRY_PERIOD_FRACTION)
-    this.#expiry = runtime.timers.every(expiryPeriodMs, () => void this.#expireOffsets())
+    const expiryPeriodMs = Math.min(EXPIRY_PERIOD_MAX_MS, this.offsetIdleMs * EXPIRY_PERIOD_FRACTION)
+    this.#expiryTimer = runtime.timers.every(expiryPeriodMs, () => void this.#expiry.run())
+  }
+
+  /** Offsets can expire or be evicted once they have been unused for this long. */
+  get offsetIdleMs(): number {
+    return this.#expiry.idleMs
   }
 
   get topics(): TopicView {
@@ -171,7 +175,7 @@ export class GroupCoordinator {
 
   /** The number of committed offsets in all groups, without those that are kept for the undeletion of their topic. */
   get offsetCount(): number {
-    return this.shards().reduce((sum, shard) => sum + Math.max(0, shard.itemCount - (this.#keptCounts.get(shard) ?? 0)), 0)
+    return this.shards().reduce((sum, shard) => sum + Math.max(0, shard.itemCount - this.#expiry.keptCountOf(shard)), 0)
   }
 
   /** The shards that have finished loading. */
@@ -196,7 +200,7 @@ export class GroupCoordinator {
 
   close(reason: TidemarkError): void {
     this.#isClosed = true
-    this.#expiry.cancel()
+    this.#expiryTimer.cancel()
     this.#unsubscribe()
     this.#shards.close(reason)
   }
@@ -210,7 +214,8 @@ export class GroupCoordinator {
 
   async #loadTransactions(): Promise<GroupTransactions> {
     const { GroupTransactions } = await import('./group-transactions.ts')
-    const { runtime, inquire, offsetsRetentionMs: retentionMs } = this.#parts
+    const { runtime, inquire } = this.#parts
+    const retentionMs = this.offsetIdleMs
     this.#transactions = new GroupTransactions({ runtime, inquire, context: () => ({ ...this.#context(), retentionMs }) })
     return this.#transactions
   }
@@ -274,7 +279,7 @@ export class GroupCoordinator {
     if (changed.size === 0 && !haveAclsChanged) return
     const mayBeNew = haveAclsChanged ? (topic: string): boolean => changed.has(topic) : undefined
     for (const shard of this.shards()) this.#rebalanceAll(shard, (group) => isAffected(group, changed), mayBeNew)
-    if (hasRemoved) void this.#expireOffsets()
+    if (hasRemoved) void this.#expiry.run()
   }
 
   #rebalanceAll(shard: GroupShard, isAffected: (group: LiveGroup) => boolean, mayBeNew?: (topic: string) => boolean): void {
@@ -292,47 +297,6 @@ export class GroupCoordinator {
       },
     )
     group.assigned(this.#parts.runtime.clock.monotonic())
-  }
-
-  async #expireOffsets(): Promise<void> {
-    if (this.#isExpiring || this.#isClosed) return
-    this.#isExpiring = true
-    const { runtime, time, view, offsetsRetentionMs } = this.#parts
-    // The position of a route never expires, however long the route is idle or paused.
-    const retentionOf = (group: string): number => (view.image.routes.has(group) ? Number.POSITIVE_INFINITY : offsetsRetentionMs)
-    const decide = ({ state, classic }: LiveGroup): GroupRecord[] => {
-      // Expire nothing while a classic group forms its first generation. Its members are not stored yet, so the stored state looks empty.
-      if (classic.members.size > 0 && state.classic === undefined) return []
-      // While the cluster time is unknown, only the offsets of deleted topics expire.
-      const nowMs = time.atLeast() ?? 0
-      const isHeld = groupConfigOf(view.image, state.group).paused || hasStalledMirror(view.image, state, nowMs - offsetsRetentionMs / 4)
-      const policy = isHeld ? keepOffsets : expireOffsets
-      return policy(state, retentionOf(state.group), { nowMs, topics: this.topics })
-    }
-    const expire = async (shard: GroupShard, { state }: LiveGroup): Promise<void> => {
-      const before = liveOffsets(state, this.topics).length
-      await shard.changeInPieces(state.group, decide)
-      const partitionCount = before - liveOffsets(state, this.topics).length
-      if (partitionCount > 0) runtime.log.warn('offsets.expired', { group: state.group, partitionCount, retentionMs: offsetsRetentionMs })
-    }
-    await this.#shards.runTask('offset-expiry', 'offsets.expiry-failed', async (shard) => {
-      const groups = [...shard.entities.values()]
-      let keptCount = 0
-      for (let at = 0; at < groups.length && shard.isActive; at += EXPIRY_GROUPS_PER_TURN) {
-        const some = groups.slice(at, at + EXPIRY_GROUPS_PER_TURN)
-        const expiring = some.filter((group) => decide(group).length > 0)
-        await Promise.all(expiring.map((group) => expire(shard, group)))
-        keptCount += this.#countKept(some)
-        await nextTurn(runtime.timers)
-      }
-      this.#keptCounts.set(shard, keptCount)
-    })
-    this.#isExpiring = false
-  }
-
-  #countKept(groups: readonly LiveGroup[]): number {
-    if (this.#parts.view.image.restorableTopics.size === 0) return 0
-    return groups.reduce((sum, { state }) => sum + state.offsets.size - liveOffsets(state, this.topics).length, 0)
   }
 
   async #write(shard: GroupShard, group: LiveGroup, decide: () => Decision<GroupRecord, void>): Promise<void> {
@@ -384,13 +348,4 @@ class TtlCache<Value> {
     this.#entries.set(name, { atMs: nowMs, value })
     return value
   }
-}
-
-/** Whether an offset belongs to a copy that has been behind since `sinceMs`. A paused, blocked or disconnected mirror cannot renew it. */
-function hasStalledMirror({ mirrors, topics }: MetadataImage, { offsets }: GroupState, sinceMs: number): boolean {
-  if (mirrors.size === 0) return false
-  return offsets.entries().some(([key, { topic, isMirrored }]) => {
-    const checkpoint = topics.get(topic)?.mirror?.checkpoints[partitionOf(key)]
-    return isMirrored === true && checkpoint !== undefined && checkpoint.syncedMs < sinceMs
-  })
 }

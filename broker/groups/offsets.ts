@@ -68,7 +68,7 @@ export interface OffsetsContext {
   readonly topics: TopicView
   /** The maximum number of offsets for this group. Called only when a commit adds a partition. */
   readonly offsetsMax: () => number
-  /** How long offsets are kept for topics without a subscriber. */
+  /** The minimum time for which offsets are kept for topics without a subscriber. */
   readonly retentionMs: number
 }
 
@@ -190,7 +190,6 @@ export function expireOffsets(
  * its retention time has passed, so that it does not expire as soon as the group is resumed.
  */
 export function keepOffsets(state: GroupState, retentionMs: number, context: Pick<OffsetsContext, 'nowMs' | 'topics'>): GroupRecord[] {
-  if (state.offsets.size === 0) return expireOffsets(state, retentionMs, context)
   const { nowMs } = context
   const renewed = [...state.offsets]
     .filter(([, { commitTimeMs }]) => nowMs - commitTimeMs >= retentionMs / 2)

@@ -60,14 +60,14 @@ export const COUNT_LIMITS: readonly CountLimit[] = [
   {
     name: 'limits.groups',
     entries: 'consumer groups on this node',
-    remedy: 'run `tidemark group delete` for unused groups, lower groups.offsets_retention, or raise the limit',
+    remedy: 'run `tidemark group delete` for unused groups, set a short groups.offsets_retention, or raise the limit',
     used: ({ lazyGroups }) => lazyGroups.present?.groupCount ?? 0,
     max: ({ config }) => config.limits.groupsMax,
   },
   {
     name: 'limits.group_offsets',
     entries: 'committed offsets on this node',
-    remedy: 'run `tidemark group delete` for unused groups, lower groups.offsets_retention, or raise the limit',
+    remedy: 'run `tidemark group delete` for unused groups, set a short groups.offsets_retention, or raise the limit',
     used: ({ lazyGroups }) => lazyGroups.present?.offsetCount ?? 0,
     max: ({ config }) => config.limits.groupOffsetsMax,
   },

@@ -437,6 +437,7 @@ class Node implements RunningNode {
           partitions,
           acls: this.#guard?.control,
           failingTasks: this.#failingTasks,
+          stateMemory: broker.stateMemory,
         }
         return createCoordinator({ ...parts, inquire: async (inquiry) => (await broker.lazyTransactions.load()).inquire(inquiry) })
       },

@@ -34,8 +34,7 @@ A Kafka API or an SQS action has series once a client has used it. Only a node w
   groups: `## Consumer groups
 
 The group's coordinator reports these metrics. It removes a member that sends no heartbeat within its session timeout (30 s), or does not
-release a revoked partition within its rebalance timeout (5 min). The log event \`member.removed\` gives the member and the reason. The
-committed offsets of an empty group expire after \`groups.offsets_retention\` (7 days), unless it is paused.
+release a revoked partition within its rebalance timeout (5 min). The log event \`member.removed\` gives the member and the reason.
 
 Group state is stored in the topic \`__consumer_offsets\`, which is created when the first group is used. It has two partitions per broker
 and at least 12 (\`groups.offsets_partitions\`). If it was created on a single node, it expands to three replicas as nodes join. To choose

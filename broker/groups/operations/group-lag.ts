@@ -63,24 +63,29 @@ export async function groupMetrics(_context: RequestContext, broker: GroupLagDep
   return { metrics, groupCount: states.length, memberCount, unnamedCount }
 }
 
-/** Returns the lag in at most `max` partitions. Prefers the longest stalls and the largest backlogs of groups that are not paused. */
+/**
+ * Returns the lag in at most `max` partitions. Prefers the longest stalls and the largest backlogs, except in groups that are paused or have
+ * been unused for so long that they may be abandoned.
+ */
 async function selectedLags(broker: GroupLagDeps, states: readonly GroupState[], max: number): Promise<ReadonlyMap<string, GroupLag>> {
   const { topics } = broker.groups
   const { image } = broker.view
+  const nowMs = broker.time.atMost()
   const candidates = states.flatMap((state) => {
     const { group, offsets } = state
     const { paused: isPaused } = groupConfigOf(image, group)
+    const isEmpty = state.emptySinceMs > 0 && !image.routes.has(group)
     return partitionsOf(state, topics).map((key) => {
-      const { offset: startOffset = 0, progressTimeMs = 0 } = offsets.get(key) ?? {}
+      const { offset: startOffset = 0, progressTimeMs = 0, commitTimeMs = 0 } = offsets.get(key) ?? {}
+      const isUnused = isEmpty && nowMs - Math.max(commitTimeMs, state.emptySinceMs) >= broker.groups.offsetIdleMs
       // The lookup for a deleted topic fails, so its partitions have no backlog.
       const topic = image.topicNamesById.get(topicIdOf(key)) ?? ''
-      return { group, topic, partition: partitionOf(key), startOffset, key, progressTimeMs, isPaused }
+      return { group, topic, partition: partitionOf(key), startOffset, key, progressTimeMs, isInactive: isPaused || isUnused }
     })
   })
-  const nowMs = broker.time.atMost()
   const selected = await selectSeries(broker, candidates, max, [
-    ({ isPaused, progressTimeMs }, backlog) => (isPaused || backlog === 0 ? 0 : nowMs - progressTimeMs),
-    ({ isPaused }, backlog) => (isPaused ? 0 : backlog),
+    ({ isInactive, progressTimeMs }, backlog) => (isInactive || backlog === 0 ? 0 : nowMs - progressTimeMs),
+    ({ isInactive }, backlog) => (isInactive ? 0 : backlog),
   ])
   const byGroup = Map.groupBy(selected, ({ group }) => group)
   return groupLags(broker, states, ({ group }) => byGroup.get(group)?.map(({ key }) => key) ?? [])

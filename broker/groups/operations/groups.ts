@@ -293,7 +293,7 @@ export function offsetsContext(broker: GroupsDeps, state: GroupState): OffsetsCo
     nowMs: broker.time.atMost(),
     topics: broker.groups.topics,
     offsetsMax: () => state.offsets.size + (capacity ??= Math.max(0, nodeOffsetLimit(broker, state.group) - broker.groups.offsetCount)),
-    retentionMs: broker.config.groups.offsetsRetentionMs,
+    retentionMs: broker.groups.offsetIdleMs,
   }
 }
 

@@ -92,6 +92,24 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect([follower_partitions !== 0, access_entries !== 0]).toEqual([isSecured, isSecured])
   })
 
+  it('reports single-use groups before they reach the limit, and keeps other groups and topics working', async () => {
+    const cluster = await deploy({ settings, limits: { groupsMax: 200 } })
+    const { tm } = cluster
+    await cluster.createTopic('in', { partitions: 1 })
+    const create = (from: number, to: number) =>
+      Promise.all(Array.from({ length: to - from }, (_, n) => createGroup(cluster, `g${from + n}`)))
+    await createGroup(cluster, 'billing')
+    await create(1, 140)
+    expect(await warningsOf(cluster)).toEqual(['limits.groups is 70% used'])
+    await create(140, 200)
+    await expect(createGroup(cluster, 'late')).rejects.toThrow('limits.groups')
+    await cluster.createTopic('other', { partitions: 1 })
+    await tm.producer().send('other', { value: 'v' })
+    await using member = tm.consumer('other', { group: 'billing', start: 'earliest' })
+    void member.run(() => {})
+    await expect.poll(() => tm.admin.groups.offsets('billing')).toContainEqual(expect.objectContaining({ topic: 'other', offset: 1n }))
+  })
+
   it('exempts webhooks from queues.max', async () => {
     const cluster = await deploy({ settings })
     const { tm } = cluster

@@ -2,6 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { nodeHealth } from '../../../broker/monitoring/operations/health.ts'
 import { createRequestContext } from '../../broker/records/operations/support.ts'
+import { SIM_CONFIG } from '../cluster.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const HOUR_MS = 3_600_000
@@ -51,7 +52,7 @@ describe('a wall clock that is days off', () => {
     ['ahead of', 8, 65_000],
     ['behind', -8, 5000],
   ])('%s the others, on each node in turn as leader, deletes nothing, rejects nothing and causes a health warning', (how, days, forMs) =>
-    play({ config: { retentionCheckMs: 500 } }, async (s) => {
+    play({ config: { retentionCheckMs: 500, groups: { ...SIM_CONFIG.groups, offsetsRetentionMs: 7 * DAY_MS } } }, async (s) => {
       await s.send(5)
       await s.cluster.run(s.admin.groups.resetOffsets('idle', 'earliest', { topics: [{ topic: TOPIC }] }))
       for (const [at, node] of s.cluster.nodes.entries()) {
