@@ -61,6 +61,8 @@ export interface Member extends MemberIdentity {
   readonly kafka: boolean
   /** The rack that the member reported. Empty if none. */
   readonly rackId: string
+  /** Identifies the member's record filter: 0 for none, and undefined if it is unknown. See `active-filters.ts`. */
+  readonly filterHash?: number | undefined
 }
 
 export interface StoredOffset {

@@ -14,6 +14,7 @@
  * later. It does not defer a change after which `new-partitions.ts` would mistake existing partitions for new ones.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { filterOf } from './active-filters.ts'
 import type { AssignorName } from './assignor.ts'
 import { formerSubscriptions } from './former-subscriptions.ts'
 import type { GroupRecord, GroupState, Held, Member, MemberIdentity } from './group-state.ts'
@@ -42,8 +43,7 @@ export interface Heartbeat extends MemberIdentity {
   readonly kafka: boolean
   readonly rackId: string
   readonly owned: ReadonlySet<PartitionKey>
-  /** Identifies the member's record filter: 0 for none, and undefined if the client does not report it. */
-  readonly filterHash?: number | undefined
+  readonly filterHash?: Member['filterHash']
 }
 
 type SubscriptionField =
@@ -57,6 +57,7 @@ type SubscriptionField =
   | 'rackId'
   | 'principal'
   | 'host'
+  | 'filterHash'
 
 /** Kafka clients omit the fields that have not changed. */
 export type SentSubscription = Partial<Record<SubscriptionField, unknown>>
@@ -181,7 +182,9 @@ function join(state: GroupState, beat: Heartbeat, context: MemberContext): Group
     held: withAssignedEpoch(staticMember?.held ?? new Map(), draft.epoch),
     away: false,
   })
-  if (context.defer === undefined || !hasPeer(state, beat, context)) return rebalance(state, draft, context)
+  // A static member that returns with another filter may not keep its partitions.
+  const hasNewFilter = staticMember !== undefined && filterOf(staticMember) !== filterOf(beat)
+  if (context.defer === undefined || hasNewFilter || !hasPeer(state, beat, context)) return rebalance(state, draft, context)
   context.defer()
   return draft.records(context.nowMs)
 }
@@ -256,8 +259,9 @@ function checkOwnsNothing({ memberId, owned }: Heartbeat): void {
 }
 
 function subscriptionOf<Sent extends Heartbeat | Member>(beat: Sent): Pick<Sent, SubscriptionField> {
-  const { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId, principal, host } = beat
-  return { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId, principal, host }
+  const { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId, principal, host, filterHash } =
+    beat
+  return { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId, principal, host, filterHash }
 }
 
 function isSameSubscription(member: Member, beat: Heartbeat | Member): boolean {

@@ -26,6 +26,11 @@ export class MembersDraft {
     return this.#members
   }
 
+  /** The members without the draft's changes. */
+  get membersBefore(): ReadonlyMap<string, Member> {
+    return this.#before.members
+  }
+
   set(member: Member): void {
     this.#change(member.memberId, member)
   }

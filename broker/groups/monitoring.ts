@@ -3,7 +3,7 @@ import type { Access } from '../access/access.ts'
 import { visibleTo } from '../access/topic-visibility.ts'
 import { collected, type Family, labelled, type Metrics, type Scrape, unlabelled } from '../telemetry/metrics.ts'
 import { type HealthReason, type ResourceType, resourceWarnings } from '../telemetry/warnings.ts'
-import { filterMismatchTopics } from './filter-mismatch.ts'
+import { filterMismatchTopics } from './active-filters.ts'
 import { type GroupLagDeps, type GroupMetric, groupMetrics } from './operations/group-lag.ts'
 
 const FAMILIES: readonly Family<GroupMetric>[] = [
@@ -65,8 +65,8 @@ export function healthWarnings(access: Access, { groups: coordinator }: GroupLag
   const { topics } = coordinator
   const isVisible = visibleTo(access)
   const groups = coordinator.shards().flatMap((shard) => [...shard.busy])
-  const statuses = groups.map((live) => ({ group: live.state.group, topic: filterMismatchTopics(live, topics).find(isVisible) }))
+  const statuses = groups.map(({ state }) => ({ group: state.group, topic: filterMismatchTopics(state.members, topics).find(isVisible) }))
   return resourceWarnings(access, GROUPS, statuses, {
-    GROUP_FILTER_MISMATCH: ({ topic }) => topic && `has members that read ${topic} with different filters and skip each other's records`,
+    GROUP_FILTER_MISMATCH: ({ topic }) => topic && `has members that wait for ${topic}, because others read it with a different filter`,
   })
 }

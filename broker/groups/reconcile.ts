@@ -6,6 +6,7 @@
  * the member releases it or is removed. A partition therefore never has two owners, and a rebalance does not interrupt members that keep
  * their partitions.
  */
+import { activeFilters, mustWait } from './active-filters.ts'
 import { assign, mostRequested } from './assignor.ts'
 import type { Subscriber } from './assignor-types.ts'
 import { type Held, type Member, nameOf, ownersOf } from './group-state.ts'
@@ -17,6 +18,7 @@ import { type KnownTopic, subscriptionResolver, type TopicView } from './topic-v
 export function computeTargets(draft: MembersDraft, topics: TopicView): void {
   const partitionCounts = new Map<string, number>()
   const resolve = subscriptionResolver(topics)
+  const active = activeFilters(draft.membersBefore, draft.members, topics)
   const idSets = new Map<readonly KnownTopic[], ReadonlySet<string>>()
   const subscribers = [...draft.members.values()].map((member): Subscriber => {
     const subscribed = resolve(member)
@@ -26,6 +28,8 @@ export function computeTargets(draft: MembersDraft, topics: TopicView): void {
       topicIds = new Set(subscribed.map(({ topicId }) => topicId))
       idSets.set(subscribed, topicIds)
     }
+    const awaited = active.size === 0 ? [] : subscribed.filter((topic) => mustWait(member, topic, active))
+    if (awaited.length > 0) topicIds = topicIds.difference(new Set(awaited.map(({ topicId }) => topicId)))
     return { memberId: member.memberId, name: nameOf(member), topicIds, target: member.target }
   })
   const assignment = assign(groupAssignor(draft.members.values()), subscribers, partitionCounts)

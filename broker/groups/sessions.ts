@@ -19,7 +19,6 @@ interface Session {
   knownEpoch: number
   /** The remote address of the member's connection. */
   peer: string
-  filterHash?: Heartbeat['filterHash']
   /** The oldest revocation epoch among the partitions that the member has not released, or 0. */
   revokedEpoch: number
   /**
@@ -56,10 +55,6 @@ export class Sessions {
     return this.#sessions.get(memberId)?.peer ?? ''
   }
 
-  filterHash(memberId: string): number | undefined {
-    return this.#sessions.get(memberId)?.filterHash
-  }
-
   silentMs(memberId: string, nowMs: number): number {
     const session = this.#sessions.get(memberId)
     return session === undefined ? 0 : Math.max(0, nowMs - session.lastHeartbeatMs)
@@ -84,7 +79,7 @@ export class Sessions {
 
   /** Renews the session. `epoch` is the member epoch in the heartbeat. */
   recordHeartbeat(
-    { memberId, sessionTimeoutMs, filterHash }: Pick<Heartbeat, 'memberId' | 'sessionTimeoutMs' | 'filterHash'>,
+    { memberId, sessionTimeoutMs }: Pick<Heartbeat, 'memberId' | 'sessionTimeoutMs'>,
     epoch: number,
     peer: string,
     nowMs: number,
@@ -98,7 +93,6 @@ export class Sessions {
     session.knownEpoch = Math.max(session.knownEpoch, epoch)
     if (epoch > 0 && epoch >= session.revokedEpoch) session.rebalanceStartMs = Math.min(session.rebalanceStartMs, nowMs)
     session.peer = peer
-    session.filterHash = filterHash
     session.graceMs = undefined
   }
 

@@ -81,9 +81,7 @@ function describe(name: string, isWatching: boolean, options: GlobalOptions): Pr
 async function printGroup(group: GroupDescription, options: GlobalOptions): Promise<void> {
   const mismatched = group.filterMismatchTopics?.join(', ')
   if (mismatched !== undefined)
-    note(
-      `warning: the members of ${group.group} read ${mismatched} with different filters and skip each other's records; use one group per filter`,
-    )
+    note(`warning: members of ${group.group} wait for ${mismatched}, because others read with a different filter; use one group per filter`)
   if (options.output !== 'table') {
     await printRows([{ ...group, partitions: group.partitions.map((one) => ({ ...one, error: one.error?.code })) }], options.output)
     return

@@ -1,4 +1,5 @@
 /** `tidemark consume -g`: prints records as a member of a consumer group and commits their offsets. */
+import { ALL_CONDITIONS } from '../../client/group/settings.ts'
 import type { GroupBatch, GroupConsumer, Message, StartPosition, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
@@ -9,6 +10,8 @@ export interface GroupConsumeOptions extends Printer {
   readonly group: string
   readonly topics: readonly string[] | RegExp
   readonly start: StartPosition | 'committed'
+  /** The conditions of `--filter`, including those that `print` applies. */
+  readonly conditions: readonly string[]
   /** Stop after this many records. */
   readonly most: number
   readonly signal: AbortSignal
@@ -17,11 +20,12 @@ export interface GroupConsumeOptions extends Printer {
 }
 
 export async function consumeAsMember(tm: Tidemark, options: GroupConsumeOptions): Promise<void> {
-  const { group, topics, start, filter, most, signal, isQuiet, print } = options
+  const { group, topics, start, filter, conditions, most, signal, isQuiet, print } = options
   let left = most
   if (left === 0) return
+  const selection = { filter, [ALL_CONDITIONS]: conditions }
   // A batch counts as handled when the next one is requested. Commits run concurrently with reading.
-  await using member = tm.consumer<Buffer, Buffer>(topics, { group, start, filter, signal, commit: 'handled' })
+  await using member = tm.consumer<Buffer, Buffer>(topics, { group, start, ...selection, signal, commit: 'handled' })
   member.on('lost', ({ partitions }) => reportLostPartitions(partitions))
   if (!isQuiet) {
     reportFirstIdle(member, group)
@@ -65,7 +69,7 @@ function reportPauses(member: GroupConsumer<Buffer, Buffer>, group: string): voi
 function reportFirstIdle(member: GroupConsumer<Buffer, Buffer>, group: string): void {
   const stop = member.on('idle', ({ isIdle }) => {
     if (!isIdle) return
-    note(`group ${group} has more members than partitions; this member is idle until it is assigned one`)
+    note(`group ${group} has more members than partitions, or members with another filter; this member is idle until it is assigned one`)
     stop()
   })
 }

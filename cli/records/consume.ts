@@ -111,7 +111,8 @@ function consumeInGroup(group: string, topics: Topics, flags: ConsumeFlags, opti
     const target = { topics: await resolveTopics(tm, topics, signal), signal }
     const start = range === undefined ? 'committed' : { offset: await resolve(tm, target, range.from, true) }
     const printer = await printerOf(tm, flags, render)
-    await consumeAsMember(tm, { group, topics, start, most: maxRecords, signal, isQuiet: isQuiet(flags, options), ...printer })
+    const conditions = flags.filter ?? []
+    await consumeAsMember(tm, { group, topics, start, conditions, most: maxRecords, signal, isQuiet: isQuiet(flags, options), ...printer })
   })
 }
 

@@ -45,7 +45,7 @@ export interface MemberDescription {
   readonly revoking: readonly TopicPartition[]
   /** The number of partitions in the member's target assignment that other members have not released yet. */
   readonly pendingPartitions: number
-  /** True if the member has no partitions because the group has more members than partitions. */
+  /** True if the member has no partitions because the group has more members than partitions, or because its filter differs. */
   readonly isIdle: boolean
   /** True for a static member that has left temporarily. It keeps its assignment until its session expires. */
   readonly isAway: boolean
@@ -104,7 +104,7 @@ export interface GroupDescription {
   readonly partitions: readonly GroupPartition[]
   /** Whether the group is paused. */
   readonly paused: boolean
-  /** Present if members read these topics with different filters, so that each skips records that another would process. */
+  /** Present if members wait for these topics, because other members read them with a different filter. */
   readonly filterMismatchTopics?: readonly string[]
 }
 

@@ -17,7 +17,7 @@ export interface GroupEvents {
    * failed. Commits are rejected. Without a listener, this is a process warning.
    */
   readonly lost: { readonly partitions: readonly AssignedPartition[]; readonly error: TidemarkError }
-  /** The member became a standby because the group has more members than partitions (`isIdle` is true), or stopped being one. */
+  /** The member became a standby (`isIdle` is true) because no partition is free or its filter differs, or stopped being one. */
   readonly idle: { readonly isIdle: boolean }
   /** The group was paused or resumed. No records are delivered while it is paused. */
   readonly paused: { readonly isPaused: boolean }

@@ -39,7 +39,7 @@ export interface HeartbeatEvents {
   /** The member no longer owns these partitions. If some were assigned again in a new epoch, `assigned` follows. */
   lost(keys: readonly PartitionKey[], error: TidemarkError): void
   idle(isIdle: boolean): void
-  /** Another member reads one of this member's topics with a different filter. */
+  /** This member waits for a topic that other members read with a different filter. */
   filterMismatch(): void
   /** The group was paused or resumed. Called before `assigned` for the same response. */
   paused(isPaused: boolean): void

@@ -16,7 +16,6 @@ import { Reader, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
 import { CLAIMED, type ClaimedWork } from '../offset-stores/claim.ts'
 import { isInterruption } from '../reason.ts'
-import { filterHash } from '../record-filter.ts'
 import type { TimeSlice } from '../time-slice.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
@@ -108,7 +107,7 @@ export class GroupSession<K, V> {
       beforeReset: (partition, offset) => this.#assignment.jump(partition, offset),
     })
     const { topics, pattern: topicPattern } = subscription
-    const subscriptionFields = { topics: [...topics], topicPattern, clientId: client.clientId, filterHash: filterHash(settings.filter) }
+    const subscriptionFields = { topics: [...topics], topicPattern, clientId: client.clientId, filterHash: settings.filterHash }
     this.#heartbeats = new Heartbeats(client.runtime, this.calls, settings, subscriptionFields, {
       assigned: (partitions) => this.#assignment.add(partitions),
       revoked: (keys) => this.#assignment.revoke(keys),

@@ -1,20 +1,26 @@
 /** Parses and validates the options of a group consumer. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { Filter } from '../../protocol/filter.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import { parseDuration, UINT32_MAX } from '../../protocol/units.ts'
 import { checkStart, type ConsumerSettings, KNOWN_READING, readingSettings } from '../consumer/settings.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { type DatabaseOffsetStore, type OffsetTable, TABLE } from '../offset-stores/table.ts'
+import { filterHash } from '../record-filter.ts'
 import type { Delivery, GroupConsumerOptions, OffsetStore, TransactionalConsumerOptions } from './types.ts'
 
 /** The default `stallTimeout`. It is longer than most handlers run, but short enough that a stuck consumer is reported promptly. */
 const STALL_TIMEOUT_DEFAULT = '15m'
+
+/** The key of an internal option: all conditions by which the member selects records, if it applies some of them outside `filter`. */
+export const ALL_CONDITIONS: unique symbol = Symbol('all conditions')
 
 export interface GroupSettings extends ConsumerSettings {
   readonly group: string
   readonly start: GroupConsumerOptions['start']
   readonly instanceId: string
   readonly assignor: string
+  readonly filterHash: number
   readonly delivery: Delivery
   /** The `offsets` option, if the application implements the store. */
   readonly offsets: OffsetStore | undefined
@@ -64,8 +70,11 @@ export function groupSettings(options: GroupConsumerOptions | TransactionalConsu
   if (isTransactional && options.commit !== undefined) throw transactionalUsageError('`commit`')
   if (delivery === 'at-most-once' && options.commit !== undefined)
     throw new TidemarkError('USAGE', '`commit` is not allowed with at-most-once delivery, which always commits before handling')
+  const reading = readingSettings(options, STALL_TIMEOUT_DEFAULT)
+  const { [ALL_CONDITIONS]: conditions = [] } = options as { readonly [ALL_CONDITIONS]?: readonly string[] }
   return {
-    ...readingSettings(options, STALL_TIMEOUT_DEFAULT),
+    ...reading,
+    filterHash: filterHash(conditions.length > 0 ? new Filter(conditions) : reading.filter),
     group: options.group,
     start: options.start,
     instanceId: options.instanceId ?? '',

@@ -37,7 +37,7 @@ export class GroupWarnings {
   }
 
   filterMismatch(): void {
-    const problem = 'its members read a topic with different filters, so each skips records that another would process'
+    const problem = 'this member gets no partition of a topic until the members with a different filter have left'
     this.#warn('TIDEMARK_FILTER_MISMATCH', `${problem}; use one group per filter`)
   }
 

@@ -35,8 +35,22 @@ describe('consume -g', () => {
     await expect.poll(() => json('group', 'list')).toContainEqual(expect.objectContaining({ group: 'crowd', members: 4, idle: 3 }))
     for (const one of [...reserves, reading]) one.kill('SIGINT')
     const [loud, quiet, program] = await Promise.all(ended)
-    const sentence = 'group crowd has more members than partitions; this member is idle until it is assigned one\n'
+    const sentence =
+      'group crowd has more members than partitions, or members with another filter; this member is idle until it is assigned one\n'
     expect([loud?.stderr, quiet?.stderr, program?.stderr]).toEqual([sentence, '', ''])
+  })
+
+  it('waits while another member has a different field filter', async () => {
+    const topic = await createTopic('countries', 2)
+    await cli(['produce', topic], '{"country":"DE"}\n')
+    const start = (country: string) =>
+      startCli(['consume', topic, '-g', 'countries', '--offset', 'start', '--filter', `value.country=${country}`], { env: env() })
+    const first = start('DE')
+    await untilPrinted(first, /DE/)
+    const second = start('FR')
+    await untilPrinted(second, /this member is idle/)
+    for (const one of [first, second]) one.kill('SIGINT')
+    await Promise.all([finished(first), finished(second)])
   })
 
   it('commits the printed records and leaves the group when standard output is closed', async () => {

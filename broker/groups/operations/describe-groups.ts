@@ -7,7 +7,7 @@ import { checkCount } from '../../limits/request-checks.ts'
 import { type AssignedPartitions, assignmentOf, bundlesOf } from '../assigned-partitions.ts'
 import { type JoinedMember, metadataOf } from '../classic-state.ts'
 import { CONSUMER_PROTOCOL, readAssignment, readSubscription } from '../consumer-protocol.ts'
-import { filterMismatchTopics } from '../filter-mismatch.ts'
+import { filterMismatchTopics } from '../active-filters.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type Member, nameOf, pendingOf, type StoredOffset } from '../group-state.ts'
 import type { GroupLag, PartitionLag } from '../lag.ts'
@@ -168,7 +168,7 @@ function descriptionOf(broker: GroupLagDeps, live: LiveGroup): GroupDescription 
     emptySinceMs: state.emptySinceMs || undefined,
     coordinatorId: broker.config.nodeId,
     isPaused: groupConfigOf(broker.view.image, state.group).paused,
-    filterMismatchTopics: filterMismatchTopics(live, broker.groups.topics),
+    filterMismatchTopics: filterMismatchTopics(live.state.members, broker.groups.topics),
   }
 }
 

@@ -1,14 +1,13 @@
 /** Builds the response to a heartbeat from the group's current state. */
 import type { MetadataView } from '../../../controller/metadata-view.ts'
 import type { GroupSettings, NodeConfig } from '../../config/node-config.ts'
+import { filterMismatchTopics } from '../active-filters.ts'
 import { type AssignedPartitions, assignmentOf } from '../assigned-partitions.ts'
 import type { GroupCoordinator } from '../coordinator.ts'
-import { filterMismatchTopics } from '../filter-mismatch.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type Member, pendingOf } from '../group-state.ts'
 import type { LiveGroup } from '../live-group.ts'
 import { type Heartbeat, unknownMember } from '../member-changes.ts'
-import { subscribedTopics, type TopicView } from '../topic-view.ts'
 
 interface ResponseDeps {
   readonly config: NodeConfig
@@ -34,7 +33,7 @@ export interface HeartbeatResult {
   readonly unknownTopics: readonly string[]
   /** True if the group is paused. The member must then not start processing new records. */
   readonly isPaused: boolean
-  /** True if another member reads one of this member's topics with a different filter. Checked only when the member epoch changes. */
+  /** True if the member waits for a topic that others read with a different filter. Checked only when the member epoch changes. */
   readonly hasFilterMismatch?: boolean
 }
 
@@ -61,14 +60,8 @@ export function heartbeatResponse(
     pendingCount: pendingOf(member).length,
     unknownTopics: member.topics.filter((name) => topics.byName(name) === undefined),
     isPaused: paused,
-    hasFilterMismatch: member.epoch !== beat.memberEpoch && hasFilterMismatch(group, member, topics),
+    hasFilterMismatch: member.epoch !== beat.memberEpoch && filterMismatchTopics(state.members, topics, [member]).length > 0,
   }
-}
-
-function hasFilterMismatch(group: LiveGroup, member: Member, topics: TopicView): boolean {
-  if (group.sessions.filterHash(member.memberId) === undefined) return false
-  const names = new Set(filterMismatchTopics(group, topics))
-  return names.size > 0 && subscribedTopics(member, topics).some(({ name }) => names.has(name))
 }
 
 function emptyResponse(

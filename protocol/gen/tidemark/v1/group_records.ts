@@ -118,7 +118,11 @@ export interface MemberRecordValue {
     | string
     | undefined;
   /** The client address of `principal`, for ACLs that name a host. */
-  host?: string | undefined;
+  host?:
+    | string
+    | undefined;
+  /** The `filter_hash` of the member's heartbeats. If it is absent, the coordinator stores it at the member's next heartbeat. */
+  filterHash?: number | undefined;
 }
 
 /** A member's partitions of one topic that were assigned in the same epoch and, if revoked, revoked in the same epoch. */
@@ -732,6 +736,7 @@ function createBaseMemberRecordValue(): MemberRecordValue {
     rackId: "",
     principal: undefined,
     host: undefined,
+    filterHash: undefined,
   };
 }
 
@@ -781,6 +786,9 @@ export const MemberRecordValue: MessageFns<MemberRecordValue> = {
     }
     if (message.host !== undefined) {
       writer.uint32(122).string(message.host);
+    }
+    if (message.filterHash !== undefined) {
+      writer.uint32(128).uint32(message.filterHash);
     }
     return writer;
   },
@@ -916,6 +924,14 @@ export const MemberRecordValue: MessageFns<MemberRecordValue> = {
             }
 
             message.host = reader.string();
+            continue;
+          }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.filterHash = reader.uint32();
             continue;
           }
         }

@@ -190,7 +190,10 @@ export interface HeartbeatResponse {
    * response clears this flag.
    */
   paused: boolean;
-  /** Another member subscribes to one of this member's topics with a different filter_hash. Reported only when member_epoch changes. */
+  /**
+   * The member gets no partition of one of its topics until the members with a different filter_hash have left. Reported only when
+   * member_epoch changes.
+   */
   filterMismatch?: boolean | undefined;
 }
 
@@ -402,7 +405,7 @@ export interface GroupDescription {
   coordinatorId: number;
   /** True if the group is paused. Members that are Kafka consumers keep reading regardless. */
   paused: boolean;
-  /** The topics that members read with different filters, so that each skips records that another would process. */
+  /** The topics for which members wait, because other members read them with a different filter. */
   filterMismatchTopics: string[];
 }
 
