@@ -80,7 +80,7 @@ export class ClusterClient {
   readonly slice: TimeSlice
   readonly watch: LeaderWatch
   /** Called when a transaction fails before it starts to commit, so that no enlistment is notified. */
-  readonly earlyFailureListeners: Set<() => void> = new Set()
+  readonly earlyFailureListeners: Set<(acknowledged: readonly object[]) => void> = new Set()
   readonly #nodes: KnownNodes
   readonly #metadata: TopicMetadata
   #metadataVersion = 0

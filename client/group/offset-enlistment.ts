@@ -3,7 +3,6 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 import type { ParticipantSet } from '../../protocol/gen/tidemark/v1/transactions.ts'
 import type { Enlistment, TransactionIdentity } from '../transactions/enlistment.ts'
 import type { Commits, OffsetCommit, StagedOffset } from './commits.ts'
-import type { FailedTransactions } from './failed-transactions.ts'
 import type { PartitionState } from './partition-state.ts'
 
 export class OffsetEnlistment implements Enlistment {
@@ -12,15 +11,13 @@ export class OffsetEnlistment implements Enlistment {
   results: readonly StagedOffset[] = []
   readonly #commits: Commits
   readonly #requireStable: boolean
-  readonly #failures: FailedTransactions | undefined
-  readonly #offsets = new Map<PartitionState, OffsetCommit & { lowestOffset: number }>()
+  readonly #offsets = new Map<PartitionState, OffsetCommit>()
 
   /** With `requireStable`, staging waits for other transactions with these partitions, so that the `results` include their outcome. */
-  constructor(group: string, commits: Commits, requireStable = false, failures?: FailedTransactions) {
+  constructor(group: string, commits: Commits, requireStable = false) {
     this.participant = { group, topic: '', topicId: '', partitions: [] }
     this.#commits = commits
     this.#requireStable = requireStable
-    this.#failures = failures
   }
 
   /** Adds an offset, unless the partition has a higher one. The partition is not released before the transaction ends. */
@@ -28,8 +25,7 @@ export class OffsetEnlistment implements Enlistment {
     const present = this.#offsets.get(assigned)
     if (present === undefined) assigned.onWorkStart()
     if (present === undefined || offset > present.offset)
-      this.#offsets.set(assigned, { offset, leaderEpoch, metadata: '', mayGoBack: false, lowestOffset: present?.lowestOffset ?? offset })
-    else present.lowestOffset = Math.min(present.lowestOffset, offset)
+      this.#offsets.set(assigned, { offset, leaderEpoch, metadata: '', mayGoBack: false })
   }
 
   async stage({ producerId, epoch }: TransactionIdentity, signal: AbortSignal): Promise<void> {
@@ -38,8 +34,7 @@ export class OffsetEnlistment implements Enlistment {
   }
 
   ended(error: TidemarkError | undefined): void {
-    for (const [assigned, { offset, lowestOffset }] of this.#offsets) {
-      this.#failures?.onEnd(assigned, lowestOffset, error === undefined)
+    for (const [assigned, { offset }] of this.#offsets) {
       if (error === undefined) assigned.onTransactionCommit(offset)
       assigned.onWorkEnd()
     }

@@ -53,6 +53,8 @@ export class PartitionState implements MemberPartition {
   restarts: { readonly offset: bigint; readonly count: number; readonly sinceMs: number } | undefined
   /** Tracks the offset below which all work is finished. That offset is -1 until reading starts, so that nothing is committed. */
   watermark: Watermark = new Watermark(-1)
+  /** The message or batch that the application received last. */
+  lastDelivered: Work | undefined
   /** With manual commits, the offset up to which the application has called `commit`. See also `manualLimit`. */
   manualOffset = -1
   /** The offset of the latest commit request, and the offset that the coordinator has confirmed. */

@@ -21,13 +21,13 @@ import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
 import { ENLIST, type Enlistable, type Enlistments } from '../transactions/enlistment.ts'
 import type { Message, PositionLike } from '../types.ts'
+import { AckEnlistment } from './ack-enlistment.ts'
 import { Assignment } from './assignment.ts'
 import type { PartitionState, Work } from './partition-state.ts'
 import { Commits, isFencing, notAssignedError } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
 import { FailedTransactions } from './failed-transactions.ts'
 import { Heartbeats } from './heartbeats.ts'
-import { OffsetEnlistment } from './offset-enlistment.ts'
 import { StoreProgress } from './store-progress.ts'
 import { type CommitSetting, type GroupSettings, transactionalUsageError } from './settings.ts'
 import { isAclChange, type Subscription } from './subscription.ts'
@@ -41,8 +41,12 @@ import { checkKnown } from '../known-options.ts'
 /** The minimum time that `close` allows for the final commits. */
 const LAST_COMMIT_MS = 2000
 
+/** The key of a delivered message's or batch's `Work`. */
+const WORK = Symbol('work')
+
 /** The properties that a group adds to a message or batch. */
-type Deliverable = Enlistable & Pick<GroupMessage<unknown, unknown>, 'epoch' | 'commit'> & { readonly [CLAIMED]?: ClaimedWork }
+type Deliverable = Enlistable &
+  Pick<GroupMessage<unknown, unknown>, 'epoch' | 'commit'> & { readonly [CLAIMED]?: ClaimedWork; readonly [WORK]?: Work }
 
 export class GroupSession<K, V> {
   readonly reader: Reader<K, V>
@@ -63,7 +67,6 @@ export class GroupSession<K, V> {
   readonly #assignment: Assignment<K, V>
   readonly #storeProgress: StoreProgress | undefined
   readonly #failures: FailedTransactions
-  readonly #onEarlyFailure = (): void => this.#failures.onEarlyFailure(this.assigned)
   readonly #inFlight = new Set<Work>()
   /**
    * The partition count of each topic when this member started, by topic id. A partition that was added later and has no committed offset
@@ -90,7 +93,7 @@ export class GroupSession<K, V> {
     this.#client = client
     this.slice = client.slice
     this.warnings = new GroupWarnings(client.warnings, settings.group)
-    this.#failures = new FailedTransactions(this.warnings)
+    this.#failures = new FailedTransactions(this.warnings, (error) => this.fail(error))
     this.#subscription = subscription
     this.#settings = settings
     this.#emitter = emitter
@@ -371,6 +374,7 @@ export class GroupSession<K, V> {
     delivered.epoch = work.assigned.epoch
     delivered.commit = (options) => this.#commitWithOptions(work, options)
     delivered[ENLIST] = (enlistments) => this.#enlist(work, enlistments)
+    delivered[WORK] = work.assigned.lastDelivered = work
     const { claim } = work.assigned
     if (claim !== undefined) delivered[CLAIMED] = { claim, work, isOrderedByKey: this.isOrderedByKey }
     return delivered
@@ -378,7 +382,7 @@ export class GroupSession<K, V> {
 
   /** Implements `tx.ack`: commits this work and all earlier work of its partition in the transaction. */
   #enlist(work: Work, enlistments: Enlistments): void {
-    const { assigned, nextOffset, leaderEpoch } = work
+    const { assigned } = work
     const usage = (why: string): TidemarkError => new TidemarkError('USAGE', `tx.ack of a message ${why}`)
     if (this.#settings.isTransactional) throw transactionalUsageError('`tx.ack` of its messages')
     if (enlistments.client !== this.#client) throw usage('requires a transaction of the client that has consumed it')
@@ -387,9 +391,14 @@ export class GroupSession<K, V> {
     if (this.isOrderedByKey) throw usage("requires ordering: 'partition', because its offset also covers the earlier messages")
     if (assigned.state === 'over') throw notAssignedError(assigned)
     checkNotSuperseded(work)
-    enlistments
-      .of(this, () => new OffsetEnlistment(this.calls.group, this.#commits, false, this.#failures))
-      .add(assigned, nextOffset, leaderEpoch)
+    enlistments.of(this, () => new AckEnlistment(this.calls.group, this.#commits, this.#failures)).acknowledge(work)
+  }
+
+  /** Ignores a transaction that has acknowledged only jobs, or messages of other consumers. */
+  readonly #onEarlyFailure = (acknowledged: readonly Partial<Deliverable>[]): void => {
+    const partitions = new Set(this.assigned)
+    const own = acknowledged.flatMap((item) => item[WORK] ?? []).filter(({ assigned }) => partitions.has(assigned))
+    if (own.length > 0 || acknowledged.length === 0) this.#failures.onEarlyFailure(own, partitions)
   }
 
   /** Filters out partitions that are being released. A handler may still pause or resume them, but they are no longer fetched. */

@@ -42,8 +42,8 @@ export class GroupWarnings {
   }
 
   skipped({ topic, partition }: PartitionState, offset: number): void {
-    const problem = `a transaction failed and tx.ack committed a later message, so ${topic}-${partition} from offset ${offset} may lack results`
-    this.#warn('TIDEMARK_MESSAGE_SKIPPED', `${problem}; retry a failed transaction, or call message.commit() to skip its message`)
+    const problem = `a transaction failed after a later message was committed, so ${topic}-${partition} at offset ${offset} may lack results`
+    this.#warn('TIDEMARK_MESSAGE_SKIPPED', `${problem}; await each transaction before you acknowledge a later message`)
   }
 
   interrupted(work: Work, option: string): void {

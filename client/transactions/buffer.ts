@@ -52,6 +52,7 @@ export class TransactionBuffer implements Transaction {
     return this.#records
   }
 
+  /** Kept after a failure, so that consumers can tell which messages have failed. */
   get acknowledged(): readonly Enlistable[] {
     return this.#acknowledged
   }
@@ -207,7 +208,6 @@ export class TransactionBuffer implements Transaction {
   /** Drops the content and records the failure, unless there was an earlier one. Returns the first failure. */
   #fail(error: unknown): TidemarkError {
     this.#takeRecords()
-    this.#acknowledged.length = 0
     return (this.#failure ??= withOutcome(TidemarkError.from(error), 'failed'))
   }
 

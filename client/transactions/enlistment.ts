@@ -13,6 +13,8 @@ export interface TransactionIdentity {
 export interface Enlistment {
   /** Must not change once the transaction has started to commit. */
   readonly participant: ParticipantSet
+  /** Called once, before the remaining records are written. A rejection fails the transaction. */
+  admit?(signal: AbortSignal): Promise<void>
   /**
    * Stores the offsets or acknowledgements as pending, and resolves when they are durable. It does its own retries; a rejection aborts the
    * transaction. If the transaction is sent again, it is called again with another identity.

@@ -7,7 +7,7 @@ import type { EncodedRecord } from '../producer/record-encoding.ts'
 import type { ProducerSettings } from '../producer/settings.ts'
 import { Attempt, type AttemptFailure, type AttemptParts } from './attempt.ts'
 import { type TopicRecords, TransactionBuffer } from './buffer.ts'
-import { ENLIST, type Enlistment, type Enlistments } from './enlistment.ts'
+import { ENLIST, type Enlistable, type Enlistment, type Enlistments } from './enlistment.ts'
 import type { SingleBatchWriter } from './single-batch.ts'
 import type { Transaction } from './types.ts'
 
@@ -79,7 +79,7 @@ export class RunningTransaction {
     hasDeliveryTimeout: boolean,
   ): Promise<Result> {
     if (this.#cancellation !== undefined) {
-      this.#reportEarlyFailure()
+      this.#reportEarlyFailure([])
       throw this.#cancellation
     }
     const attempt = this.#attempt
@@ -97,7 +97,7 @@ export class RunningTransaction {
     } catch (thrown) {
       const hasFailedFirst = attempt.failed.aborted
       buffer.discard()
-      this.#reportEarlyFailure()
+      this.#reportEarlyFailure(buffer.acknowledged)
       const { error } = await attempt.abort(new TidemarkError('TRANSACTION_ABORTED'))
       throw hasFailedFirst ? error : thrown
     }
@@ -111,9 +111,12 @@ export class RunningTransaction {
     try {
       this.#enlist(buffers, enlistments)
     } catch (caught) {
-      this.#reportEarlyFailure()
+      this.#reportEarlyFailure(buffers.flatMap(({ acknowledged }) => acknowledged))
       this.#attempt.fail(caught)
     }
+    const { failed, fail } = this.#attempt
+    const admissions = enlistments.flatMap((enlistment) => enlistment.admit?.(failed) ?? [])
+    if (admissions.length > 0) await Promise.all(admissions).catch(fail)
     try {
       await this.#write(isIncluded ? () => mergedRecords(buffers.filter(isIncluded)) : mergedRecords(buffers), enlistments)
     } catch (caught) {
@@ -124,8 +127,8 @@ export class RunningTransaction {
     if (error !== undefined) throw error
   }
 
-  #reportEarlyFailure(): void {
-    for (const listener of this.#parts.client.earlyFailureListeners) listener()
+  #reportEarlyFailure(acknowledged: readonly Enlistable[]): void {
+    for (const listener of this.#parts.client.earlyFailureListeners) listener(acknowledged)
   }
 
   /** Adds the enlistments of the acknowledged messages and jobs to `all`. */
