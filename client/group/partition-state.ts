@@ -1,5 +1,6 @@
 /** The client-side state of one assigned partition: its in-flight work, its seeks, and its requested and confirmed commits. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import { encodeUuid } from '../../protocol/ids.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { Claim } from '../offset-stores/claim.ts'
 import type { AssignedPartition } from './types.ts'
@@ -97,6 +98,11 @@ export class PartitionState implements MemberPartition {
 
   get publicView(): AssignedPartition {
     return { topic: this.topic, partition: this.partition, epoch: this.epoch }
+  }
+
+  /** The argument of an `OffsetStore`'s methods. */
+  get storeView(): AssignedPartition & { readonly topicId: string } {
+    return { ...this.publicView, topicId: encodeUuid(this.topicId) }
   }
 
   abort(reason: unknown): void {

@@ -38,7 +38,7 @@ export interface StartingPointParts {
 /** Resolves the offset at which to start reading each partition. The results are in the same order as `partitions`. */
 export async function startingPoints(partitions: readonly PartitionState[], parts: StartingPointParts): Promise<StartingPoint[]> {
   if (parts.settings.offsetTable !== undefined) return claimedPoints(partitions, parts.settings.offsetTable, parts)
-  const stored = await callStore(partitions, parts, async ({ publicView }) => parts.settings.offsets?.load(publicView))
+  const stored = await callStore(partitions, parts, async ({ storeView }) => parts.settings.offsets?.load(storeView))
   const committed = await committedOffsets(partitions, parts)
   // If the application has an offset store but it has no offset for a partition, ignore the group's committed offset: the store has no
   // results for the records before it. The exception is a committed offset of 0, which has no records before it.

@@ -47,7 +47,7 @@ export class StoreProgress {
 
   async #advance(assigned: PartitionState, offset: number): Promise<void> {
     try {
-      await this.#store.advance?.(assigned.publicView, BigInt(offset))
+      await this.#store.advance?.(assigned.storeView, BigInt(offset))
     } catch (error) {
       if (!assigned.signal.aborted) this.#failed(error)
     }

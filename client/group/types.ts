@@ -46,15 +46,16 @@ export interface AssignedPartition extends TopicPartition {
 export interface OffsetStore {
   /**
    * Returns the offset at which to resume a newly assigned partition: the offset after the last record whose result is stored, or undefined
-   * if there is none. After this call, the store must reject writes with a lower epoch.
+   * if there is none. After this call, the store must reject writes with a lower epoch. Include `topicId` in the key of a stored offset,
+   * because a recreated topic has a new id and its offsets restart.
    */
-  load(partition: AssignedPartition): bigint | undefined | Promise<bigint | undefined>
+  load(partition: AssignedPartition & { readonly topicId: string }): bigint | undefined | Promise<bigint | undefined>
   /**
    * Stores `offset` as the offset at which to resume, because the consumer's `filter` has skipped the records before it. Must do nothing if
    * the stored epoch or offset is higher. Called at most every 10 s per partition, and when the partition is released. If it throws, the
    * consumer fails. Without this method, a restart reads the skipped records again.
    */
-  advance?(partition: AssignedPartition, offset: bigint): void | Promise<void>
+  advance?(partition: AssignedPartition & { readonly topicId: string }, offset: bigint): void | Promise<void>
 }
 
 interface GroupOptions extends ReadingOptions {

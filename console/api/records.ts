@@ -132,7 +132,7 @@ export async function readPage(
   const response = await httpRequest(`${recordsOf(topic)}?${parameters}`, init)
   const page: { readonly records: readonly RecordJson[]; readonly next: string; readonly undecodable?: number } = await response.json()
   const { records, next, undecodable = 0 } = page
-  const positions = new URLSearchParams(next.split('?')[1]).get('from')?.split(',') ?? []
+  const positions = new URLSearchParams(next.split('?')[1]).get('from')?.replace(/@.*/, '').split(',') ?? []
   const cursor = new Map(positions.map((one) => one.split(':').map(Number) as [number, number]))
   return { messages: records.map(messageOf), cursor, undecodable }
 }

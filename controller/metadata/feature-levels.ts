@@ -70,6 +70,7 @@ const FEATURES = {
   'duplicate-search': { level: 9, title: 'the cancellation of duplicates that a queue has not read' },
   'acl-networks': { level: 9, title: 'an ACL for a network or for a non-canonical IPv6 address' },
   'log-out': { level: 9, title: 'the revocation of a session' },
+  'cursor-topic-ids': { level: 9, title: 'topic ids in HTTP cursors' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

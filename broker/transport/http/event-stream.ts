@@ -10,9 +10,8 @@ import type http from 'node:http'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { FilteredReader } from '../../records/filtered-reader.ts'
 import type { ReadRecord } from '../../records/record-merge.ts'
-import type { TopicReader } from '../../records/topic-reader.ts'
+import type { Positions, TopicReader } from '../../records/topic-reader.ts'
 import { interruptionOf } from './long-request.ts'
-import { formatCursor } from './read-position.ts'
 import { RecordOutput } from './record-output.ts'
 import { type PendingText, surround } from './record-text.ts'
 import { errorBody } from './status.ts'
@@ -26,6 +25,11 @@ const KEEP_ALIVE_MS = 15_000
 /** Formats the records of one batch, in order. */
 export type Formatter = (record: ReadRecord) => PendingText
 
+export interface EventFormat {
+  readonly formatterOf: (records: readonly ReadRecord[]) => Formatter
+  readonly formatCursor: (positions: Positions) => string
+}
+
 export function wantsEvents({ method, headers }: http.IncomingMessage): boolean {
   return method === 'GET' && /\btext\/event-stream\b/.test(headers.accept ?? '')
 }
@@ -34,10 +38,11 @@ export function wantsEvents({ method, headers }: http.IncomingMessage): boolean 
 export async function streamEvents(
   response: http.ServerResponse,
   reader: TopicReader | FilteredReader,
-  formatterOf: (records: readonly ReadRecord[]) => Formatter,
+  format: EventFormat,
   signal: AbortSignal,
   undecodableCount: () => number,
 ): Promise<void> {
+  const { formatCursor } = format
   writeHead(response)
   response.write(`id: ${formatCursor(reader.positions)}\n: this is where it begins\n\n`)
   const output = new RecordOutput(response, reader.lease, signal)
@@ -46,7 +51,7 @@ export async function streamEvents(
   const sendNext = async (): Promise<void> => {
     const cursor = new Map(reader.positions)
     const records = await reader.next(EVENTS_MAX, KEEP_ALIVE_MS).catch(waitOutRetriable)
-    await output.write(records.length === 0 ? [': alive\n\n'] : eventsOf(records, cursor, formatterOf(records)))
+    await output.write(records.length === 0 ? [': alive\n\n'] : eventsOf(records, cursor, format))
     const id = reader instanceof FilteredReader ? formatCursor(reader.positions) : undefined
     if (id !== undefined && id !== formatCursor(cursor)) await output.write([`id: ${id}\n\n`])
     if (undecodableCount() > reportedCount) {
@@ -66,7 +71,12 @@ export async function streamEvents(
   response.end(error === undefined || error.code === 'SHUTTING_DOWN' ? undefined : errorEvent(error))
 }
 
-function* eventsOf(records: readonly ReadRecord[], cursor: Map<number, number>, textOf: Formatter): Generator<PendingText> {
+function* eventsOf(
+  records: readonly ReadRecord[],
+  cursor: Map<number, number>,
+  { formatterOf, formatCursor }: EventFormat,
+): Generator<PendingText> {
+  const textOf = formatterOf(records)
   for (const record of records) {
     cursor.set(record.partition, record.offset + 1)
     yield surround(`id: ${formatCursor(cursor)}\ndata: `, textOf(record), '\n\n')

@@ -239,7 +239,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
     query: {
       from: described(
         text,
-        'earliest, latest, an offset, a time, or a cursor such as 0:12,1:7. Default: earliest, or latest for an event stream.',
+        'earliest, latest, an offset, a time, offsets by partition such as 0:12,1:7, or a cursor from a response. Default: earliest, or latest for an event stream.',
       ),
       partition: described(text, 'One partition, several such as 0,2, or all, which includes partitions that are added later.'),
       limit: { type: 'integer', minimum: 1, maximum: 10_000, default: 100 },

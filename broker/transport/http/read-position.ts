@@ -1,8 +1,11 @@
 /**
- * Determines the offsets at which a read over HTTP starts, and formats the cursor from which the next read continues. The cursor `0:12,1:7`
- * means offset 12 of partition 0 and offset 7 of partition 1. A cursor is used as the `from` parameter in a page's `next` URL, and as the
- * id of a server-sent event.
+ * Determines the offsets at which a read over HTTP starts, and formats the cursor from which the next read continues. The cursor
+ * `0:12,1:7@ID` means offset 12 of partition 0 and offset 7 of partition 1 of the topic with that id. A cursor is used as the `from`
+ * parameter in a page's `next` URL, and as the id of a server-sent event.
+ *
+ * A cursor without an id, which is handwritten or from an earlier version, also selects the partitions that it lists.
  */
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { parseTime } from '../../../protocol/times.ts'
@@ -18,7 +21,7 @@ import { numberOf } from './query.ts'
 /** The value of `partition` that selects every partition, including those that are added later. */
 export const ALL_PARTITIONS = 'all'
 
-const CURSOR = /^\d{1,9}:\d{1,15}(,\d{1,9}:\d{1,15})*$/
+const CURSOR = /^(?<offsets>\d{1,9}:\d{1,15}(?:,\d{1,9}:\d{1,15})*)(?:@(?<topicId>[\w-]{22}))?$/
 
 export interface PositionQuery {
   readonly partition: string | undefined
@@ -28,40 +31,66 @@ export interface PositionQuery {
   readonly isUncommitted: boolean
 }
 
-export function formatCursor(positions: Positions): string {
-  return [...positions].map((position) => position.join(':')).join(',')
+export interface ReadPosition extends ReadStart {
+  readonly formatCursor: (positions: Positions) => string
 }
 
-export async function resolveStart(context: RequestContext, broker: Broker, name: string, query: PositionQuery): Promise<ReadStart> {
+interface Cursor {
+  readonly positions: Positions
+  readonly topicId: string | undefined
+}
+
+export async function resolveStart(context: RequestContext, broker: Broker, name: string, query: PositionQuery): Promise<ReadPosition> {
   const from = query.lastEventId || query.from
-  const cursor = parseCursor(from)
+  const [cursor, given] = [parseCursor(from), parseCursor(query.from)]
   const isAll = query.partition === ALL_PARTITIONS
   const named = isAll ? undefined : query.partition?.split(',').map((one) => numberOf(one, 'partition', 0, 1e9) ?? 0)
-  const requested = cursor === undefined ? named : [...cursor.keys()]
-  const topic = await topicWith(context, broker, name, requested ?? [])
-  // Without a `partition` parameter, the read also follows partitions that are added later, unless the cursor in `from` lists only some of
-  // the topic's partitions.
-  const selected = parseCursor(query.from)?.size ?? topic.partitions.length
-  const followsGrowth = isAll || (named === undefined && selected >= topic.partitions.length)
+  const requested = (cursor?.topicId === undefined ? undefined : named) ?? (cursor === undefined ? named : [...cursor.positions.keys()])
+  const topic = await topicWith(context, broker, name, requested ?? [], cursor?.topicId)
+  const isSubset = given !== undefined && given.topicId === undefined && given.positions.size < topic.partitions.length
+  const followsGrowth = isAll || (named === undefined && !isSubset)
   const { isUncommitted } = query
   const partitions = [...new Set(requested ?? topic.partitions.keys())]
-  const positions = cursor ?? (await positionsAt(context, broker, name, partitions, { from, isUncommitted }))
-  return { topic, positions, followsGrowth, isUncommitted }
+  const positions =
+    cursor === undefined
+      ? await positionsAt(context, broker, name, partitions, { from, isUncommitted })
+      : new Map(partitions.map((partition) => [partition, cursor.positions.get(partition) ?? 0]))
+  // The next request may reach any node.
+  const suffix = allNodesSupport(broker.view.image, 'cursor-topic-ids') ? `@${topic.topicId}` : ''
+  const formatCursor = (next: Positions): string => [...next].map((position) => position.join(':')).join(',') + suffix
+  return { topic, positions, followsGrowth, isUncommitted, formatCursor }
 }
 
-function parseCursor(text: string): Positions | undefined {
-  return CURSOR.test(text) ? new Map(text.split(',').map((position) => position.split(':').map(Number) as [number, number])) : undefined
+function parseCursor(text: string): Cursor | undefined {
+  const { offsets, topicId } = CURSOR.exec(text)?.groups ?? {}
+  if (offsets === undefined) return undefined
+  return { positions: new Map(offsets.split(',').map((position) => position.split(':').map(Number) as [number, number])), topicId }
 }
 
-/** Returns the metadata of the topic. Rejects if the topic or any of `partitions` does not exist. */
-async function topicWith(context: RequestContext, broker: Broker, name: string, partitions: readonly number[]): Promise<TopicMetadata> {
+/** Returns the metadata of the topic. Rejects if the topic or any of `partitions` does not exist, or if the topic does not have `topicId`. */
+async function topicWith(
+  context: RequestContext,
+  broker: Broker,
+  name: string,
+  partitions: readonly number[],
+  topicId: string | undefined,
+): Promise<TopicMetadata> {
   const isMissingIn = (topic: TopicMetadata | undefined) => (partition: number) => topic?.partitions[partition] === undefined
-  // If a partition is unknown here, request current metadata: the cursor may come from a node that has newer metadata.
-  const current = partitions.some(isMissingIn(broker.view.image.topics.get(name)))
+  // A mirror's copy has the offsets of its source.
+  const isOther = (topic: TopicMetadata | undefined) =>
+    topicId !== undefined && topicId !== topic?.topicId && topicId !== topic?.mirror?.sourceTopicId
+  const known = broker.view.image.topics.get(name)
+  // If the cursor does not fit, request current metadata: it may come from a node that has newer metadata.
+  const current = isOther(known) || partitions.some(isMissingIn(known))
   const request = { topics: [name], create: [], all: false, current, maxWaitMs: 0, afterVersion: 0 }
   const [described] = (await describeTopics(context, broker, request)).topics
   if (described?.topic === undefined) throw described?.error ?? new TidemarkError('UNKNOWN_TOPIC')
   const { topic } = described
+  if (isOther(topic))
+    throw new TidemarkError(
+      'UNKNOWN_TOPIC',
+      `the cursor is from another topic, or ${name} was deleted and created again: read with from=earliest`,
+    )
   const missing = partitions.find(isMissingIn(topic))
   if (missing === undefined) return topic
   throw new TidemarkError('UNKNOWN_PARTITION', `${name} has no partition ${missing}, only 0 to ${topic.partitions.length - 1}`)

@@ -15,7 +15,7 @@ import { type Exchange, pathOf, reply } from './exchange.ts'
 import { durationOf } from './json.ts'
 import { interruptionOf, runLongRequest, throwIfRevoked } from './long-request.ts'
 import { flagOf, numberOf, queryOf, valuesOf } from './query.ts'
-import { ALL_PARTITIONS, formatCursor, resolveStart } from './read-position.ts'
+import { ALL_PARTITIONS, resolveStart } from './read-position.ts'
 import { replyRecords } from './record-output.ts'
 import { type Content, characterStart, quotedRecordText, recordText, type Text } from './record-text.ts'
 
@@ -69,17 +69,21 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
       return next === undefined ? textOf : (record) => next((content) => textOf(record, content))
     }
     try {
-      if (isStream) await streamEvents(response, filtered ?? reader, formatterOf, signal, () => undecodableCount)
+      if (isStream)
+        await streamEvents(response, filtered ?? reader, { formatterOf, formatCursor: start.formatCursor }, signal, () => undecodableCount)
       else if (isRawValue) await replyValue(exchange, reader, Number(from), signal)
       else {
         const page = await filtered?.page({ limit, scanLimit, waitMs })
         const items = page?.records ?? (await reader.next(limit, waitMs))
         throwIfRevoked(signal)
         const { from: _, ...others } = params
-        const query = new URLSearchParams({ ...others, ...(start.followsGrowth && { partition: ALL_PARTITIONS }) })
+        const query = new URLSearchParams({
+          ...others,
+          partition: start.followsGrowth ? ALL_PARTITIONS : [...start.positions.keys()].join(),
+        })
         for (const condition of filter.conditions) query.append('filter', condition)
         query.append('from', '')
-        const next = `${pathOf(request)}?${query.toString()}${formatCursor((filtered ?? reader).positions)}`
+        const next = `${pathOf(request)}?${query.toString()}${start.formatCursor((filtered ?? reader).positions)}`
         const after = `],${JSON.stringify({ next, hasMore: page?.hasMore, undecodable: undecodableCount || undefined }).slice(1)}\n`
         await replyRecords(exchange, reader.lease, { before: '{"records":[', items, textOf: formatterOf(items), after })
       }

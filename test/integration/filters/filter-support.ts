@@ -90,12 +90,17 @@ export async function* eventsAt(cluster: Deployment, path: string, headers: Reco
   }
 }
 
-/** Returns the places of the records that a stream sends until its cursor is `id`. */
+/** A cursor without its topic id. */
+export function offsetsOf(cursor: string | undefined): string | undefined {
+  return cursor?.split('@')[0]
+}
+
+/** Returns the places of the records that a stream sends until its cursor has the offsets `id`. */
 export async function recordsUntil(events: AsyncIterable<StreamEvent>, id: string): Promise<Place[]> {
   const places: Place[] = []
   for await (const event of events) {
     if (event.data !== undefined) places.push(JSON.parse(event.data) as Place)
-    if (event.id === id) return places
+    if (offsetsOf(event.id) === id) return places
   }
   throw new Error(`the stream ended before the cursor ${id}`)
 }

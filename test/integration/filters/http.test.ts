@@ -2,7 +2,7 @@
 import { beforeAll, describe, expect, it } from 'vitest'
 import { SCAN_RECORDS_MAX } from '../../../broker/records/filtered-reader.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
-import { eventsAt, type Page, pageAt, pagesFrom, type Place, recordsPath, recordsUntil } from './filter-support.ts'
+import { eventsAt, offsetsOf, type Page, pageAt, pagesFrom, type Place, recordsPath, recordsUntil } from './filter-support.ts'
 import { NEVER } from '../../support/timeouts.ts'
 
 const FILTER = ['key=y']
@@ -21,7 +21,7 @@ function placesOf(records: readonly Place[]): string[] {
 }
 
 function summaryOf({ records, next, hasMore }: Page): unknown[] {
-  return [placesOf(records), next.split('from=')[1], hasMore]
+  return [placesOf(records), offsetsOf(next.split('from=')[1]), hasMore]
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
@@ -112,8 +112,8 @@ it('a stream that only skips records survives a failover, and ends when its perm
   await send(cluster, 'orders', 'nyn')
   const received: string[] = []
   for await (const { id, name, data } of events) {
-    if (data !== undefined) received.push(name === 'error' ? (JSON.parse(data) as { code: string }).code : String(id))
-    if (id === '0:5') await cluster.admin.admin.rules.remove([{ user: 'reader' }])
+    if (data !== undefined) received.push(name === 'error' ? (JSON.parse(data) as { code: string }).code : String(offsetsOf(id)))
+    if (offsetsOf(id) === '0:5') await cluster.admin.admin.rules.remove([{ user: 'reader' }])
   }
   expect(received).toEqual(['0:4', 'TOPIC_AUTHORIZATION_FAILED'])
 })

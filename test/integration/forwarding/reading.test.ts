@@ -29,7 +29,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const path = '/topics/orders/records'
     const [whole, named] = [(await getPage(cluster, path)).body.next, (await getPage(cluster, `${path}?partition=0,1`)).body.next]
     const [open, openNamed] = [await Events.open(cluster, path), await Events.open(cluster, `${path}?partition=1`)]
-    await expect.poll(() => open.lastId).toBe('0:0,1:0')
+    await expect.poll(() => open.lastId).toMatch(/^0:0,1:0@/)
     const waiting = getPage(cluster, `${path}?wait=${NEVER}`)
     const worker = receive(cluster, 'orders', { wait: NEVER })
     await untilParked(cluster, 'orders', 3)
@@ -53,8 +53,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(read.sort()).toEqual(all)
 
     await openNamed.until(['p1'])
-    expect((await getPage(cluster, named)).body.next).toMatch(/from=0:\d,1:\d$/)
-    expect((await getPage(cluster, `${path}?from=1:0`)).body).toMatchObject({ records: [{ value: 'p1' }], next: `${path}?from=1:1` })
+    expect((await getPage(cluster, named)).body.next).toMatch(/from=0:\d,1:\d@/)
+    expect((await getPage(cluster, `${path}?from=1:0`)).body).toMatchObject({
+      records: [{ value: 'p1' }],
+      next: expect.stringContaining(`${path}?partition=1&from=1:1@`),
+    })
+    const saved = whole.split('from=')[1]
+    expect(valuesOf((await getPage(cluster, `${path}?from=${saved}`)).body.records).sort()).toEqual(all)
+    expect(valuesOf((await getPage(cluster, `${path}?partition=1,2&from=${saved}`)).body.records).sort()).toEqual(['p1', 'p2'])
+
+    await cluster.admin.admin.deleteTopic('orders')
+    await cluster.createTopic('orders', { partitions: 2 })
+    expect(await getPage(cluster, whole)).toMatchObject({ status: 404, body: { message: expect.stringContaining('created again') } })
   })
 
   it('a reader gets an error when its unread records are removed, its topic is deleted, or the topic has too many partitions for a cursor', async () => {

@@ -1,6 +1,6 @@
 /** Changes and mistakes that must not make a consumer group skip records silently. */
 import { beforeAll, describe, expect, it } from 'vitest'
-import type { GroupConsumerOptions, Tidemark } from '../../../client/index.ts'
+import type { GroupConsumerOptions, OffsetStore, Tidemark } from '../../../client/index.ts'
 import { once } from '../../client/group/support.ts'
 import { captureWarnings } from '../../support/warnings.ts'
 import { fromAllNodes } from '../jobs/job-support.ts'
@@ -64,7 +64,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(() => tm.admin.groups.offsets('paused')).toMatchObject([{ offset: 1n }])
   })
 
-  it('warns the member and the operator if two members read a topic with different filters', async () => {
+  it('passes the topic id to an offset store, so that it can tell a recreated topic apart', async () => {
+    const ids: string[] = []
+    const offsets: OffsetStore = { load: ({ topicId }) => void ids.push(topicId) }
+    await cluster.createTopic('stored', { partitions: 1 })
+    await (await join('stored', { delivery: 'effectively-once', offsets })).close()
+    expect(ids).toEqual([(await tm.admin.describeTopic('stored')).topicId])
+  })
+
+  it('makes a member with another filter wait until the others leave, and reports the wait', async () => {
     const warnings = captureWarnings()
     await Promise.all(['filtered', 'other'].map((name) => cluster.createTopic(name, { partitions: 3 })))
     await using first = await join('filtered', { filter: ['key=a', 'key=b'] })

@@ -101,7 +101,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       { value: '{"a', valueBytes: 7 },
       { value: null, valueBytes: 0 },
     ])
-    expect(next).toBe('/topics/long/records?preview=3&partition=all&from=0:3')
+    expect(next).toBe(`/topics/long/records?preview=3&partition=all&from=0:3@${(await cluster.tm.admin.describeTopic('long')).topicId}`)
   })
 
   it('returns a single raw value, as an attachment for browsers', async () => {

@@ -67,11 +67,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect(page.values).toEqual(value === undefined ? [] : [value])
       next = page.next
     }
-    expect(next).toMatch(/from=0:11$/)
+    expect(next).toMatch(/from=0:11@/)
     expect(await httpPage(cluster, `${path}?from=12`)).toMatchObject({ values: [] })
-    expect((await httpPage(cluster, `${path}?from=latest`)).next).toMatch(/from=0:11$/)
+    expect((await httpPage(cluster, `${path}?from=latest`)).next).toMatch(/from=0:11@/)
     expect(await httpPage(cluster, `${path}?uncommitted=true`)).toMatchObject({ values: STORED })
-    expect((await httpPage(cluster, `${path}?from=latest&uncommitted=true`)).next).toMatch(/uncommitted=true.*from=0:13$/)
+    expect((await httpPage(cluster, `${path}?from=latest&uncommitted=true`)).next).toMatch(/uncommitted=true.*from=0:13@/)
     expect((await cluster.fetch(`${path}?uncommitted=1`)).status).toBe(400)
     for (const offset of [3, 7, 11]) {
       const response = await cluster.fetch(`${path}?partition=0&from=${offset}`, { headers: { accept: 'application/octet-stream' } })
