@@ -20,11 +20,16 @@ export class BlockDetector {
     if (durationMs > this.#longest.durationMs || nowMs - this.#longest.endMs > timeoutMs) this.#longest = { durationMs, endMs: nowMs }
   }
 
+  /** The duration of the longest recent block. It can be too low by one period. */
+  recentBlockMs(timeoutMs: number): number {
+    this.tick(timeoutMs)
+    return Math.max(0, this.#longest.durationMs - this.#periodMs)
+  }
+
   /** Returns a clause for an error message if a recent block took a large part of the timeout, and otherwise an empty string. */
   explain(timeoutMs: number, option: string): string {
-    this.tick(timeoutMs)
+    if (this.recentBlockMs(timeoutMs) < timeoutMs / 4) return ''
     const { durationMs } = this.#longest
-    if (durationMs - this.#periodMs < timeoutMs / 4) return ''
     const cause = `the event loop was blocked for about ${Math.max(1, Math.round(durationMs / 1000))} s, or the process was suspended`
     return `; ${cause}; move long synchronous work to a worker thread, or increase \`${option}\``
   }

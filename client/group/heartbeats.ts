@@ -30,6 +30,8 @@ const INTERVAL_MIN_MS = 10
 const LEAVE_TIMEOUT_MS = 2000
 const UNREACHABLE_MS = 30_000
 const BLOCK_CHECK_INTERVAL_MS = 1000
+/** Shorter delays of a timer are not treated as a blocked event loop. */
+const BLOCK_MIN_MS = 100
 
 export interface HeartbeatEvents {
   /** These partitions were assigned. The member owns each one until it is lost, or until it is revoked and the member releases it. */
@@ -188,6 +190,8 @@ export class Heartbeats {
         // `sendNow` or session expiry aborted the heartbeat. Send the new state without backoff.
         if (this.#wasAborted || this.#epoch !== epoch) continue
         this.#lastError = error
+        // The response may have been waiting to be read, and a backoff could last until after the next block.
+        if (this.#hasTimedOutInBlock() && failureCount++ === 0) continue
         if (error.code === 'UNKNOWN_MEMBER_ID' || error.code === 'FENCED_MEMBER_EPOCH') this.#dropAll(error)
         else if (error.code === 'UNRELEASED_INSTANCE_ID') this.#onJoinRejected(error)
         else if (!error.retriable) {
@@ -207,13 +211,12 @@ export class Heartbeats {
   async #sendHeartbeat(): Promise<boolean> {
     const { clock } = this.#runtime
     const beforeEpoch = this.#epoch
-    const maxWaitMs = beforeEpoch === 0 ? 0 : this.#intervalMs
+    const maxWaitMs = beforeEpoch === 0 || this.#hasTimedOutInBlock() ? 0 : this.#intervalMs
+    const timeoutMs = maxWaitMs + this.#graceMs + this.#blockAllowanceMs()
     const sentMs = clock.monotonic()
     this.#isSendScheduled = false
     this.#hasSent = true
-    const response = await this.#abortable((signal) =>
-      this.#calls.once('heartbeat', this.#request(maxWaitMs), { signal, timeoutMs: maxWaitMs + this.#graceMs }),
-    )
+    const response = await this.#abortable((signal) => this.#calls.once('heartbeat', this.#request(maxWaitMs), { signal, timeoutMs }))
     if (this.#isStopped || this.#epoch !== beforeEpoch) return false
     if (response.memberEpoch < beforeEpoch) return true
     this.#lastResponseMs = clock.monotonic()
@@ -231,6 +234,16 @@ export class Heartbeats {
     const hasChanged = response.memberEpoch !== beforeEpoch || response.paused !== this.#isPaused
     this.#applyResponse(response)
     return !hasChanged && this.#lastResponseMs - sentMs < maxWaitMs / 2
+  }
+
+  /** The extra time for a response while the application blocks the event loop. One block can delay the request, and one the response. */
+  #blockAllowanceMs(): number {
+    const blockMs = this.#blocks.recentBlockMs(this.#sessionTimeoutMs)
+    return blockMs < BLOCK_MIN_MS ? 0 : Math.min(2 * blockMs, this.#sessionTimeoutMs / 2)
+  }
+
+  #hasTimedOutInBlock(): boolean {
+    return this.#lastError?.code === 'REQUEST_TIMED_OUT' && this.#blockAllowanceMs() > 0
   }
 
   #request(maxWaitMs: number): HeartbeatRequest {
