@@ -5,7 +5,7 @@
  * start            the earliest record        :end        up to the current end
  * end              only new records           5           from offset 5
  * +5               5 after the start          -5          the last 5 of each partition
- * 5:10             offsets 5 to 9             @time       the first at or after a time
+ * 5:10             offsets 5 to 9             @time       at or after a time
  * @time:time       between two times          @-1h:end    from one hour ago to now
  * ```
  * `protocol/times.ts` defines the time syntax.
@@ -74,6 +74,11 @@ function timeBound(part: string, nowMs: number, whole: string): OffsetBound {
   if (part === 'start') return { kind: 'start' }
   if (part === 'end') return { kind: 'end' }
   return { kind: 'time', timestampMs: asUsage(() => parseTime(part, nowMs), `${JSON.stringify(whole)}: `) }
+}
+
+/** Whether a record's timestamp is within the time bounds of the range, if it has any. */
+export function includesTime({ from, to }: OffsetRange, timestampMs: number): boolean {
+  return (from.kind !== 'time' || timestampMs >= from.timestampMs) && (to?.kind !== 'time' || timestampMs < to.timestampMs)
 }
 
 /** Formats the parsed times of a range for display. Returns undefined if the range has no time bounds. */

@@ -9,7 +9,7 @@ import { collect, wholeNumber } from '../terminal/arguments.ts'
 import { consumeAsMember } from './consume-group.ts'
 import { parseConsumeFormat, type Render } from './consume-format.ts'
 import { type Printer, type PrintFlags, printerOf } from './consume-print.ts'
-import { type OffsetBound, type OffsetRange, parseOffsetRange, describeTimes } from './consume-offset.ts'
+import { includesTime, type OffsetBound, type OffsetRange, parseOffsetRange, describeTimes } from './consume-offset.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { note } from '../terminal/output.ts'
 
@@ -35,8 +35,9 @@ export function addConsume(program: Command): void {
       'after',
       `
 A time is an ISO 8601 date or timestamp (UTC by default), Unix time in milliseconds (seconds if it has ten
-digits), or a duration before now, such as -1h. Without --uncommitted, reading waits at the first open
-transaction, or ends there with -e.
+digits), or a duration before now, such as -1h. Times select records by timestamp. A time range is read
+to the end of the partitions, because records can arrive late. Without --uncommitted, reading waits at the
+first open transaction, or ends there with -e.
 
 With --group, --offset applies only to partitions without a committed offset, and is required for them.
 --uncommitted is not available in a group.`,
@@ -87,7 +88,7 @@ function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalO
     const target = { topics: await resolveTopics(tm, topics, signal), partitions, uncommitted: flags.uncommitted ?? false, signal }
     if (target.topics.length === 0) throw new TidemarkError('UNKNOWN_TOPIC', `no topic matches ${names.join(' ')}`)
     const printer = await printerOf(tm, flags, render)
-    await print(await openConsumer(tm, target, range, { ...flags, filter: printer.filter }), maxRecords, printer)
+    await print(await openConsumer(tm, target, range, { ...flags, filter: printer.filter }), range, maxRecords, printer)
   })
 }
 
@@ -130,11 +131,12 @@ function numberOf(num: string | undefined): number {
   return num === undefined ? Number.POSITIVE_INFINITY : wholeNumber(num, '--num')
 }
 
-async function print(consumer: Consumer<Buffer, Buffer>, maxRecords: number, printer: Printer): Promise<void> {
+async function print(consumer: Consumer<Buffer, Buffer>, range: OffsetRange, maxRecords: number, printer: Printer): Promise<void> {
   let left = maxRecords
   if (left === 0) return
   for await (const { messages } of consumer.batches()) {
-    left -= (await printer.print(messages, left)).length
+    const selected = messages.filter(({ timestamp }) => includesTime(range, timestamp))
+    left -= (await printer.print(selected, left)).length
     if (left <= 0) return
   }
 }
@@ -196,7 +198,8 @@ async function openConsumer(tm: Tidemark, target: ReadTarget, range: OffsetRange
   const { exitAtEnd = false, filter = [] } = flags
   const to = range.to ?? (exitAtEnd ? ({ kind: 'end' } as const) : undefined)
   const start = await startOf(tm, target, range.from)
-  const end = to === undefined ? undefined : to.kind === 'end' ? 'now' : { offset: await resolve(tm, target, to, exitAtEnd) }
+  // Timestamps are not ordered, so a record of a time range can be anywhere after the first one.
+  const end = to && (to.kind === 'end' || to.kind === 'time' ? 'now' : { offset: await resolve(tm, target, to, exitAtEnd) })
   return tm.consumer<Buffer, Buffer>(target.topics, { ...optionsOf(target), start, filter, ...(end !== undefined && { end }) })
 }
 

@@ -172,6 +172,16 @@ describe('produce and consume', () => {
     expect(await read('@2024-11-31')).toMatchObject({ code: 2, stderr: expect.stringMatching(/"2024-11-31" does not exist.*\[USAGE\]/) })
   })
 
+  it('print exactly the records of a time range, even if some arrived late', async () => {
+    const topic = await createTopic('late')
+    const timeOf = (minute: number): number => Date.now() - 3_600_000 + minute * 60_000
+    const [from, to] = [timeOf(20), timeOf(40)]
+    const records = [timeOf(10), timeOf(30), timeOf(12), to, from].map((timestamp, at) => ({ value: `${at}`, timestamp }))
+    await (await node().connect()).producer().send(topic, records)
+    expect((await cli(['consume', topic, '--offset', `@${from}:${to}`])).stdout).toBe('1\n4\n')
+    expect((await cli(['consume', topic, '--offset', `@${from}`, '-e'])).stdout).toBe('1\n3\n4\n')
+  })
+
   it('read only the requested partitions, and report unknown ones', async () => {
     const topic = await createTopic('parts', 3)
     for (const partition of ['0', '1', '2']) await cli(['produce', topic, '-p', partition], `in ${partition}\n`)
