@@ -8,7 +8,7 @@ import { ChangeQueue } from './admin/change-queue.ts'
 import { KnownNodes } from './known-nodes.ts'
 import { LeaderWatch, type WatchedRequests, type Witness } from './leader-watch.ts'
 import { type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
-import { type AutoCreate, type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata.ts'
+import { type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata.ts'
 import { Tracing } from './tracing/tracing.ts'
 import type { Connection, Transport, UnaryCalls } from './transport/transport.ts'
 import { linkAbort } from '../runtime/abort.ts'
@@ -242,7 +242,7 @@ export class ClusterClient {
    * Fetches the metadata of a topic. Concurrent calls share a request. `allowAutoCreate` lets the cluster auto-create a missing topic;
    * callers pass it when they first use a topic.
    */
-  refresh(name: string, allowAutoCreate: AutoCreate = false): Promise<TopicInfo> {
+  refresh(name: string, allowAutoCreate = false): Promise<TopicInfo> {
     return this.#metadata.refresh(name, allowAutoCreate)
   }
 
@@ -304,11 +304,11 @@ export class ClusterClient {
     return isRepeatable === true ? this.watch.whenSilent(address, this.#metadataVersion) : undefined
   }
 
-  async #describe(names: readonly string[], create: readonly string[], forQueue: boolean): Promise<DescribeTopicsResponse> {
+  async #describe(names: readonly string[], create: readonly string[]): Promise<DescribeTopicsResponse> {
     const asOfVersion = this.#metadataVersion
     const response = await this.call(
       'describeTopics',
-      { ...metadataRequest(names, create), asOfVersion, ...(forQueue && { forQueue }) },
+      { ...metadataRequest(names, create), asOfVersion },
       { isLookup: true },
       (candidate) => this.#checkFreshness(candidate),
     )
@@ -318,7 +318,7 @@ export class ClusterClient {
     // A node refuses to auto-create a topic that was deleted after `asOfVersion`, in case the request was delayed and predates the
     // deletion. This request was not delayed, so repeat it with the newer version.
     const isMissing = response.topics.some(({ name, error }) => error?.code === 'UNKNOWN_TOPIC' && create.includes(name))
-    return isMissing && asOfVersion < this.#metadataVersion ? this.#describe(names, create, forQueue) : response
+    return isMissing && asOfVersion < this.#metadataVersion ? this.#describe(names, create) : response
   }
 
   async #listTopics(): Promise<ReadonlySet<string>> {

@@ -72,10 +72,7 @@ const NAMES_MAX = 500
 /** The minimum number of topics that must be added to the cache before deleted topics are evicted again. */
 const EVICTION_GROWTH_MIN = 100
 
-/** Whether a lookup may auto-create its topic. With `queue`, the new topic holds unfinished jobs against retention. */
-export type AutoCreate = boolean | 'queue'
-
-type Describe = (names: readonly string[], create: readonly string[], forQueue: boolean) => Promise<DescribeTopicsResponse>
+type Describe = (names: readonly string[], create: readonly string[]) => Promise<DescribeTopicsResponse>
 
 export class TopicMetadata {
   readonly #clock: Clock
@@ -89,7 +86,7 @@ export class TopicMetadata {
   /** Topics to request at the end of this event loop turn. */
   #queued = new Map<string, PromiseWithResolvers<TopicInfo>>()
   /** The topics that their queued or in-flight request may auto-create. */
-  readonly #autoCreate = new Map<string, AutoCreate>()
+  readonly #autoCreate = new Set<string>()
   readonly #refreshes = new Map<string, Promise<TopicInfo>>()
 
   /** `describe` fetches the metadata of the given topics; `list` fetches the names of all topics. */
@@ -113,10 +110,9 @@ export class TopicMetadata {
    * later refreshes it would recreate a deleted topic. Throws `UNKNOWN_TOPIC` if the topic does not exist, or `UNAVAILABLE` if there is no
    * valid response.
    */
-  refresh(name: string, allowAutoCreate: AutoCreate = false): Promise<TopicInfo> {
+  refresh(name: string, allowAutoCreate = false): Promise<TopicInfo> {
     const running = this.#refreshes.get(name)
-    if (allowAutoCreate && (running === undefined || this.#queued.has(name)) && !this.#isForQueue(name))
-      this.#autoCreate.set(name, allowAutoCreate)
+    if (allowAutoCreate && (running === undefined || this.#queued.has(name))) this.#autoCreate.add(name)
     if (running !== undefined) {
       if (!allowAutoCreate || this.#autoCreate.has(name)) return running
       // The request in flight cannot create the topic.
@@ -188,24 +184,15 @@ export class TopicMetadata {
     this.#topics.set(topic, { ...info, partitions: info.partitions.with(partition, leader) })
   }
 
-  #isForQueue(name: string): boolean {
-    return this.#autoCreate.get(name) === 'queue'
-  }
-
   #sendQueued(): void {
-    const byKind = Map.groupBy(this.#queued, ([name]) => this.#isForQueue(name))
+    const queued = [...this.#queued]
     this.#queued = new Map()
-    for (const [forQueue, queued] of byKind) this.#send(queued, forQueue)
-  }
-
-  #send(queued: readonly [string, PromiseWithResolvers<TopicInfo>][], forQueue: boolean): void {
     const requestedAtMs = this.#clock.monotonic()
     for (const part of inRequests(queued, NAMES_MAX)) {
       const names = part.map(([name]) => name)
       this.#describe(
         names,
         names.filter((name) => this.#autoCreate.has(name)),
-        forQueue,
       ).then(
         (response) => {
           for (const [index, [name, { resolve, reject }]] of part.entries()) {

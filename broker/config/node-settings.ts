@@ -182,7 +182,7 @@ const ROWS = {
     field: 'autoCreateTopics',
     type: { kind: 'boolean' },
     defaultText: 'false',
-    text: 'Whether a missing topic is created with default settings when a client starts producing to it or consuming from it. A topic that is created for a queue also gets retention.hold.unfinished=true.',
+    text: 'Whether a missing topic is created with default settings when a client starts producing to it or consuming from it.',
   },
   default_partitions: {
     field: 'defaultPartitions',

@@ -85,11 +85,10 @@ export class TopicWriter {
     broker: TopicWriterDeps,
     name: string,
     delay: DelayedWrite,
-    { forQueue = false } = {},
   ): Promise<TopicWriter> {
     context.access.check('write', 'topic', name)
     if (isReservedTopic(broker.view.image, name)) throw internalTopicError(name)
-    const request = { topics: [name], create: [name], forQueue, all: false, current: false, maxWaitMs: 0, afterVersion: 0 }
+    const request = { topics: [name], create: [name], all: false, current: false, maxWaitMs: 0, afterVersion: 0 }
     const [described] = (await describeTopics(context, broker, request)).topics
     if (described?.topic === undefined) throw described?.error ?? new TidemarkError('UNKNOWN_TOPIC')
     return new TopicWriter(context, broker, described.topic, delay)

@@ -199,7 +199,7 @@ export class JobAdder {
     const client = this.#client
     const { clock } = client.runtime
     const topic = this.#ref.name
-    const known = client.lastKnownTopic(topic) ?? (await client.refresh(topic, 'queue'))
+    const known = client.lastKnownTopic(topic) ?? (await client.refresh(topic, true))
     if (!entries.some((entry) => this.#needsCall(entry, known))) {
       this.#keepQueue()
       return { info: known, prepared: undefined }

@@ -96,7 +96,7 @@ export class Worker {
   /** Looks up the topic's partitions and starts leasing jobs. Throws `UNKNOWN_TOPIC` if the topic does not exist. */
   async start(): Promise<void> {
     const describe = async () => {
-      const info = await this.#client.refresh(this.#settings.topic, 'queue')
+      const info = await this.#client.refresh(this.#settings.topic, true)
       if (this.#settings.results === undefined) return info
       await requireResultSupport(this.#client, this.#settings)
       await prepareResults(this.#client, this.#settings, this.#settings.results)

@@ -98,7 +98,7 @@ function ChangeDialog({ route, change, onDone, onClose }: ChangeProps) {
     case 'Pause':
       return (
         <Dialog {...common} onAction={() => call('Routes', 'pauseRoute', { name }).then(onDone)}>
-          <p>No records are copied until the route is resumed. Retention of the source topic continues.</p>
+          <p>No records are copied until the route is resumed. By default, retention of the source topic waits for it.</p>
         </Dialog>
       )
     case 'Resume':

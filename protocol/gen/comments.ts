@@ -426,7 +426,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.DescribeTopicsRequest.create": "The names among `topics` to create if they are missing. Requires `auto_create_topics`, and permission to create the topic.",
  "tidemark.v1.DescribeTopicsRequest.current": "If true, the response includes all changes committed before the request, or fails with NOT_CONTROLLER if the node cannot confirm that. If false, the response may be stale.",
  "tidemark.v1.DescribeTopicsRequest.as_of_version": "Guards `create` against a delayed request: a topic that was deleted after this metadata version is not recreated.",
- "tidemark.v1.DescribeTopicsRequest.for_queue": "The topics in `create` are for a queue, so they are created with `retention.hold.unfinished=true`.",
+ "tidemark.v1.DescribeTopicsRequest.for_queue": "Ignored.",
  "tidemark.v1.DescribeTopicsResponse": "Topics, and the nodes a client needs to reach their leaders.",
  "tidemark.v1.DescribeTopicsResponse.topics": "In request order, or sorted by name with `all`.",
  "tidemark.v1.DescribeTopicsResponse.nodes": "Every node that leads one of the partitions.",

@@ -12,8 +12,7 @@ export async function openWriter(
   context: RequestContext,
   broker: OpenWriterDeps,
   topic: string,
-  options?: { readonly forQueue: boolean },
 ): Promise<TopicWriter> {
   await broker.time.whenKnown()
-  return TopicWriter.open(context, broker, topic, (metadata, records) => broker.writeDelayed(context, metadata, records), options)
+  return TopicWriter.open(context, broker, topic, (metadata, records) => broker.writeDelayed(context, metadata, records))
 }

@@ -1,6 +1,5 @@
 /** Topic and cluster metadata operations. Changes go through the active controller; reads use the local metadata image. */
 import { machineCount } from '../../../controller/machines.ts'
-import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
@@ -72,8 +71,6 @@ export interface DescribeTopicsRequest {
   readonly create: readonly string[]
   /** Settings for the topics created through `create`. */
   readonly configs?: Readonly<Record<string, string>>
-  /** If true, the topics created through `create` hold their unfinished jobs against retention. */
-  readonly forQueue?: boolean | undefined
   /** The metadata version that the client knows. Topics listed in `create` are not recreated if they were deleted after this version. */
   readonly asOfVersion?: number | undefined
   /** If true, the response includes all changes committed before the request, or the call fails. */
@@ -270,14 +267,13 @@ export function defaultReplicas({ config, view }: Pick<NodeServices, 'config' | 
 async function createMissing(
   { access, peer }: RequestContext,
   broker: TopicsDeps,
-  { create, configs = {}, forQueue, asOfVersion }: DescribeTopicsRequest,
+  { create, configs = {}, asOfVersion }: DescribeTopicsRequest,
 ): Promise<void> {
   const missing = create.filter(
     (name) => !broker.view.image.topics.has(name) && !isInternalTopic(name) && creationRefusal(access, name) === undefined,
   )
   if (missing.length === 0) return
-  const isHeld = forQueue === true && allNodesSupport(broker.view.image, 'retention-hold')
-  const topics = missing.map((name) => ({ name, configs: isHeld ? { ...configs, 'retention.hold.unfinished': 'true' } : configs }))
+  const topics = missing.map((name) => ({ name, configs }))
   // Creation errors are ignored: the description that follows reports those topics as unknown.
   await createAndOpen(broker, { topics, validateOnly: false, asOfVersion }, { access, peer })
 }

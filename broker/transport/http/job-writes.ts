@@ -82,7 +82,7 @@ async function readBatch(exchange: BodyExchange, broker: Broker, context: Reques
   for (const job of list) checkDeliverAt(job, broker.time)
   const nowMs = broker.time.atMost()
   const jobs = eachJob(list, (job) => parseJob(job, nowMs))
-  const writer = await openWriter(context, broker, topic, { forQueue: true })
+  const writer = await openWriter(context, broker, topic)
   const encoding = new RequestEncoding(exchange, broker, context.access)
   const encoded = await encoding.encode(
     topic,

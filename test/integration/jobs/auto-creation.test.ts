@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { TOPOLOGIES } from '../topologies.ts'
 import { startWorker, textQueue } from './job-support.ts'
 
-it.each(TOPOLOGIES)('$name: only a topic that is created for a queue holds its unfinished jobs', async ({ deploy }) => {
+it.each(TOPOLOGIES)('$name: every way to add or work on jobs creates the topic and its queue', async ({ deploy }) => {
   const cluster = await deploy({ settings: { autoCreateTopics: true } })
   const { tm } = cluster
   await cluster.createTopic('existing')
@@ -16,9 +16,6 @@ it.each(TOPOLOGIES)('$name: only a topic that is created for a queue holds its u
     tm.transaction((tx) => tx.add(textQueue(tm, 'flow'), 'x')),
     cluster.fetch('/queues/posted/add', post).then((response) => response.text()),
   ])
-  await expect.poll(() => tm.admin.describeTopic('worked')).toBeDefined()
-  const held = []
-  for (const name of ['sent', 'existing', 'added', 'flow', 'posted', 'worked'])
-    if ((await tm.admin.describeTopic(name)).configs['retention.hold.unfinished'] === 'true') held.push(name)
-  expect(held).toEqual(['added', 'flow', 'posted', 'worked'])
+  const topicsWithQueues = async () => new Set((await tm.admin.queues.describe()).map(({ topic }) => topic))
+  await expect.poll(topicsWithQueues).toEqual(new Set(['existing', 'added', 'flow', 'posted', 'worked']))
 })

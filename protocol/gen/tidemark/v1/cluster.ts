@@ -166,7 +166,7 @@ export interface DescribeTopicsRequest {
   asOfVersion?:
     | number
     | undefined;
-  /** The topics in `create` are for a queue, so they are created with `retention.hold.unfinished=true`. */
+  /** Ignored. */
   forQueue?: boolean | undefined;
 }
 
